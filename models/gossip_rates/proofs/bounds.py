@@ -1,13 +1,23 @@
 """Weak-duality bounds on the spectral objectives, computed from the data of a certificate.
 
-Each objective is bounded through a linear function of the rates, which `duals.linear_bound`
-maximises over the budgets. Any input gives a valid bound, and an optimal dual solution a tight one.
+The graph has n nodes and m edges. L is the Laplacian of the rates, and lambda_2 its second smallest
+eigenvalue. Edge k has the incidence vector b_k and the cost c_k. With G_ek = b_e^T L^+ b_k, its
+effective resistance is R_k = G_kk, and R_max is the largest of these. The objectives are:
 
-L is the Laplacian of the rates, b_k and c_k the incidence vector and cost of edge k, R_k its
-effective resistance, and G = B^T L^+ B. `points` (n, r) embeds the nodes, with Gram matrix X and
-stretches h_k = b_k^T X b_k / tr X (Sun, Boyd, Xiao and Diaconis 2006). `theta` (m,) holds the
-multipliers of the resistance constraints, and `beta` weighs these against the eigenvalue
-constraint.
+- `mixing_bound`: maximise lambda_2.
+- `messages_bound`: minimise the messages, total cost * sqrt(R_max / lambda_2).
+- `gradient_bound`: maximise the gradient rate, sqrt(lambda_2 / R_max).
+- `resistance_bound`: minimise the total resistance, n tr L^+.
+- `radius_bound`: minimise the convergence factor of synchronous averaging.
+
+An objective of rates is bounded through a linear function of the rates, which is then maximised
+over the budgets. Any input gives a valid bound, and an optimal dual solution a tight one. The last
+arguments of `upper` and `lower` count floating-point operations, which sets the rounding margin.
+
+`points` (n, r) embeds the nodes, with Gram matrix X and stretches h_k = b_k^T X b_k / tr X (Sun,
+Boyd, Xiao and Diaconis 2006). `theta` (m,) holds the multipliers of the resistance constraints, and
+`beta` weighs these against the eigenvalue constraint. The reference rates are those at which the
+resistances are linearised.
 """
 
 import math
@@ -33,18 +43,21 @@ from planner.models.gossip_rates.view import NetworkView
 INVERSE_ERROR = 1e-12
 """Relative error allowed for where a bound rests on the inverse of a Laplacian."""
 BLOCK_ENTRIES = 4_000_000
-"""Coordinates of edges held at a time."""
-LOG_SEARCH_RADIUS, GOLDEN_SECTION_STEPS = 40.0, 90
+"""Coordinate differences that are computed at a time, to limit memory."""
+LOG_SEARCH_RADIUS = 40.0
+"""Half the width of the interval of log b that `minimax_scale` searches."""
+GOLDEN_SECTION_STEPS = 90
+"""Enough steps to shrink that interval to the precision of a float."""
 
 
 def squared_lengths(points: FloatArray, ends: IntArray) -> FloatArray:
     """Return |x_i - x_j|^2 of every edge, shape (m,)."""
     lengths = np.empty(len(ends))
-    edges = max(1, BLOCK_ENTRIES // max(1, points.shape[1]))
-    for first in range(0, len(ends), edges):
-        i, j = ends[first : first + edges].T
+    block_size = max(1, BLOCK_ENTRIES // max(1, points.shape[1]))
+    for first in range(0, len(ends), block_size):
+        i, j = ends[first : first + block_size].T
         difference = points[i] - points[j]
-        lengths[first : first + edges] = (difference * difference).sum(axis=1)
+        lengths[first : first + block_size] = (difference * difference).sum(axis=1)
     return lengths
 
 
@@ -56,7 +69,8 @@ def stretches(view: NetworkView, points: FloatArray) -> FloatArray | None:
     normalised = centred(points)
     if normalised is None:
         return None
-    ((scaled,), _) = normalised
+
+    (scaled,) = normalised.embeddings
     return squared_lengths(scaled, view.ends) / float((scaled * scaled).sum())
 
 
@@ -68,12 +82,16 @@ def mixing_bound(view: NetworkView, points: FloatArray, duals: BudgetDuals) -> f
     normalised = centred(points)
     if normalised is None:
         return None
-    ((scaled,), size) = normalised
+    (scaled,) = normalised.embeddings
+
     # Duals scale as squared lengths. Dividing twice avoids an overflow of the square.
-    scaled_duals = duals.times(1 / size).times(1 / size)
-    maximum = linear_bound(view, squared_lengths(scaled, view.ends), scaled_duals)
-    spread = float((scaled * scaled).sum())
-    return None if maximum is None else upper(maximum / spread, points.size + 8)
+    scaled_duals = duals.times(1 / normalised.scale).times(1 / normalised.scale)
+
+    # lambda_2 <= sum_e rate_e |x_i - x_j|^2 / sum_i |x_i|^2. The numerator is linear in the rates.
+    numerator = linear_bound(view, squared_lengths(scaled, view.ends), scaled_duals)
+    if numerator is None:
+        return None
+    return upper(numerator / float((scaled * scaled).sum()), points.size + 8)
 
 
 def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None:
@@ -86,7 +104,9 @@ def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None
     stretch = stretches(view, points)
     if stretch is None:
         return None
-    cost, usable_stretch = view.cost[view.usable], stretch[view.usable]
+
+    cost = view.cost[view.usable]
+    usable_stretch = stretch[view.usable]
     a = minimax_scale(usable_stretch / cost, 1 / cost)
     maximum = float(((a + usable_stretch / a) / cost).max()) / 2
     return lower(math.sqrt(view.nodes - 1) / maximum, points.size + 16)
@@ -103,7 +123,7 @@ class LagrangianTerms:
     resistance: float
     """sum_e theta_e G_ee at those rates."""
     rate: float
-    """The largest reference rate; G at the rates as given is smaller by it."""
+    """The largest reference rate. Dividing by it converts G to the reference rates as given."""
 
 
 def lagrangian_terms(
@@ -114,41 +134,49 @@ def lagrangian_terms(
     *,
     dense: bool = True,
 ) -> LagrangianTerms | None:
-    """Return the terms at the reference `rate`, from a `dense` inverse or sparse factors.
+    """Return the terms at the reference `rate` (m,), from a `dense` inverse or sparse factors.
 
-    `None` if theta is negative or zero, the points coincide, or the reference is invalid.
+    Returns `None` if the points coincide, the reference is invalid or cannot be factorised, or
+    theta is all zero, has a negative entry, or weighs a forbidden edge.
     """
-    used, stretch = view.usable, stretches(view, points)
-    weight, size = max_magnitude(theta), max_magnitude(rate)
-    if stretch is None or weight is None or size is None:
+    usable = view.usable
+    stretch = stretches(view, points)
+    theta_scale = max_magnitude(theta)
+    rate_scale = max_magnitude(rate)
+    if stretch is None or theta_scale is None or rate_scale is None:
         return None
-    if (theta < 0).any() or theta[~used].any() or not _is_valid_reference(view, rate / size):
+    if (theta < 0).any() or theta[~usable].any():
         return None
-    sensitivity = np.zeros(view.edges)
-    ends, rate = view.ends[used], rate[used] / size
-    weights = theta[used] / weight
+    if not _is_valid_reference(view, rate / rate_scale):
+        return None
+
+    ends = view.ends[usable]
+    scaled_rate = rate[usable] / rate_scale
+    weights = theta[usable] / theta_scale
     weights = weights / weights.sum()
+
+    sensitivity = np.zeros(view.edges)
     if dense:
-        sensitivity[used], resistance = coupling(
-            pseudo_inverse(view.nodes, ends, rate), ends, weights
-        )
+        inverse = pseudo_inverse(view.nodes, ends, scaled_rate)
+        sensitivity[usable], resistance = coupling(inverse, ends, weights)
     elif is_unfactorisable(view.nodes, ends):
         return None
     else:
         try:
-            factors = complex_step_factors(view.nodes, ends, rate, weights)
-            sensitivity[used], resistance = selected_coupling(factors, ends, rate)
+            factors = complex_step_factors(view.nodes, ends, scaled_rate, weights)
+            sensitivity[usable], resistance = selected_coupling(factors, ends, scaled_rate)
         except ArithmeticError:
             return None
-    return LagrangianTerms(stretch, sensitivity, float(weights @ resistance), size)
+
+    return LagrangianTerms(stretch, sensitivity, float(weights @ resistance), rate_scale)
 
 
 def _is_valid_reference(view: NetworkView, rate: FloatArray) -> bool:
-    """Return whether every usable edge has a rate, no other has, and they connect the network."""
-    used = view.usable
-    if (rate[used] <= 0).any() or rate[~used].any():
+    """Return whether exactly the usable edges have positive rates, and connect the network."""
+    usable = view.usable
+    if (rate[usable] <= 0).any() or rate[~usable].any():
         return False
-    return bool(components(view.nodes, view.ends[used]).max() == 0)
+    return bool(components(view.nodes, view.ends[usable]).max() == 0)
 
 
 class UnscaledTerms(NamedTuple):
@@ -171,10 +199,14 @@ def unscaled_terms(
 
 
 def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> float:
-    """Return a lower bound on the messages of every plan that keeps all edges."""
-    b = beta / terms.rate
-    coefficient = ((terms.stretch + b * b * terms.sensitivity) / view.cost)[view.usable]
-    return 2 * b * terms.resistance / float(coefficient.max()) * (1 - INVERSE_ERROR)
+    """Return a lower bound on the messages of every plan that keeps all edges.
+
+    The bound is 2 beta sum_e theta_e G_ee / max_k [(h_k + beta^2 sum_e theta_e G_ek^2) / c_k].
+    """
+    scaled_beta = beta / terms.rate
+    coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
+    max_per_cost = float((coefficient / view.cost)[view.usable].max())
+    return 2 * scaled_beta * terms.resistance / max_per_cost * (1 - INVERSE_ERROR)
 
 
 def gradient_bound(
@@ -182,49 +214,63 @@ def gradient_bound(
 ) -> float | None:
     """Return an upper bound on sqrt(lambda_2 / R_max) of plans that keep all edges.
 
-    At rates scaled so that every R_e <= lambda_2, the linear term of the Lagrangian is at least 2
-    beta sum theta_e G_ee. Within the budgets it is at most `linear_bound`. The ratio of the two
-    bounds the feasible scale.
+    For any rates, sum_k rate_k (h_k + beta^2 sum_e theta_e G_ek^2) is at least the objective times
+    2 beta sum_e theta_e G_ee. Within the budgets, that sum is at most `linear_bound`. Returns
+    `None` if the duals cannot be made feasible.
     """
-    b = beta / terms.rate
-    maximum = linear_bound(view, terms.stretch + b * b * terms.sensitivity, duals)
-    return None if maximum is None else maximum / (2 * b * terms.resistance) * (1 + INVERSE_ERROR)
+    scaled_beta = beta / terms.rate
+    coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
+    maximum = linear_bound(view, coefficient, duals)
+    if maximum is None:
+        return None
+    return maximum / (2 * scaled_beta * terms.resistance) * (1 + INVERSE_ERROR)
 
 
 def foster_gradient_bound(view: NetworkView, points: FloatArray) -> float | None:
     """Return an upper bound on sqrt(lambda_2 / R_max) of every plan, also of those that drop edges.
 
-    With Foster's theorem its square is at most lambda_2 (sum of rates) / (n - 1), and the root of
-    that product at most sum_k lambda_k (a + h_k / a) / 2 for every a > 0. `None` if the points all
-    coincide, or where no limit holds an edge.
+    By Foster's theorem, the squared objective is at most lambda_2 (sum of rates) / (n - 1). The
+    root of this numerator is at most sum_k rate_k (a + h_k / a) / 2 for every a > 0. Returns `None`
+    if the points coincide, or if `linear_bound` finds no bound on that sum.
     """
     stretch = stretches(view, points)
     if stretch is None:
         return None
-    cost, usable_stretch = view.cost[view.usable], stretch[view.usable]
-    a = minimax_scale(usable_stretch / cost, 1 / cost)
+
+    cost = view.cost[view.usable]
+    a = minimax_scale(stretch[view.usable] / cost, 1 / cost)
+
+    # `linear_bound` raises these zero duals until they are feasible.
     maximum = linear_bound(view, (a + stretch / a) / 2, BudgetDuals(0.0, np.zeros(0)))
-    size = points.size + 8 * view.edges + 64
-    return None if maximum is None else upper(maximum / math.sqrt(view.nodes - 1), size)
+    if maximum is None:
+        return None
+    operations = points.size + 8 * view.edges + 64
+    return upper(maximum / math.sqrt(view.nodes - 1), operations)
 
 
 def resistance_bound(view: NetworkView, rate: FloatArray, duals: BudgetDuals) -> float | None:
-    """Return a lower bound on n tr L^+ of every plan within the limits, `None` without one.
+    """Return a lower bound on n tr L^+ of every plan within the limits, or `None` on failure.
 
-    The function is convex and of degree -1: with the gradient -n |L^+ b_k|^2 at any rates, rates
-    lambda have at least R^2 / sum_k lambda_k n |L^+ b_k|^2 (Ghosh, Boyd, Saberi 2008).
+    The function is convex and homogeneous of degree -1. Let it have the value T and the gradient
+    -n |L^+ b_k|^2 at the reference `rate`. Then its value at any rates w is at least
+    T^2 / sum_k w_k n |L^+ b_k|^2 (Ghosh, Boyd, Saberi 2008).
     """
-    used, size = view.usable, max_magnitude(rate)
-    if size is None or not _is_valid_reference(view, rate / size):
+    usable = view.usable
+    ends = view.ends[usable]
+    rate_scale = max_magnitude(rate)
+    if rate_scale is None or not _is_valid_reference(view, rate / rate_scale):
         return None
-    if not resistances_tractable(view.nodes, view.ends[used], rate[used]):
+    if not resistances_tractable(view.nodes, ends, rate[usable]):
         return None
-    coefficient = np.zeros(view.edges)
-    trace, coefficient[used] = trace_sensitivities(view.nodes, view.ends[used], rate[used] / size)
+
+    sensitivity = np.zeros(view.edges)
+    trace, sensitivity[usable] = trace_sensitivities(view.nodes, ends, rate[usable] / rate_scale)
+
     # The relative sensitivity has the unit 1 / rate, so the duals are rescaled with the rates.
-    value, coefficient = view.nodes * trace, coefficient / trace
-    maximum = linear_bound(view, coefficient, duals.times(size))
-    return None if maximum is None or maximum <= 0 else value / maximum * (1 - INVERSE_ERROR)
+    maximum = linear_bound(view, sensitivity / trace, duals.times(rate_scale))
+    if maximum is None or maximum <= 0:
+        return None
+    return view.nodes * trace / maximum * (1 - INVERSE_ERROR)
 
 
 def radius_bound(
@@ -232,32 +278,45 @@ def radius_bound(
 ) -> float | None:
     """Return a lower bound on the spectral radius of I - L(w) - 11^T / n over the weights w.
 
-    With Z = P P^T - N N^T, both centred, radius * (tr P P^T + tr N N^T) >= <Z, I - L(w)>. For
-    Markov chains, `node_dual` holds the duals of L_ii <= 1. For free weights it is empty, and the
-    residual is bounded by |w_e| <= 1 + 1 / n, which any radius of at most 1 implies.
+    P and N are the centred embeddings `positive` and `negative`. With Z = P P^T - N N^T,
+
+        radius * (tr P P^T + tr N N^T) >= <Z, I - L(w)> = tr Z - sum_e w_e b_e^T Z b_e.
+
+    For Markov chains, `node_dual` (n,) holds the duals of L_ii <= 1, which bound the last sum. For
+    unrestricted weights it is empty. Returns `None` for embeddings of the wrong shape or scale.
     """
     # A matrix without positive or without negative eigenvalues leaves no columns on that side.
-    sides = [part if part.size else np.zeros((view.nodes, 1)) for part in (positive, negative)]
-    if any(len(part) != view.nodes for part in sides):
+    sides = [side if side.size else np.zeros((view.nodes, 1)) for side in (positive, negative)]
+    if any(len(side) != view.nodes for side in sides):
         return None
-    if (normalised := centred(*sides)) is None:
+    normalised = centred(*sides)
+    if normalised is None:
         return None
-    (plus, minus), size = normalised
-    plus_trace, minus_trace = float((plus * plus).sum()), float((minus * minus).sum())
+
+    plus, minus = normalised.embeddings
+    plus_trace = float((plus * plus).sum())
+    minus_trace = float((minus * minus).sum())
     coefficient = squared_lengths(plus, view.ends) - squared_lengths(minus, view.ends)
     coefficient = np.where(view.usable, coefficient, 0.0)
+
+    # Bound sum_e w_e coefficient_e from above.
     if len(node_dual):
-        feasible_dual = np.maximum(node_dual / size / size, 0.0)
+        # Raise the duals until y_i + y_j >= coefficient_e on every edge.
+        feasible_dual = np.maximum(node_dual / normalised.scale / normalised.scale, 0.0)
         i, j = view.ends.T
         np.maximum.at(feasible_dual, i, coefficient - feasible_dual[j])
         dual_value = float(feasible_dual.sum())
     else:
+        # A radius of at most 1 implies |w_e| <= 1 + 1 / n.
         dual_value = float(np.abs(coefficient).sum()) * (1 + 1 / view.nodes)
+
     radius = (plus_trace - minus_trace - dual_value) / (plus_trace + minus_trace)
     radius = max(lower(radius, positive.size + negative.size + view.edges), 0.0)
     if view.min_eigenvalue is None:
         return radius
-    # No weights have lambda_2 / lambda_max above (1 - r) / (1 + r), and lambda_max <= 1 - limit.
+
+    # No weights have lambda_2 / lambda_max above (1 - radius) / (1 + radius), and the limit on the
+    # eigenvalues of I - L means lambda_max <= 1 - min_eigenvalue.
     spectral_gap = (1 - view.min_eigenvalue) * (1 - radius) / (1 + radius)
     return max(radius, 1 - upper(spectral_gap, 4 * view.nodes))
 
@@ -277,12 +336,15 @@ def minimax_scale(falling: FloatArray, rising: FloatArray) -> float:
     left, right = high - golden * (high - low), low + golden * (high - low)
     at_left, at_right = loss(left), loss(right)
     for _ in range(GOLDEN_SECTION_STEPS):
+        # Cut off the interval beyond the worse inner point, and reuse the better one.
         if at_left < at_right:
-            high, right, at_right = right, left, at_left
+            high = right
+            right, at_right = left, at_left
             left = high - golden * (high - low)
             at_left = loss(left)
         else:
-            low, left, at_left = left, right, at_right
+            low = left
+            left, at_left = right, at_right
             right = low + golden * (high - low)
             at_right = loss(right)
     return math.exp((low + high) / 2)

@@ -4,6 +4,10 @@ A selection has all mandatory edges (those with a minimum rate) and at most k ot
 maximum rate. For any centred embedding x, lambda_2 <= sum_e rate_e |x_i - x_j|^2 / sum_i |x_i|^2
 over the selected edges. A leaf is thus bounded by the terms of its included edges, plus the largest
 terms of as many undecided edges as it may still select.
+
+The graph has n nodes and m edges, and lambda_2 is the second smallest eigenvalue of its Laplacian.
+An embedding gives each node i a point x_i. `tree_bound` replays the branching decisions, and
+returns the largest bound of any leaf.
 """
 
 from dataclasses import dataclass
@@ -16,7 +20,10 @@ from planner.models.gossip_rates.proofs import bounds
 from planner.models.gossip_rates.proofs.certificate import CasesCertificate
 from planner.models.gossip_rates.view import NetworkView
 
-LEAF, NO_EMBEDDING = -1, -1
+LEAF = -1
+"""Marks a leaf in `BranchTree.branch`."""
+NO_EMBEDDING = -1
+"""Marks an infeasible leaf or an inner node in `BranchTree.place`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,26 +57,31 @@ class Subproblem:
 def root_subproblem(view: NetworkView) -> Subproblem:
     """Return the root, which includes the mandatory edges and excludes the forbidden ones."""
     assert view.max_edges is not None, "choices have a number of edges"
-    return Subproblem((view.min_rate > 0) & view.usable, ~view.usable, view.max_edges)
+    is_mandatory = (view.min_rate > 0) & view.usable
+    return Subproblem(included=is_mandatory, excluded=~view.usable, count=view.max_edges)
 
 
 def is_infeasible(view: NetworkView, subproblem: Subproblem) -> bool:
     """Return whether no selection within the subproblem connects the network."""
     if subproblem.count < 0 or component_count(view.nodes, view.ends[~subproblem.excluded]) > 1:
         return True
-    return component_count(view.nodes, view.ends[subproblem.included]) - 1 > subproblem.count
+
+    edges_needed = component_count(view.nodes, view.ends[subproblem.included]) - 1
+    return edges_needed > subproblem.count
 
 
 def component_count(nodes: int, ends: IntArray) -> int:
     """Count connected components by union-find, which beats SciPy on small graphs."""
-    parent, count = list(range(nodes)), nodes
+    parent = list(range(nodes))
+    count = nodes
     for i, j in ends.tolist():
         while parent[i] != i:
             i = parent[i]
         while parent[j] != j:
             j = parent[j]
         if i != j:
-            parent[i], count = j, count - 1
+            parent[i] = j
+            count -= 1
     return count
 
 
@@ -85,19 +97,19 @@ def edge_contributions(view: NetworkView, points: FloatArray) -> FloatArray | No
 def subproblem_bound(subproblem: Subproblem, contribution: FloatArray, size: int) -> float:
     """Return an upper bound on lambda_2 of every selection within a subproblem.
 
-    `size`, the number of coordinates of the embedding, sets the rounding margin.
+    `contribution` (m,) comes from `edge_contributions`. `size`, the number of coordinates of the
+    embedding, sets the rounding margin.
     """
+    # At best, the selection adds the `count` undecided edges that contribute most.
     optional = contribution[subproblem.undecided]
-    if 0 < subproblem.count < len(optional):
-        optional = np.partition(optional, len(optional) - subproblem.count)[
-            len(optional) - subproblem.count :
-        ]
-    elif subproblem.count <= 0:
+    if subproblem.count <= 0:
         optional = optional[:0]
-    return upper(
-        float(contribution[subproblem.included].sum() + optional.sum()),
-        len(contribution) + size + 16,
-    )
+    elif subproblem.count < len(optional):
+        left_out = len(optional) - subproblem.count
+        optional = np.partition(optional, left_out)[left_out:]
+
+    bound = float(contribution[subproblem.included].sum() + optional.sum())
+    return upper(bound, len(contribution) + size + 16)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,11 +130,15 @@ def tree_bound(view: NetworkView, tree: BranchTree) -> float | None:
         return None
     embeddings = tree.points.reshape(-1, view.nodes, tree.points.shape[-1])
     contributions = [edge_contributions(view, embedding) for embedding in embeddings]
-    stack, bound = [root_subproblem(view)], 0.0
+
+    # The stack holds the subproblems that the rest of the tree still has to cover.
+    stack = [root_subproblem(view)]
+    bound = 0.0
     for edge, index in zip(tree.branch.tolist(), tree.place.tolist(), strict=True):
         if not stack:
             return None
         subproblem = stack.pop()
+
         if edge != LEAF:
             if not 0 <= edge < view.edges or not subproblem.undecided[edge]:
                 return None
@@ -135,6 +151,7 @@ def tree_bound(view: NetworkView, tree: BranchTree) -> float | None:
             if contribution is None:
                 return None
             bound = max(bound, subproblem_bound(subproblem, contribution, embeddings[index].size))
+
     return None if stack else bound
 
 

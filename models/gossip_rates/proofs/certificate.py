@@ -3,6 +3,19 @@
 The graph has n nodes and m edges with incidence vectors b_e (the columns of B) and costs c_e. L is
 its Laplacian weighted by the rates, and lambda_2 the algebraic connectivity. Fields named `*_price`
 are dual variables. `proofs.check` recomputes the bounds.
+
+| certificate            | proves                                                            |
+|------------------------|-------------------------------------------------------------------|
+| `EmbeddingCertificate` | a bound on lambda_2, and from it on the accelerated objectives    |
+| `MessagesCertificate`  | a bound on `fewest_messages` or `gradient_rate`, with all edges   |
+| `SubgraphCertificate`  | the same bound, without some edges                                |
+| `ReferenceCertificate` | a bound on the total effective resistance                         |
+| `RadiusCertificate`    | a bound on the convergence factor of synchronous averaging        |
+| `CasesCertificate`     | a bound on lambda_2 of a selection of edges, by branch and bound  |
+| `TreesCertificate`     | the same bound, if the selection must be a spanning tree          |
+| `LeastCertificate`     | infeasibility: the minimum rates exceed a budget                  |
+| `PiecesCertificate`    | infeasibility: the network is disconnected                        |
+| `FewEdgesCertificate`  | infeasibility: too few edges may be selected                      |
 """
 
 from typing import Literal
@@ -64,12 +77,12 @@ class MessagesCertificate(DualCertificate):
     """
 
     kind: Literal["messages"] = "messages"
-    points: FloatTable
+    points: FloatTable  # The embedding of the nodes, shape (n, r).
     theta: Floats
     """Weight of each edge, shape (m,)."""
     reference: Floats
     """Rates at which G is taken, shape (m,)."""
-    beta: float
+    beta: float  # Weighs the resistance constraints against the eigenvalue constraint.
     inverse: Literal["whole", "selected"] = "whole"
     """How G is computed: from all of L^+, or from sparse factors, with a larger rounding margin."""
 
@@ -80,7 +93,8 @@ class SubgraphCertificate(MessagesCertificate):
     kind: Literal["subgraph"] = "subgraph"  # type: ignore[assignment]
     dropped: Integers
 
-    _is_transferable = False  # It would still hold after a dropped link has become fast.
+    # A warm start must not reuse it: it would still verify after a dropped link has become fast.
+    _is_transferable = False
 
 
 class ReferenceCertificate(DualCertificate):
@@ -109,8 +123,8 @@ class RadiusCertificate(Certificate):
 
     kind: Literal["radius"] = "radius"
     value: float
-    positive: FloatTable
-    negative: FloatTable
+    positive: FloatTable  # P, with one row per node.
+    negative: FloatTable  # N, with one row per node.
     node_price: Floats = Field(default=NO_DUALS, validate_default=True)
 
 

@@ -1,4 +1,12 @@
-"""Certificate verification: validates a dual solution and recomputes the bound that it claims."""
+"""Certificate verification: validates a dual solution and recomputes the bound that it claims.
+
+A certificate either proves that an instance is infeasible, or bounds its objective. For a bound,
+this module checks that the kind of certificate suits the objective, and that its arrays have valid
+shapes and signs. It then recomputes the bound and compares it with the claimed `value`.
+
+Some bounds hold only for plans that keep a certain set of edges; this set is the bound's scope.
+A certificate's fields named `*_price` are the dual variables of the budget constraints.
+"""
 
 import itertools
 import math
@@ -77,6 +85,7 @@ def check_certificate(instance: GossipRates, certificate: GossipCertificate) -> 
         return check_min_rates(instance, certificate)
     if isinstance(certificate, TreesCertificate):
         return check_trees(view, certificate)
+
     value = bound_of(view, certificate)
     if value is None and is_off_scale(view.nodes, certificate):
         where = "points that coincide, or whose squares underflow or overflow"
@@ -84,15 +93,19 @@ def check_certificate(instance: GossipRates, certificate: GossipCertificate) -> 
     if value is None:
         where = f"`{certificate.kind}` proves nothing about `{view.objective}` here"
         return refused("certificate-kind", where)
+
     violations = []
     if not math.isclose(certificate.value, value, rel_tol=VALUE_TOLERANCE, abs_tol=0.0):
         where = f"value: claimed {certificate.value!r}, recomputed {value!r}"
         violations.append(
             Violation(code="certificate-value", constraint="certificate", where=where)
         )
-    scope = EVERY_EDGE if isinstance(certificate, MessagesCertificate) else None
+
+    scope = None
     if isinstance(certificate, SubgraphCertificate):
         scope = edge_scope(instance, subgraph(view, certificate.dropped).usable)
+    elif isinstance(certificate, MessagesCertificate):
+        scope = EVERY_EDGE
     return CheckedBound(bounds={view.objective: value}, scope=scope, violations=tuple(violations))
 
 
@@ -117,7 +130,11 @@ def bound_of(view: NetworkView, certificate: GossipCertificate) -> float | None:
 
 def with_bound(view: NetworkView, certificate: C | None) -> C | None:
     """Return the certificate with `value` set to the bound that it proves, or `None`."""
-    if certificate is None or (value := bound_of(view, certificate)) is None:
+    if certificate is None:
+        return None
+
+    value = bound_of(view, certificate)
+    if value is None:
         return None
     return cast("C", certificate.model_copy(update={"value": value}))
 
@@ -125,80 +142,108 @@ def with_bound(view: NetworkView, certificate: C | None) -> C | None:
 def duals_of(view: NetworkView, proof: DualCertificate) -> BudgetDuals | None:
     """Return the budget duals of a certificate; `None` if a sign, scale or shape is invalid."""
     by_node = (proof.node_price, proof.clock_price, proof.nic_price)
-    duals = (*by_node, proof.set_price)
-    if min(proof.total_price, proof.count_price) < 0 or any((dual < 0).any() for dual in duals):
+    arrays = (*by_node, proof.set_price)
+    if min(proof.total_price, proof.count_price) < 0 or any((dual < 0).any() for dual in arrays):
         return None
+
+    # Extreme values could underflow or overflow in the bound.
     scalars = np.array([proof.total_price, proof.count_price])
-    if not all(keeps_digits(dual) for dual in (scalars, *duals)):
+    if not all(keeps_digits(dual) for dual in (scalars, *arrays)):
         return None
+
     if any(len(dual) not in (0, view.nodes) for dual in by_node):
         return None
-    if (sets := _odd_sets(view, proof)) is None:
+    sets = _odd_sets(view, proof)
+    if sets is None:
         return None
-    clock = proof.clock_price if len(proof.clock_price) else None
-    nic = proof.nic_price if len(proof.nic_price) else None
-    return BudgetDuals(proof.total_price, proof.node_price, sets, proof.count_price, clock, nic)
+
+    return BudgetDuals(
+        total=proof.total_price,
+        node=proof.node_price,
+        sets=sets,
+        count=proof.count_price,
+        clock=proof.clock_price if len(proof.clock_price) else None,
+        nic=proof.nic_price if len(proof.nic_price) else None,
+    )
 
 
 def _odd_sets(
     view: NetworkView, proof: DualCertificate
 ) -> tuple[tuple[IntArray, float], ...] | None:
-    """Return the odd sets with their duals; `None` if malformed, or if rounds are not required."""
+    """Return the nodes and the dual of each odd-set constraint, or `None` if they are invalid."""
     if not len(proof.set_price):
         return ()
-    start, node = proof.set_start, proof.set_node
-    if not view.is_matching or len(start) != len(proof.set_price) + 1 or start[-1] != len(node):
+    # Edmonds' odd-set constraints hold only if the exchanges run in rounds of matchings.
+    if not view.is_matching:
         return None
-    sets = [np.unique(node[a:b]) for a, b in itertools.pairwise(start.tolist())]
+
+    start, nodes = proof.set_start, proof.set_node
+    if len(start) != len(proof.set_price) + 1 or start[-1] != len(nodes):
+        return None
+
+    sets = [np.unique(nodes[begin:end]) for begin, end in itertools.pairwise(start.tolist())]
     if any(len(members) % 2 == 0 for members in sets):
         return None
     return tuple(zip(sets, proof.set_price.tolist(), strict=True))
 
 
 def _embedding(view: NetworkView, proof: EmbeddingCertificate) -> float | None:
+    """Return the bound that an embedding of the nodes proves, for plans with any set of edges."""
     duals = duals_of(view, proof)
     if duals is None or len(proof.points) != view.nodes:
         return None
+
     if view.objective in ("fastest_mixing", "edge_selection"):
         return mixing_bound(view, proof.points, duals)
     if view.objective == "gradient_rate":
         return foster_gradient_bound(view, proof.points)
-    return (
-        foster_messages_bound(view, proof.points) if view.objective == "fewest_messages" else None
-    )
+    if view.objective == "fewest_messages":
+        return foster_messages_bound(view, proof.points)
+    return None
 
 
 def _messages(view: NetworkView, proof: MessagesCertificate) -> float | None:
+    """Return the Lagrangian bound of accelerated gossip, for plans that keep every usable edge."""
     shapes_match = proof.theta.shape == proof.reference.shape == (view.edges,)
     duals = duals_of(view, proof)
     if not shapes_match or duals is None or len(proof.points) != view.nodes:
         return None
+
     dense = proof.inverse == "whole"
     terms = lagrangian_terms(view, proof.points, proof.theta, proof.reference, dense=dense)
     if terms is None or not (proof.beta > 0 and terms.resistance > 0):
         return None
-    arguments = (view, terms, proof.beta)
+
     if view.objective == "gradient_rate":
-        return gradient_bound(*arguments, duals)
-    return messages_bound(*arguments) if view.objective == "fewest_messages" else None
+        return gradient_bound(view, terms, proof.beta, duals)
+    if view.objective == "fewest_messages":
+        return messages_bound(view, terms, proof.beta)
+    return None
 
 
 def _subgraph(view: NetworkView, proof: SubgraphCertificate) -> float | None:
+    """Return the bound of `_messages` without the dropped edges, which must have no `min_rate`."""
     may_drop = np.isin(proof.dropped, np.flatnonzero(view.min_rate == 0)).all()
     return _messages(subgraph(view, proof.dropped), proof) if may_drop else None
 
 
 def _reference(view: NetworkView, proof: ReferenceCertificate) -> float | None:
+    """Return the bound on the total resistance, from its gradient at the reference rates."""
     duals = duals_of(view, proof)
-    fits = duals is not None and proof.reference.shape == (view.edges,)
-    if not fits or duals is None or view.objective != "total_resistance":
+    if duals is None or proof.reference.shape != (view.edges,):
+        return None
+    if view.objective != "total_resistance":
         return None
     return resistance_bound(view, proof.reference, duals)
 
 
 def _radius(view: NetworkView, proof: RadiusCertificate) -> float | None:
-    if view.objective not in SYNCHRONOUS or len(proof.node_price) not in (0, view.nodes):
+    """Return the bound on the convergence factor of synchronous averaging."""
+    if view.objective not in SYNCHRONOUS:
         return None
-    if (view.objective == "fmmc") != bool(len(proof.node_price)):
+
+    # Only a Markov chain limits the sum of the weights at each node, and so has node duals.
+    expected_duals = view.nodes if view.objective == "fmmc" else 0
+    if len(proof.node_price) != expected_duals:
         return None
     return radius_bound(view, proof.positive, proof.negative, proof.node_price)

@@ -1,8 +1,16 @@
 """LP duality bound on a linear function of the edge rates, subject to the budget constraints.
 
-The constraints A rate <= b limit the total cost, each node's concurrency, NIC and clock, odd sets
-and the number of edges. For duals y >= 0, c^T rate <= b^T y + (c - A^T y)^T rate, and the last term
-is maximised edge by edge between the minimum and maximum rate.
+The network has n nodes and m edges. Its budget constraints A rate <= b limit:
+
+- the total cost of all exchanges;
+- each node's concurrency, the sum of rate * duration over its edges;
+- each node's NIC utilisation, and its clock, the rate at which it calls a peer;
+- the concurrent exchanges within an odd set S of nodes, to (|S| - 1) / 2 in rounds of matchings;
+- the number of selected edges, relaxed to the sum of rate / max_rate.
+
+For duals y >= 0, c^T rate <= b^T y + (c - A^T y)^T rate. Here A^T y is the dual cost of each edge,
+and c - A^T y its reduced cost. The last term is maximised edge by edge between the minimum and
+maximum rate.
 """
 
 from dataclasses import dataclass
@@ -72,48 +80,44 @@ def linear_bound(view: NetworkView, coefficient: FloatArray, duals: BudgetDuals)
     restored in up to four ways: by raising the node, total or clock duals, or by scaling all duals.
     The tightest result is returned, or `None` if no repair applies.
     """
+    # Multiplying by 1 sets negative and negligible duals to zero.
     dual_cost, dual_value = dual_terms(view, duals.times(1.0))
+    reduced_cost = coefficient - dual_cost
     uncapped = (view.max_rate == NO_LIMIT) & (coefficient > 0)
+    deficit = np.maximum(reduced_cost, 0.0)[uncapped]
     bounds = []
+
     if view.concurrency is not None:
+        # Raise the concurrency dual at one end of each edge that has a deficit.
         increase = np.zeros(view.nodes)
-        deficit = (np.maximum(coefficient - dual_cost, 0.0) / view.duration)[uncapped]
-        np.maximum.at(increase, _tighter_end(view, view.concurrency)[uncapped], deficit)
-        added = view.duration * increase[view.ends].sum(axis=1)
-        bounds.append(
-            _dual_objective(
-                view,
-                coefficient - dual_cost - added,
-                dual_value + float(view.concurrency @ increase),
-            )
-        )
+        raised_end = _tighter_end(view, view.concurrency)[uncapped]
+        np.maximum.at(increase, raised_end, deficit / view.duration[uncapped])
+        added_cost = view.duration * increase[view.ends].sum(axis=1)
+        added_value = float(view.concurrency @ increase)
+        bounds.append(_dual_objective(view, reduced_cost - added_cost, dual_value + added_value))
+
     if view.total is not None:
-        raised = float(
-            (np.maximum(coefficient - dual_cost, 0.0) / view.cost)[uncapped].max(initial=0.0)
-        )
-        bounds.append(
-            _dual_objective(
-                view, coefficient - dual_cost - raised * view.cost, dual_value + raised * view.total
-            )
-        )
+        # Raise the dual of the total cost by the largest deficit per unit of cost.
+        total_increase = float((deficit / view.cost[uncapped]).max(initial=0.0))
+        added_cost = total_increase * view.cost
+        added_value = total_increase * view.total
+        bounds.append(_dual_objective(view, reduced_cost - added_cost, dual_value + added_value))
+
     if view.clock is not None:
-        # Either end may initiate a call, so both duals must cover the deficit.
+        # Either end may initiate a call, so both clock duals must cover the deficit.
         increase = np.zeros(view.nodes)
-        deficit = np.repeat(np.maximum(coefficient - dual_cost, 0.0)[uncapped], 2)
-        np.maximum.at(increase, view.ends[uncapped].ravel(), deficit)
-        added = increase[view.ends].min(axis=1)
-        bounds.append(
-            _dual_objective(
-                view, coefficient - dual_cost - added, dual_value + float(view.clock @ increase)
-            )
-        )
+        np.maximum.at(increase, view.ends[uncapped].ravel(), np.repeat(deficit, 2))
+        added_cost = increase[view.ends].min(axis=1)
+        added_value = float(view.clock @ increase)
+        bounds.append(_dual_objective(view, reduced_cost - added_cost, dual_value + added_value))
+
     if (dual_cost[uncapped] > 0).all():
-        raised = (
-            max(1.0, float((coefficient[uncapped] / dual_cost[uncapped]).max()))
-            if uncapped.any()
-            else 1.0
-        )
-        bounds.append(_dual_objective(view, coefficient - raised * dual_cost, raised * dual_value))
+        # Scale all duals up until the dual costs cover the coefficients.
+        factor = 1.0
+        if uncapped.any():
+            factor = max(1.0, float((coefficient[uncapped] / dual_cost[uncapped]).max()))
+        bounds.append(_dual_objective(view, coefficient - factor * dual_cost, factor * dual_value))
+
     return min(bounds) if bounds else None
 
 
@@ -128,34 +132,48 @@ def _tighter_end(view: NetworkView, concurrency: FloatArray) -> IntArray:
 
 
 def _dual_objective(view: NetworkView, reduced_cost: FloatArray, dual_value: float) -> float:
-    """Return b^T y plus the terms of the edges' own rate limits, rounded up."""
-    cap = np.where(view.max_rate == NO_LIMIT, 0.0, view.max_rate)
-    extra = np.where(reduced_cost > 0, reduced_cost * cap, reduced_cost * view.min_rate)
-    size = dual_value + float(np.abs(extra).sum())
-    return dual_value + float(extra.sum()) + upper(size, 8 * view.edges + 64) - size
+    """Return b^T y plus the maximum of reduced_cost^T rate within the rate limits, rounded up."""
+    # After a repair, an edge without a maximum rate has no positive reduced cost beyond rounding.
+    max_rate = np.where(view.max_rate == NO_LIMIT, 0.0, view.max_rate)
+    edge_terms = np.where(reduced_cost > 0, reduced_cost * max_rate, reduced_cost * view.min_rate)
+
+    # Terms may cancel, so the rounding margin is relative to the sum of their magnitudes.
+    magnitude = dual_value + float(np.abs(edge_terms).sum())
+    operations = 8 * view.edges + 64
+    return dual_value + float(edge_terms.sum()) + upper(magnitude, operations) - magnitude
 
 
 def dual_terms(view: NetworkView, duals: BudgetDuals) -> tuple[FloatArray, float]:
     """Return A^T y, the dual cost of each edge, shape (m,), and b^T y."""
-    dual_cost, dual_value = np.zeros(view.edges), 0.0
+    dual_cost = np.zeros(view.edges)
+    dual_value = 0.0
     if view.total is not None:
-        dual_cost, dual_value = duals.total * view.cost, duals.total * view.total
+        dual_cost = duals.total * view.cost
+        dual_value = duals.total * view.total
+
     if view.concurrency is not None and len(duals.node):
         dual_cost = dual_cost + view.duration * duals.node[view.ends].sum(axis=1)
         dual_value += float(view.concurrency @ duals.node)
+
     if view.clock is not None and duals.clock is not None:
         # Either end may initiate a call, so only the smaller dual is certain to apply.
         dual_cost = dual_cost + duals.clock[view.ends].min(axis=1)
         dual_value += float(view.clock @ duals.clock)
+
     if view.nic_time is not None and duals.nic is not None:
         dual_cost = dual_cost + (view.nic_time * duals.nic)[view.ends].sum(axis=1)
         dual_value += float(duals.nic.sum())
+
     if view.max_edges is not None:
-        optional = (view.min_rate <= 0) & view.usable
-        dual_cost = dual_cost + duals.count * optional / np.where(optional, view.max_rate, 1.0)
+        # Only edges without a minimum rate count towards the limit.
+        is_optional = (view.min_rate <= 0) & view.usable
+        edge_dual = np.where(is_optional, duals.count, 0.0)
+        dual_cost = dual_cost + edge_dual / np.where(is_optional, view.max_rate, 1.0)
         dual_value += duals.count * view.max_edges
+
     for nodes, dual in duals.sets:
-        inside = np.isin(view.ends, nodes).all(axis=1)
-        dual_cost = dual_cost + dual * view.duration * inside
+        is_inside = np.isin(view.ends, nodes).all(axis=1)
+        dual_cost = dual_cost + np.where(is_inside, dual * view.duration, 0.0)
         dual_value += dual * (len(nodes) - 1) / 2
+
     return dual_cost, dual_value

@@ -1,7 +1,14 @@
 """Infeasibility checks: a disconnecting cut, minimum rates over a budget, or too few edges.
 
-Each `check_*` function verifies one witness, and its `*_reason` function tells the user what to
-change.
+A plan gives each of the m edges an exchange rate, and the edges in use must connect all n workers.
+Three kinds of certificate show that no such plan exists:
+
+- `PiecesCertificate`: no available edge leaves a set of workers.
+- `LeastCertificate`: the edges' minimum rates alone exceed a budget.
+- `FewEdgesCertificate`: connecting the workers needs more edges than may be selected.
+
+Each `check_*` function verifies one of them, and its `*_reason` function tells the user what to
+change. `COMBINATORIAL` is the relative tolerance for rounding errors.
 """
 
 import numpy as np
@@ -29,14 +36,19 @@ REASONS = {
 
 MAX_COMPONENTS_SHOWN = 5
 MAX_NODES_SHOWN = 8
+SATURATED_BUDGET_FIX = (
+    ", or lower a `min_rate` that leaves no budget for the other edges of its worker or of the "
+    "network"
+)
 
 
 def check_disconnected(instance: GossipRates, proof: PiecesCertificate) -> CheckedBound:
     """Verify that no available edge crosses the cut of the certificate."""
     view = instance.view
-    inside = np.zeros(view.nodes, dtype=bool)
     if len(proof.side) and (proof.side.min() < 0 or proof.side.max() >= view.nodes):
         return refused("certificate-shape", "`side` names nodes that do not exist")
+
+    inside = np.zeros(view.nodes, dtype=bool)
     inside[proof.side] = True
     crossing = available_edges(view) & (inside[view.ends[:, 0]] != inside[view.ends[:, 1]])
     if crossing.any() or inside.all() or not inside.any():
@@ -46,33 +58,38 @@ def check_disconnected(instance: GossipRates, proof: PiecesCertificate) -> Check
 
 def disconnected_reason(instance: GossipRates) -> Reason:
     """Return the reason for a disconnected network, naming its components."""
-    view, names = instance.view, instance.topology.names()
-    running = available_edges(view)
-    label = components(view.nodes, view.ends[running])
-    pieces = []
-    for component in range(min(int(label.max()) + 1, MAX_COMPONENTS_SHOWN)):
-        nodes = np.flatnonzero(label == component)
-        listed = ", ".join(names[int(node)] for node in nodes[:MAX_NODES_SHOWN])
-        pieces.append(f"{{{listed}{', ...' if len(nodes) > MAX_NODES_SHOWN else ''}}}")
-    more = " and more" if label.max() >= MAX_COMPONENTS_SHOWN else ""
+    view = instance.view
+    is_available = available_edges(view)
+    label = components(view.nodes, view.ends[is_available])
+    component_count = int(label.max()) + 1
+
+    shown = []
+    for component in range(min(component_count, MAX_COMPONENTS_SHOWN)):
+        members = _node_names(instance, np.flatnonzero(label == component))
+        shown.append(f"{{{members}}}")
+    more = " and more" if component_count > MAX_COMPONENTS_SHOWN else ""
+
+    message = (
+        f"no usable edge connects {' with '.join(shown)}{more}. "
+        "Add an edge between them, or allow one that `max_rate: 0` forbids"
+    )
+    if (is_available != view.usable).any():
+        message += SATURATED_BUDGET_FIX
     return Reason(
         code="network-in-pieces",
         constraint="topology.edges",
-        where=" | ".join(pieces),
-        message=(
-            (
-                f"no usable edge connects {' with '.join(pieces)}{more}. "
-                "Add an edge between them, or allow one that `max_rate: 0` forbids"
-            )
-            + ("" if (running == view.usable).all() else SATURATED_BUDGET_FIX)
-        ),
+        where=" | ".join(shown),
+        message=message,
     )
 
 
-SATURATED_BUDGET_FIX = (
-    ", or lower a `min_rate` that leaves no budget for the other edges of its worker or of the "
-    "network"
-)
+def _node_names(instance: GossipRates, nodes: IntArray) -> str:
+    """Return the names of the first nodes, followed by an ellipsis if there are more."""
+    names = instance.topology.names()
+    text = ", ".join(names[int(node)] for node in nodes[:MAX_NODES_SHOWN])
+    if len(nodes) > MAX_NODES_SHOWN:
+        text += ", ..."
+    return text
 
 
 def available_edges(view: NetworkView) -> np.ndarray:
@@ -81,83 +98,104 @@ def available_edges(view: NetworkView) -> np.ndarray:
     An edge without a minimum rate is unavailable if the minimum rates of other edges exhaust the
     total budget, or that of one of its workers.
     """
-    running = view.usable & (view.min_rate > 0)
-    share, total = min_rate_loads(view)
-    if total is not None and total >= 1 - COMBINATORIAL:
-        return running
-    has_capacity = (share < 1 - COMBINATORIAL)[view.ends].all(axis=1)
-    return running | (view.usable & has_capacity)
+    is_mandatory = view.usable & (view.min_rate > 0)
+    node_utilisation, total_utilisation = min_rate_loads(view)
+    if total_utilisation is not None and total_utilisation >= 1 - COMBINATORIAL:
+        return is_mandatory
+
+    has_capacity = (node_utilisation < 1 - COMBINATORIAL)[view.ends].all(axis=1)
+    return is_mandatory | (view.usable & has_capacity)
 
 
 def min_rate_loads(view: NetworkView) -> tuple[FloatArray, float | None]:
-    """Return the share of each node's time that the minimum rates take, and of the total cost."""
-    busy = node_loads(view, view.min_rate)
-    share = np.zeros(view.nodes) if view.concurrency is None else busy / view.concurrency
+    """Return the utilisation of each node, (n,), and of the total budget, at the minimum rates.
+
+    A node's utilisation is that of its concurrency limit or of its NIC, whichever is higher. The
+    second value is `None` without a total budget.
+    """
+    exchanges = node_loads(view, view.min_rate)
+    utilisation = np.zeros(view.nodes) if view.concurrency is None else exchanges / view.concurrency
     total = None if view.total is None else float(view.cost @ view.min_rate) / view.total
-    return np.maximum(share, nic_loads(view, view.min_rate)), total
+    return np.maximum(utilisation, nic_loads(view, view.min_rate)), total
 
 
 def exchanges_within(view: NetworkView, members: IntArray) -> float:
-    """Return how many exchanges the minimum rates ask for at a time among some nodes."""
+    """Return the mean number of concurrent exchanges among some nodes, at the minimum rates."""
     inside = np.isin(view.ends, members).all(axis=1)
     return float((view.min_rate * view.duration)[inside].sum())
 
 
 def min_rates_reason(instance: GossipRates, proof: LeastCertificate) -> Reason:
     """Return why the minimum rates leave no plan, naming the limit."""
-    view, names = instance.view, instance.topology.names()
+    view = instance.view
+    names = instance.topology.names()
+    node = proof.node
+
     if len(proof.members):
         count = len(proof.members)
-        more = ", ..." if count > MAX_NODES_SHOWN else ""
-        where = ", ".join(names[int(node)] for node in proof.members[:MAX_NODES_SHOWN]) + more
-        asked, given = exchanges_within(view, proof.members), (count - 1) / 2
-        field, what = "budget.matching", f"a round allows at most {given:g}"
-        asks = f"{asked:.6g} exchanges at a time among these {count} workers"
-    elif proof.node is not None and (load := nic_loads(view, view.min_rate)[proof.node]) > 1:
-        where, field, what = f"node {names[proof.node]}", "nic_rate", "the limit is 1"
-        asks = f"a utilisation of {load:.6g} of this worker's NIC"
-    elif proof.node is not None and view.concurrency is not None:
-        where = f"node {names[proof.node]}"
+        exchanges = exchanges_within(view, proof.members)
+        where = _node_names(instance, proof.members)
+        field = "budget.matching"
+        demand = f"{exchanges:.6g} exchanges at a time among these {count} workers"
+        limit = f"a round allows at most {(count - 1) / 2:g}"
+    elif node is not None and nic_loads(view, view.min_rate)[node] > 1:
+        where = f"node {names[node]}"
+        field = "nic_rate"
+        demand = f"a utilisation of {nic_loads(view, view.min_rate)[node]:.6g} of this worker's NIC"
+        limit = "the limit is 1"
+    elif node is not None and view.concurrency is not None:
+        where = f"node {names[node]}"
         field = "budget.matching" if view.is_matching else "budget.node"
-        what = f"the worker's limit is {view.concurrency[proof.node]:g}"
-        asks = (
-            f"{node_loads(view, view.min_rate)[proof.node]:.6g} exchanges at a time of this worker"
-        )
+        demand = f"{node_loads(view, view.min_rate)[node]:.6g} exchanges at a time of this worker"
+        limit = f"the worker's limit is {view.concurrency[node]:g}"
     else:
-        where, field, what = "all edges", "budget.total", f"the budget is {view.total:g}"
-        asks = f"a total cost of {float(view.cost @ view.min_rate):.6g}"
+        where = "all edges"
+        field = "budget.total"
+        demand = f"a total cost of {float(view.cost @ view.min_rate):.6g}"
+        limit = f"the budget is {view.total:g}"
+
+    message = f"`min_rate` alone requires {demand}, and by `{field}` {limit}. Lower `min_rate` here"
+    if field != "budget.matching":
+        message += f", or raise `{field}`"
     return Reason(
         code="least-rates-over-budget",
         constraint="topology.edges.min_rate",
         where=where,
-        message=f"`min_rate` alone requires {asks}, and by `{field}` {what}. Lower `min_rate` here"
-        + ("" if field == "budget.matching" else f", or raise `{field}`"),
+        message=message,
     )
 
 
 def check_min_rates(instance: GossipRates, proof: LeastCertificate) -> CheckedBound:
-    """Return whether the minimum rates exceed the named limit."""
+    """Verify that the minimum rates exceed the limit of an odd set, of a node, or of the total."""
     view = instance.view
-    share, total = min_rate_loads(view)
+    node_utilisation, total_utilisation = min_rate_loads(view)
+
     members = np.unique(proof.members)
-    named = members if proof.node is None else np.append(members, proof.node)
-    if len(named) and (named.min() < 0 or named.max() >= view.nodes):
+    named_nodes = members if proof.node is None else np.append(members, proof.node)
+    if len(named_nodes) and (named_nodes.min() < 0 or named_nodes.max() >= view.nodes):
         return refused("certificate-shape", "it names nodes that do not exist")
+
+    utilisation: float | None = None
     if len(members):
-        is_odd = view.is_matching and len(members) % 2 == 1 and len(members) > 1
-        load = 2 * exchanges_within(view, members) / (len(members) - 1) if is_odd else None
+        # A matching has at most (|S| - 1) / 2 edges within an odd set S.
+        if view.is_matching and len(members) % 2 == 1 and len(members) > 1:
+            utilisation = 2 * exchanges_within(view, members) / (len(members) - 1)
         proof = proof.model_copy(update={"members": members})
+    elif proof.node is not None:
+        utilisation = float(node_utilisation[proof.node])
     else:
-        load = total if proof.node is None else float(share[proof.node])
-    if load is None or load <= 1 + COMBINATORIAL:
+        utilisation = total_utilisation
+
+    if utilisation is None or utilisation <= 1 + COMBINATORIAL:
         return refused("certificate-kind", "the minimum rates satisfy this limit")
     return CheckedBound(bounds={}, infeasible=True, reasons=(min_rates_reason(instance, proof),))
 
 
 def edges_needed(view: NetworkView) -> int:
-    """Return how many edges must be chosen to join what the fixed edges leave apart."""
-    fixed = (view.min_rate > 0) & view.usable
-    return int(components(view.nodes, view.ends[fixed]).max())
+    """Return how many edges are needed to connect the components of the mandatory edges."""
+    is_mandatory = (view.min_rate > 0) & view.usable
+    # Components are numbered from 0, so the largest label is their count minus one.
+    return int(components(view.nodes, view.ends[is_mandatory]).max())
 
 
 def few_edges_reason(instance: GossipRates) -> Reason:
@@ -171,7 +209,7 @@ def few_edges_reason(instance: GossipRates) -> Reason:
 
 
 def check_few_edges(instance: GossipRates) -> CheckedBound:
-    """Return whether fewer edges may be chosen than connecting the network needs."""
+    """Verify that fewer edges may be chosen than are needed to connect the network."""
     view = instance.view
     if view.max_edges is None or edges_needed(view) <= view.max_edges:
         return refused("certificate-kind", "the edge budget is sufficient")

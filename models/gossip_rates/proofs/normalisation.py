@@ -1,8 +1,11 @@
 """Centring and scaling of certificate data, to prevent underflow and overflow of squares.
 
 Subnormal squares have few significant digits, and could appear to prove any bound. The bounds are
-scale-invariant, so embeddings and multipliers are first divided by their largest magnitude.
+scale-invariant, so embeddings and multipliers are first divided by their largest magnitude. An
+embedding has one point for each of the n nodes, shape (n, r).
 """
+
+from typing import NamedTuple
 
 import numpy as np
 
@@ -10,6 +13,13 @@ from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.proofs.certificate import GossipCertificate
 
 SMALLEST_NORMAL = float(np.finfo(np.float64).tiny)
+
+
+class Normalised(NamedTuple):
+    """Centred embeddings, and the common `scale` by which they were divided."""
+
+    embeddings: list[FloatArray]
+    scale: float
 
 
 def _subtract_mean(points: FloatArray) -> FloatArray:
@@ -32,14 +42,16 @@ def max_magnitude(*tables: FloatArray) -> float | None:
     return size if SMALLEST_NORMAL <= size < np.inf else None
 
 
-def centred(*tables: FloatArray) -> tuple[list[FloatArray], float] | None:
-    """Return the embeddings centred and divided by their largest magnitude, and that magnitude.
+def centred(*embeddings: FloatArray) -> Normalised | None:
+    """Return the embeddings centred and divided by their largest magnitude.
 
     `None` if all points coincide, or if the magnitude is subnormal or infinite.
     """
-    shifted = [_subtract_mean(table) for table in tables]
-    size = max_magnitude(*shifted)
-    return None if size is None else ([table / size for table in shifted], size)
+    shifted = [_subtract_mean(points) for points in embeddings]
+    scale = max_magnitude(*shifted)
+    if scale is None:
+        return None
+    return Normalised([points / scale for points in shifted], scale)
 
 
 def is_off_scale(nodes: int, proof: GossipCertificate) -> bool:
@@ -49,15 +61,20 @@ def is_off_scale(nodes: int, proof: GossipCertificate) -> bool:
 
 
 def _is_off_scale(nodes: int, proof: GossipCertificate) -> bool:
-    values = dict(proof)
-    rows = [values[name] for name in ("reference", "theta") if name in values]
-    if any(len(column) and max_magnitude(column) is None for column in rows):
+    # Each kind of certificate has only some of these fields.
+    fields = dict(proof)
+    by_edge = [fields[name] for name in ("reference", "theta") if name in fields]
+    if any(len(values) and max_magnitude(values) is None for values in by_edge):
         return True
-    sides = [values[name] for name in ("positive", "negative") if name in values]
+
+    # The two embeddings of a radius certificate are normalised together.
+    sides = [fields[name] for name in ("positive", "negative") if name in fields]
     if any(side.size for side in sides):
         return centred(*(side for side in sides if side.size)) is None
-    points = values.get("points", np.zeros((0, 0)))
+
+    # `points` may stack several embeddings, each of which is normalised alone.
+    points = fields.get("points", np.zeros((0, 0)))
     if not points.size or len(points) % nodes:
         return False
-    tables = points.reshape(-1, nodes, points.shape[-1])
-    return any(centred(table) is None for table in tables)
+    embeddings = points.reshape(-1, nodes, points.shape[-1])
+    return any(centred(embedding) is None for embedding in embeddings)

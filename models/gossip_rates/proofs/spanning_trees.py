@@ -1,5 +1,8 @@
 """The spanning tree of maximum algebraic connectivity lambda_2, by depth-first branch and bound.
 
+lambda_2 is the second smallest eigenvalue of the weighted Laplacian of a tree on n nodes. Each edge
+is weighted by its maximum rate, and edges with a minimum rate are mandatory.
+
 The solver and the certificate check both grow a forest edge by edge, with three pruning rules:
 
 - Cut bound: a tree edge of weight w with s nodes on one side gives lambda_2 <= n w / (s (n - s)).
@@ -24,7 +27,7 @@ from planner.models.gossip_rates.proofs.certificate import TreesCertificate
 from planner.models.gossip_rates.view import NetworkView
 
 MIN_IMPROVEMENT = 1e-9
-"""Relative improvement that counts; trees within it of the best are not sought."""
+"""Relative improvement that counts; the search ignores trees that gain less."""
 
 MAX_NODES_VISITED = 1_000_000
 """Work limit: forests visited times the number of nodes."""
@@ -32,57 +35,65 @@ MAX_NODES_VISITED = 1_000_000
 
 @dataclass
 class SpanningTreeSearch:
-    """Depth-first search; `best` holds the edges of the best tree so far."""
+    """Depth-first search for the best spanning tree whose lambda_2 exceeds a cutoff."""
 
     nodes: int
     ends: IntArray
+    """The two nodes of each edge, shape (m, 2)."""
     weight: FloatArray
     stop: Callable[[], bool] = lambda: False
+    """Asked before each branch; the search ends early if it returns true."""
     best: IntArray = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+    """The edges of the best tree so far; empty if no tree has exceeded the cutoff."""
     cutoff: float = 0.0
-    """lambda_2 that a tree must exceed to be found."""
+    """lambda_2 that a tree must exceed to be found. It rises with each better tree."""
     margin: float = 0.0
     """Rounding margin: a tree this far below the cutoff still counts as exceeding it."""
     max_visits: int | None = None
+    """Limit on `visited`, the number of forests that the search has visited."""
     visited: int = 0
     complete: bool = True
+    """False if `stop` or `max_visits` ended the search early."""
 
     @property
     def rounding(self) -> float:
-        """How far off a computed eigenvalue may be: some units in the last place of the norm."""
+        """The rounding error allowed for in a computed eigenvalue."""
         return 16 * self.nodes * math.ulp(1.0) * float(self.weight.max())
 
     def run(self, view: NetworkView) -> None:
-        """Search all trees of usable edges that hold those with a minimum rate."""
-        forced = np.flatnonzero((view.min_rate > 0) & view.usable).tolist()
-        allowed = np.flatnonzero((view.min_rate <= 0) & view.usable).tolist()
-        self.pairs = [tuple(pair) for pair in self.ends.tolist()]
-        self._visit(forced, sorted(allowed, key=lambda edge: -self.weight[edge]))
+        """Search all trees of usable edges that contain the mandatory ones, heavy edges first."""
+        mandatory = np.flatnonzero((view.min_rate > 0) & view.usable).tolist()
+        optional = np.flatnonzero((view.min_rate <= 0) & view.usable).tolist()
+        self.pairs = [tuple(pair) for pair in self.ends.tolist()]  # `ends`, for fast scalar access.
+        self._visit(mandatory, sorted(optional, key=lambda edge: -self.weight[edge]))
 
-    def _update_best(self, chosen: list[int]) -> None:
-        if len(chosen) == self.nodes - 1:
-            connectivity = self._connectivity(chosen, list(range(self.nodes)))
-            if connectivity + self.margin > self.cutoff * (1 + MIN_IMPROVEMENT):
-                # Within the margin, a tree may lie below the cutoff, which must never decrease.
-                self.cutoff = max(self.cutoff, connectivity)
-                self.best = np.array(sorted(chosen), dtype=np.int64)
+    def _update_best(self, tree: list[int]) -> None:
+        """Record a spanning tree if it exceeds the cutoff."""
+        connectivity = self._connectivity(tree, list(range(self.nodes)))
+        if connectivity + self.margin > self.cutoff * (1 + MIN_IMPROVEMENT):
+            # Within the margin, a tree may lie below the cutoff, which must never decrease.
+            self.cutoff = max(self.cutoff, connectivity)
+            self.best = np.array(sorted(tree), dtype=np.int64)
 
-    def _visit(self, chosen: list[int], candidates: list[int]) -> None:
+    def _visit(self, forest: list[int], candidates: list[int]) -> None:
         """Extend the forest by each candidate edge of its most constrained component."""
         self.visited += 1
-        if len(chosen) == self.nodes - 1:
-            self._update_best(chosen)
+        if len(forest) == self.nodes - 1:
+            self._update_best(forest)
             return
-        label = self._labels(chosen)
+
+        label = self._labels(forest)
         candidates = [edge for edge in candidates if self._is_candidate(edge, label)]
-        branches = self._branching_edges(label, candidates)
-        for edge in branches:
+        for edge in self._branching_edges(label, candidates):
             if self.stop() or self.visited == self.max_visits:
                 self.complete = False
             if not self.complete:
                 return
+
+            # This branch covers all trees with the edge, so the later branches exclude it.
             candidates = [other for other in candidates if other != edge]
-            grown = [*chosen, edge]
+            grown = [*forest, edge]
+            # The edge is tested again, since an earlier branch may have raised the cutoff.
             if self._is_candidate(edge, label) and self._may_exceed(grown, edge):
                 self._visit(grown, candidates)
 
@@ -99,45 +110,54 @@ class SpanningTreeSearch:
         a, b = (label[node] for node in self.pairs[edge])
         if a == b:
             return False
-        sides = min(s * (self.nodes - s) for s in (label.count(a), label.count(b)))
-        return float(self.weight[edge]) * self.nodes > self.cutoff * (1 + MIN_IMPROVEMENT) * sides
 
-    def _may_exceed(self, chosen: list[int], edge: int) -> bool:
+        # s (n - s) is concave, so it is smallest if one side is just one of the two components.
+        min_product = min(s * (self.nodes - s) for s in (label.count(a), label.count(b)))
+        cutoff = self.cutoff * (1 + MIN_IMPROVEMENT)
+        return float(self.weight[edge]) * self.nodes > cutoff * min_product
+
+    def _may_exceed(self, forest: list[int], edge: int) -> bool:
         """Return whether the component of the new edge passes the cut and subtree bounds."""
         cutoff = self.cutoff * (1 + MIN_IMPROVEMENT)
-        label = self._labels(chosen)
+        label = self._labels(forest)
         component = label[self.pairs[edge][0]]
         members = [node for node in range(self.nodes) if label[node] == component]
-        subtree = [e for e in chosen if label[self.pairs[e][0]] == component]
-        for cut in subtree:
-            rest = self._labels([e for e in subtree if e != cut])
-            a, b = (rest.count(rest[node]) for node in self.pairs[cut])
-            sides = min(a * (self.nodes - a), b * (self.nodes - b))
-            if float(self.weight[cut]) * self.nodes <= cutoff * sides:
+        subtree = [other for other in forest if label[self.pairs[other][0]] == component]
+
+        # The component has grown, which tightens the cut bounds of its edges.
+        for cut_edge in subtree:
+            side = self._labels([other for other in subtree if other != cut_edge])
+            size_a, size_b = (side.count(side[node]) for node in self.pairs[cut_edge])
+            min_product = min(size_a * (self.nodes - size_a), size_b * (self.nodes - size_b))
+            if float(self.weight[cut_edge]) * self.nodes <= cutoff * min_product:
                 return False
+
         return self._connectivity(subtree, members) + self.rounding > cutoff
 
-    def _connectivity(self, chosen: list[int], members: list[int]) -> float:
-        index = {node: k for k, node in enumerate(members)}
-        ends = np.array([[index[a], index[b]] for a, b in (self.pairs[e] for e in chosen)])
-        matrix = dense_laplacian(len(members), ends, self.weight[chosen])
+    def _connectivity(self, tree: list[int], members: list[int]) -> float:
+        """Return lambda_2 of a tree on the nodes `members`."""
+        index = {node: position for position, node in enumerate(members)}
+        pairs = (self.pairs[edge] for edge in tree)
+        ends = np.array([[index[a], index[b]] for a, b in pairs])
+        matrix = dense_laplacian(len(members), ends, self.weight[tree])
         return float(np.linalg.eigvalsh(matrix)[1])
 
-    def _labels(self, chosen: list[int]) -> list[int]:
-        """Return a label of the tree that each node belongs to."""
+    def _labels(self, forest: list[int]) -> list[int]:
+        """Return a label of each node's component in the forest."""
         label = list(range(self.nodes))
-        for edge in chosen:
+        for edge in forest:
             a, b = (label[node] for node in self.pairs[edge])
             if a != b:
-                label = [a if x == b else x for x in label]
+                label = [a if old == b else old for old in label]
         return label
 
 
 def wants_tree(view: NetworkView) -> bool:
-    """Return whether the edges to choose are just enough to connect the network."""
-    fixed = np.flatnonzero((view.min_rate > 0) & view.usable)
-    component_count = int(components(view.nodes, view.ends[fixed]).max()) + 1
-    return len(fixed) == view.nodes - component_count and view.max_edges == component_count - 1
+    """Return whether every connected selection of edges is a spanning tree."""
+    mandatory = np.flatnonzero((view.min_rate > 0) & view.usable)
+    component_count = int(components(view.nodes, view.ends[mandatory]).max()) + 1
+    is_forest = len(mandatory) == view.nodes - component_count
+    return is_forest and view.max_edges == component_count - 1
 
 
 def tree_search(view: NetworkView, cutoff: float) -> SpanningTreeSearch:
@@ -156,13 +176,15 @@ def check_trees(view: NetworkView, proof: TreesCertificate) -> CheckedBound:
         return refused("certificate-kind", "`trees` bounds the choice of a spanning tree")
     if not (math.isfinite(proof.value) and proof.value > 0):
         return refused("certificate-value", f"value: claimed {proof.value!r}")
+
     search = tree_search(view, proof.value / (1 + MIN_IMPROVEMENT))
     search.margin = search.rounding
     search.run(view)
     if not search.complete:
         return refused("certificate-kind", f"more than {search.max_visits:,} forests to enumerate")
+
     if len(search.best):
-        # The search went on from that tree to the best one, which is a bound itself.
+        # The claim is false. The completed search has found the best tree, which gives a bound.
         bound = upper(search.cutoff * (1 + MIN_IMPROVEMENT) + search.rounding, 4)
         where = f"value: claimed {proof.value!r}, and a tree has {search.cutoff!r}"
         violation = Violation(code="certificate-value", constraint="certificate", where=where)
