@@ -1,4 +1,9 @@
-"""Objective and feasibility of a stack of plans, by batched dense eigenvalues and inverses."""
+"""Objective and feasibility of a stack of plans, by batched dense eigenvalues and inverses.
+
+A plan has one exchange rate or mixing weight per edge. Weights (the `SYNCHRONOUS` objectives) are
+scored by the spectral radius of their error matrix. Rates are scored by the eigenvalues of their
+Laplacian, and for the `ACCELERATED` objectives also by the largest effective resistance of an edge.
+"""
 
 import numpy as np
 
@@ -25,24 +30,36 @@ MAX_CONDITION = 1e9
 
 
 def score(view: NetworkView, rate: FloatArray, calls: FloatArray) -> tuple[Scores, BoolArray]:
-    """Return the scores of rate[plan, edge], and which plans are too ill-conditioned for them."""
+    """Return the scores of plans, and a mask of the plans that are too ill-conditioned to score.
+
+    `rate` has the shape (plans, edges). `calls` is the part of each rate that the edge's first end
+    initiates, and is read only if workers have clocks. The value is NaN for an ill-conditioned
+    plan, and for rates that are negative or disconnect the network.
+    """
     if view.objective in SYNCHRONOUS:
-        values = np.linalg.eigvalsh(error_matrix(view.nodes, view.ends, rate))
-        # The eigenvalue nearest to 0 belongs to the constant vector.
-        is_constant_first = abs(values).argmin(axis=1, keepdims=True) == 0
-        smallest = np.where(is_constant_first, values[:, 1:2], values[:, :1])
-        value, has_value = abs(values).max(axis=1), np.ones(len(rate), dtype=bool)
+        eigenvalues = np.linalg.eigvalsh(error_matrix(view.nodes, view.ends, rate))
+        value = abs(eigenvalues).max(axis=1)
+        has_value = np.ones(len(rate), dtype=bool)
+
+        # The eigenvalue nearest to 0 belongs to the constant vector, and does not count.
+        is_constant_first = abs(eigenvalues).argmin(axis=1, keepdims=True) == 0
+        smallest = np.where(is_constant_first, eigenvalues[:, 1:2], eigenvalues[:, :1])
         constraints = list(weight_constraints(view, rate, smallest))
     else:
-        kept = rate if view.objective == "total_resistance" else rate * view.usable
-        has_value = (rate >= 0).all(axis=1) & _is_connected(view, kept > 0)
+        # As in `evaluate`, only the total resistance counts the rates of forbidden edges.
+        counted_rate = rate if view.objective == "total_resistance" else rate * view.usable
+        has_value = (rate >= 0).all(axis=1) & _is_connected(view, counted_rate > 0)
         value = np.full(len(rate), np.nan)
-        value[has_value] = _objective(view, kept[has_value], rate[has_value] @ view.cost)
+        value[has_value] = _objective(view, counted_rate[has_value], rate[has_value] @ view.cost)
         constraints = list(rate_constraints(view, rate))
+
     if view.clock is not None:
         constraints.append(clock_constraint(view, rate, calls))
-    is_violated = np.any([each.is_violated.any(axis=1) for each in constraints], axis=0)
-    return Scores(value, has_value & ~is_violated), has_value & np.isnan(value)
+    violated_by_constraint = [constraint.is_violated.any(axis=1) for constraint in constraints]
+    is_violated = np.any(violated_by_constraint, axis=0)
+
+    is_ill_conditioned = has_value & np.isnan(value)
+    return Scores(value, has_value & ~is_violated), is_ill_conditioned
 
 
 def _is_connected(view: NetworkView, is_used: BoolArray) -> BoolArray:
@@ -54,17 +71,21 @@ def _is_connected(view: NetworkView, is_used: BoolArray) -> BoolArray:
 
 
 def _objective(view: NetworkView, rate: FloatArray, cost: FloatArray) -> FloatArray:
-    """Return the objective of connected plans; NaN for ill-conditioned ones."""
-    values = np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, rate))[:, 1:]
-    is_regular = values[:, 0] * MAX_CONDITION > values[:, -1]
-    values[~is_regular] = np.nan
+    """Return the objective of connected plans with the total `cost`; NaN if ill-conditioned."""
+    # The positive eigenvalues of each Laplacian, ascending, shape (plans, n - 1).
+    eigenvalues = np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, rate))[:, 1:]
+    is_well_conditioned = eigenvalues[:, 0] * MAX_CONDITION > eigenvalues[:, -1]
+    eigenvalues[~is_well_conditioned] = np.nan
     if view.objective == "total_resistance":
-        return np.asarray(view.nodes * (1 / values).sum(axis=1))
-    connectivity, resistance = values[:, 0].astype(float), np.full(len(rate), np.nan)
-    if view.objective not in ACCELERATED or not is_regular.any():
+        return np.asarray(view.nodes * (1 / eigenvalues).sum(axis=1))
+
+    connectivity = eigenvalues[:, 0].astype(float)
+    if view.objective not in ACCELERATED or not is_well_conditioned.any():
         return np.asarray(connectivity)
-    inverse = pseudo_inverse(view.nodes, view.ends, rate[is_regular])
-    resistance[is_regular] = edge_forms(inverse, view.ends[view.usable]).max(axis=1)
+
+    inverse = pseudo_inverse(view.nodes, view.ends, rate[is_well_conditioned])
+    resistance = np.full(len(rate), np.nan)
+    resistance[is_well_conditioned] = edge_forms(inverse, view.ends[view.usable]).max(axis=1)
     if view.objective == "gradient_rate":
         return np.asarray(gradient_rate(connectivity, resistance))
     return np.asarray(messages(connectivity, resistance, cost))

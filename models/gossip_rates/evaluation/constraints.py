@@ -1,4 +1,9 @@
-"""The inequalities on rates and weights, evaluated for one plan (m,) or a stack (..., m)."""
+"""The inequalities on rates and weights, evaluated for one plan (m,) or a stack (..., m).
+
+A plan has one value for each of the m edges between n nodes: an exchange rate, or a weight of the
+mixing matrix for synchronous averaging. Every constraint has the form load <= limit, so a lower
+limit appears with both sides negated.
+"""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -10,16 +15,20 @@ from planner.models.base.rounding import COMBINATORIAL
 from planner.models.gossip_rates.laplacian.matrices import node_sums, sums_by_index
 from planner.models.gossip_rates.view import NetworkView
 
-EDGE, NODE = "edge", "node {row}"
+# The values of `Constraint.where` for constraints with one row per edge, or per node.
+EDGE = "edge"
+NODE = "node {row}"
 
 
 class Constraint(NamedTuple):
     """The rows load <= limit of one family, along the last axis."""
 
     code: str
+    """The code of a violation."""
     field: str
+    """The input or plan field that a violation refers to."""
     where: str
-    """Names a row in a message."""
+    """Template for the location of a violation, which may use `{row}` and `{load}`."""
     load: FloatArray
     limit: FloatArray | float
     unit: str = "1"
@@ -43,37 +52,46 @@ def rate_constraints(view: NetworkView, rate: FloatArray) -> Iterator[Constraint
     if view.total is not None:
         cost = (rate @ view.cost)[..., None]
         yield Constraint("budget-total", "budget.total", "all edges", cost, view.total, view.unit)
+
     if view.max_edges is not None:
+        # Edges with a minimum rate are mandatory, and do not count as chosen.
         chosen = ((rate > 0) & (view.min_rate <= 0)).sum(axis=-1, keepdims=True)
         where = "{load} edges chosen"
         yield Constraint("edges-over-count", "budget.edges", where, chosen, view.max_edges)
+
     if view.concurrency is not None:
         busy = node_loads(view, rate)
         yield Constraint("budget-node", "budget.node", NODE, busy, view.concurrency)
     if view.nic_time is not None:
         yield Constraint("budget-nic", "topology.workers.nic_rate", NODE, nic_loads(view, rate), 1)
-    highest, lowest = "topology.edges.max_rate", "topology.edges.min_rate"
-    yield Constraint("rate-over-limit", highest, EDGE, rate, view.max_rate, view.unit)
-    yield Constraint("rate-under-limit", lowest, EDGE, -rate, -view.min_rate, view.unit)
+
+    max_field = "topology.edges.max_rate"
+    min_field = "topology.edges.min_rate"
+    yield Constraint("rate-over-limit", max_field, EDGE, rate, view.max_rate, view.unit)
+    yield Constraint("rate-under-limit", min_field, EDGE, -rate, -view.min_rate, view.unit)
 
 
 def weight_constraints(
     view: NetworkView, weight: FloatArray, smallest: FloatArray
 ) -> Iterator[Constraint]:
-    """Yield the limits of synchronous weights, whose smallest eigenvalue has shape (..., 1)."""
+    """Yield the limits of weights; `smallest` (..., 1) is the mixing matrix's least eigenvalue."""
     if view.min_eigenvalue is not None:
-        code, where = "eigenvalue-under-limit", "shortfall of the smallest eigenvalue"
+        code = "eigenvalue-under-limit"
+        where = "shortfall of the smallest eigenvalue"
         limit = -view.min_eigenvalue
         yield Constraint(code, "min_eigenvalue", where, -smallest, limit, is_absolute=True)
+
     yield Constraint("rate-over-limit", "topology.edges.max_rate", EDGE, abs(weight), view.max_rate)
+
     if view.objective == "fmmc":
+        # The weights of a Markov chain are transition probabilities.
         yield Constraint("rate-negative", "plan.rate", EDGE, -weight, 0, is_absolute=True)
         row_sums = node_sums(view.nodes, view.ends, weight)
         yield Constraint("chain-over-one", "plan.rate", NODE, row_sums, 1)
 
 
 def clock_constraint(view: NetworkView, rate: FloatArray, calls: FloatArray) -> Constraint:
-    """Return the limit on the calls of each node."""
+    """Return the constraint that no node calls its peers more often than its clock wakes it."""
     assert view.clock is not None, "only nodes with clocks have limits of calls"
     made = calls_made(view, rate, calls)
     return Constraint("budget-clock", "budget.clock", NODE, made, view.clock, view.unit)
@@ -90,6 +108,9 @@ def nic_loads(view: NetworkView, rate: FloatArray) -> FloatArray:
 
 
 def calls_made(view: NetworkView, rate: FloatArray, calls: FloatArray) -> FloatArray:
-    """Return how often each node calls a peer, (..., n); `calls` are those of the first ends."""
+    """Return how often each node calls a peer, shape (..., n).
+
+    `calls` is the part of each edge's rate that its first end initiates.
+    """
     i, j = view.ends.T
     return sums_by_index(i, calls, view.nodes) + sums_by_index(j, rate - calls, view.nodes)

@@ -1,6 +1,10 @@
 """Convergence metrics beyond the spectral gap: exact decay rates and effective neighbours.
 
-They are informative only, and need dense linear algebra, so large graphs go without them.
+The decay rates are those of the mean squared error under plain and accelerated gossip. The number
+of effective neighbours says how many workers' exact mean would reduce noise as much as the gossip.
+All are informative only, and need dense linear algebra, so large graphs go without them.
+
+L is the Laplacian of the exchange rates on n nodes, and lambda_2 its second smallest eigenvalue.
 """
 
 import math
@@ -36,10 +40,12 @@ def convergence_metrics(
     metrics: dict[str, Metric] = dict.fromkeys(
         ("mean_square_rate", "accelerated_rate", "effective_neighbours")
     )
+
     used = np.flatnonzero(rate > 0)
     ends, used_rate = view.ends[used], rate[used]
     if not len(used) or view.nodes > MAX_NEIGHBOURS_NODES or connectivity <= 0:
         return metrics
+
     nodes = view.nodes
     metrics["effective_neighbours"] = _optional_metric(
         lambda: effective_neighbours(mixing_matrix(nodes, ends, used_rate))
@@ -77,8 +83,8 @@ def mixing_matrix(
 ) -> FloatArray:
     """Return W = I - h L, symmetric with rows that sum to 1, shape (n, n).
 
-    `step` is h, in units of time; half the largest one that leaves the diagonal non-negative if
-    not given, so that every worker keeps at least half of its own state.
+    `step` is h, in units of time. It defaults to half of `mixing_step`, so that every worker keeps
+    at least half of its own state.
     """
     h = mixing_step(nodes, ends, rate) / 2 if step is None else step
     return np.eye(nodes) - h * dense_laplacian(nodes, ends, rate)

@@ -4,6 +4,10 @@ Edge e, with incidence vector b_e, fires at Poisson rate lambda_e and applies a 
 the states. Their covariance C therefore obeys dC/dt = sum_e lambda_e (J_e C J_e^T - C) plus drift.
 The convergence rate is minus the rightmost eigenvalue of this linear operator, found with ARPACK.
 Matrices are dense, which is faster on graphs small enough to store C.
+
+The graph has n nodes. `ends` (m, 2) holds the nodes of each edge, `rate` (m,) the lambda_e, and L
+is the Laplacian with these weights. Only deviations from the mean decay, so C is centred with the
+projection I - 11^T / n.
 """
 
 import math
@@ -20,7 +24,7 @@ from planner.models.gossip_rates.laplacian.resistances import resistances
 MAX_NODES = 200
 """Above this many nodes the covariance is too large for a metric."""
 MAX_DENSE_ENTRIES = 400
-"""Entries of a covariance up to which all eigenvalues of the map take well below a second."""
+"""Entries of C up to which a dense eigensolver for the operator takes well below a second."""
 RESTARTS = 1_000
 """Limit on ARPACK restarts."""
 FEW_RESTARTS = 30
@@ -74,29 +78,34 @@ class Decay:
     rate: float
     """E|x - mean|^2 falls as exp(-rate t), per unit of time."""
     covariance: FloatArray
-    """Positive semidefinite, shape (n, n) or (2n, 2n): started with it, the mean squared distance
-    falls at exactly `rate` from the beginning."""
+    """The slowest mode, shape (n, n), or (2n, 2n) with momentum. The error of states with this
+    covariance falls at exactly `rate` from the beginning."""
 
 
 def plain_decay(nodes: int, ends: IntArray, rate: FloatArray) -> Decay:
     """Return the decay of plain gossip, where both ends of a firing edge take their mean.
 
-    With q_e = b_e^T C b_e the map is -(L C + C L) / 2 + L(rate q) / 4; it is self-adjoint. Raises
-    `ValueError` for rates that leave the network disconnected, and `ArithmeticError` where the
+    The operator is self-adjoint:
+
+        dC/dt = -(L C + C L) / 2 + sum_e rate_e (b_e^T C b_e) b_e b_e^T / 4.
+
+    Raises `ValueError` for rates that leave the network disconnected, and `ArithmeticError` if the
     eigenvalue is not found.
     """
     _require_connected(nodes, ends, rate)
-    matrix, scale = dense_laplacian(nodes, ends, rate), float(rate.sum())
-    jump, centring = _jump_operator(nodes, ends, rate), np.eye(nodes) - 1 / nodes
+    laplacian = dense_laplacian(nodes, ends, rate)
+    total_rate = float(rate.sum())
+    jump = _jump_operator(nodes, ends, rate)
+    centring = np.eye(nodes) - 1 / nodes
 
     def apply(flat: FloatArray) -> FloatArray:
         covariance = flat.reshape(nodes, nodes)
         centred = centring @ covariance @ centring
-        derivative = jump(centred) / 4 - (matrix @ centred + centred @ matrix) / 2
-        # Deflation: the consensus component is shifted to the far end of the spectrum.
-        image: FloatArray = (
-            centring @ derivative @ centring - 4 * scale * (covariance - centred)
-        ).ravel()
+        derivative = jump(centred) / 4 - (laplacian @ centred + centred @ laplacian) / 2
+
+        # The mean never decays. Deflation shifts it to the far left of the spectrum.
+        deflation = 4 * total_rate * (covariance - centred)
+        image: FloatArray = (centring @ derivative @ centring - deflation).ravel()
         return image
 
     value, vector = _rightmost_eigenpair(apply, centring.ravel(), 1e-13, symmetric=True)
@@ -106,26 +115,34 @@ def plain_decay(nodes: int, ends: IntArray, rate: FloatArray) -> Decay:
 def accelerated_decay(
     nodes: int, ends: IntArray, rate: FloatArray, constants: A2cid2Constants
 ) -> Decay:
-    """Return the decay of accelerated gossip on pairs of states (x, xt), stacked.
+    """Return the decay of accelerated gossip, whose state stacks x (n,) and its momentum xt (n,).
 
-    Between events dx = eta (xt - x) dt and dxt = eta (x - xt) dt; at an event x loses
+    Between events, dx = eta (xt - x) dt and dxt = eta (x - xt) dt. At an event, x loses
     alpha b_e b_e^T x and xt loses alpha_tilde b_e b_e^T x (A2CiD2, arXiv 2306.08289, without
     gradients). Raises as `plain_decay` does.
     """
     _require_connected(nodes, ends, rate)
-    matrix, scale = dense_laplacian(nodes, ends, rate), float(rate.sum())
-    jump, centring = _jump_operator(nodes, ends, rate), np.eye(nodes) - 1 / nodes
-    step_sizes = np.array([constants.alpha, constants.alpha_tilde])
-    # The expected states follow d(x, xt) = drift (x, xt) dt.
-    drift = constants.eta * np.kron([[-1, 1], [1, -1]], np.eye(nodes))
-    drift -= np.kron(np.outer(step_sizes, [1, 0]), matrix)
+    laplacian = dense_laplacian(nodes, ends, rate)
+    total_rate = float(rate.sum())
+    jump = _jump_operator(nodes, ends, rate)
+    centring = np.eye(nodes) - 1 / nodes
     pair_centring = np.kron(np.eye(2), centring)
+
+    # The expected states follow d(x, xt) = drift (x, xt) dt, with the (2n, 2n) matrix
+    # drift = eta [[-I, I], [I, -I]] - [[alpha L, 0], [alpha_tilde L, 0]].
+    step_sizes = np.array([constants.alpha, constants.alpha_tilde])
+    drift = constants.eta * np.kron([[-1, 1], [1, -1]], np.eye(nodes))
+    drift -= np.kron(np.outer(step_sizes, [1, 0]), laplacian)
+
+    # Events depend on x alone. They add jump(C_xx) times a product of two step sizes to each of
+    # the four blocks of C, which broadcasting arranges in the shape (2, n, 2, n).
     step_products = np.outer(step_sizes, step_sizes).reshape(2, 1, 2, 1)
 
     def apply(flat: FloatArray) -> FloatArray:
         covariance = flat.reshape(pair_centring.shape)
         centred = pair_centring @ covariance @ pair_centring
-        derivative = drift @ centred + centred @ drift.T - 4 * scale * (covariance - centred)
+        deflation = 4 * total_rate * (covariance - centred)  # As in `plain_decay`.
+        derivative = drift @ centred + centred @ drift.T - deflation
         jumps = step_products * jump(centred[:nodes, :nodes])[:, None]
         image: FloatArray = derivative.ravel() + jumps.ravel()
         return image
@@ -168,21 +185,25 @@ def _rightmost_eigenpair(
             raise ArithmeticError("the leading eigenvalue is too close to others") from error
         dense = np.array([apply(unit) for unit in np.eye(size)]).T
         value, vector = eigh((dense + dense.T) / 2) if symmetric else eig(dense)
-    first = int(value.real.argmax())
-    return float(value[first].real), vector[:, first].real
+
+    rightmost = int(value.real.argmax())
+    return float(value[rightmost].real), vector[:, rightmost].real
 
 
 def _jump_operator(
     nodes: int, ends: IntArray, rate: FloatArray
 ) -> Callable[[FloatArray], FloatArray]:
     """Return the map from C to the sum of rate_e (b_e^T C b_e) b_e b_e^T, both of shape (n, n)."""
+    # b_e b_e^T is +1 at (i, i) and (j, j), and -1 at (i, j) and (j, i). `flat_index` (4, m) holds
+    # these positions in the flattened matrix.
     i, j = ends.T
     flat_index = np.array([i, j, i, j]) * nodes + np.array([i, j, j, i])
     sign = np.array([1.0, 1.0, -1.0, -1.0])
     weight = np.outer(sign, rate)
 
     def apply(centred: FloatArray) -> FloatArray:
-        terms = weight * (sign @ centred.take(flat_index))
+        edge_variance = sign @ centred.take(flat_index)  # b_e^T C b_e, shape (m,)
+        terms = weight * edge_variance
         sums = np.bincount(flat_index.ravel(), terms.ravel(), nodes * nodes)
         return np.asarray(sums, dtype=np.float64).reshape(nodes, nodes)
 
@@ -190,6 +211,7 @@ def _jump_operator(
 
 
 def _unit_trace(matrix: FloatArray) -> FloatArray:
+    """Return the symmetric part of a matrix, scaled to a trace of 1."""
     matrix = (matrix + matrix.T) / 2
     return matrix / float(np.trace(matrix))
 

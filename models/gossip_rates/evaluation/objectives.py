@@ -19,9 +19,10 @@ from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import NetworkView
 
 Values = float | FloatArray
+"""The value of one plan, or the values of a stack of plans."""
 
 MAX_DENSE_NODES = 2_400
-"""Size up to which resistances are computed merely as a metric."""
+"""Nodes up to which resistances are computed even if the objective does not need them."""
 MAX_SPARSE_NODES = 20_000
 """The same size for sparse graphs."""
 SPARSE_EDGES_PER_NODE = 3
@@ -71,17 +72,22 @@ def spectral_values(
 
     R_max is computed if that is cheap, or with `needs_resistances` if it is tractable at all.
     """
-    ends, used = view.ends[kept], rate[kept]
-    connectivity, _ = fiedler(view.nodes, ends, used)
+    ends = view.ends[kept]
+    kept_rate = rate[kept]
+    connectivity, _ = fiedler(view.nodes, ends, kept_rate)
+
+    is_sparse = len(ends) <= SPARSE_EDGES_PER_NODE * view.nodes
+    max_nodes = MAX_SPARSE_NODES if is_sparse else MAX_DENSE_NODES
+    is_cheap = view.nodes <= max_nodes and not has_heavy_fill(view.nodes, ends)
+
     resistance = None
-    is_cheap = view.nodes <= (
-        MAX_SPARSE_NODES if len(ends) <= SPARSE_EDGES_PER_NODE * view.nodes else MAX_DENSE_NODES
-    )
-    is_cheap = is_cheap and not has_heavy_fill(view.nodes, ends)
-    if connectivity > 0 and (
-        resistances_tractable(view.nodes, ends, used) if needs_resistances else is_cheap
-    ):
-        resistance = float(resistances(view.nodes, ends, used).max())
+    if connectivity > 0:
+        is_affordable = is_cheap
+        if needs_resistances:
+            is_affordable = resistances_tractable(view.nodes, ends, kept_rate)
+        if is_affordable:
+            resistance = float(resistances(view.nodes, ends, kept_rate).max())
+
     return SpectralValues(connectivity, resistance, float(view.cost @ rate))
 
 
@@ -99,7 +105,10 @@ def total_resistance(view: NetworkView, rate: FloatArray) -> float | None:
 
 
 def matching_rates(view: NetworkView, plan: MatchingPlan) -> FloatArray:
-    """Return the rate of each edge, in exchanges per round over the length of a round, (m,)."""
+    """Return the rate (m,) of each edge in a plan of rounds, each of which runs one matching.
+
+    An edge's rate is the share of the rounds that contain it, divided by the duration of a round.
+    """
     share = np.repeat(plan.share, np.diff(plan.start))
     rate: FloatArray = np.bincount(plan.edge, share, view.edges) / view.duration.max()
     return rate

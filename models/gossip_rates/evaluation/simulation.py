@@ -1,7 +1,11 @@
 """Monte Carlo simulation of randomised gossip, with instantaneous or blocking exchanges.
 
-Edges fire by independent Poisson clocks. Replicas are vectorised, one per row, and the random
-numbers depend only on the seed.
+Each of the m edges fires by an independent Poisson clock with its `rate` (m,). At such an event,
+its two workers, given in `ends` (m, 2), average their states. `simulate_poisson` measures how fast
+the error decays, and `simulate_blocking` how many exchanges happen if each takes time.
+
+Replicas are independent runs. They are vectorised, one per row, and the random numbers depend only
+on the seed.
 """
 
 import math
@@ -24,7 +28,7 @@ class SimulatedDecay:
     low: float
     high: float
     horizon: float
-    """Units of time that were simulated."""
+    """Units of time that each replica simulated."""
     replicas: int
     events: int
     """Averages done in all replicas together."""
@@ -41,6 +45,7 @@ class SimulatedThroughput:
     mean_wait: float
     """Mean time from an event to its exchange; 0 where events are dropped."""
     horizon: float
+    """Mean simulated time of a replica."""
     replicas: int
 
     def share(self, rate: FloatArray) -> float:
@@ -57,39 +62,48 @@ def simulate_poisson(
     seed: int = 0,
     horizon: float | None = None,
 ) -> SimulatedDecay:
-    """Return the measured rate of plain gossip from states drawn with the slowest covariance.
+    """Measure the decay rate of plain gossip, to confirm the computed `decay`.
 
-    Their mean squared error decays as exp(-rate t) from the start, so the confidence interval
-    should contain `decay.rate`. By default, `horizon` is the time in which it falls by a factor of
-    e.
+    The initial states are drawn with the covariance of the slowest mode. Their mean squared error
+    thus decays as exp(-decay.rate t) from the start, and the confidence interval should contain
+    that rate. By default, `horizon` is the time in which the error falls by a factor of e.
     """
     rng = np.random.default_rng(np.random.SeedSequence([seed, 1]))
-    end = 1 / decay.rate if horizon is None else horizon
+    end_time = 1 / decay.rate if horizon is None else horizon
+
+    # Multiplying white noise by a square root of the covariance gives the states (replicas, n).
     values, vectors = np.linalg.eigh(decay.covariance)
-    roots = vectors * np.sqrt(np.clip(values, 0, None))
-    state = rng.standard_normal((replicas, len(roots))) @ roots.T
-    before = (state * state).sum(axis=1)
+    covariance_root = vectors * np.sqrt(np.clip(values, 0, None))
+    state = rng.standard_normal((replicas, len(covariance_root))) @ covariance_root.T
+    error_before = (state * state).sum(axis=1)
+
     # Given their number, the events of a Poisson process are independent draws of an edge.
-    total = float(rate.sum())
-    counts = rng.poisson(total * end, replicas)
-    edges = np.searchsorted(np.cumsum(rate) / total, rng.random((int(counts.max()), replicas)))
-    edges = np.minimum(edges, len(rate) - 1)
-    for event, drawn in enumerate(edges):
-        rows = np.flatnonzero(counts > event)
-        i, j = ends[drawn[rows]].T
-        state[rows, i] = state[rows, j] = (state[rows, i] + state[rows, j]) / 2
-    after = (state * state).sum(axis=1)
-    first, last = float(before.mean()), float(after.mean())
-    measured = math.log(first / last) / end
-    # The error of a ratio of means, to first order.
-    error = float(np.std(after / last - before / first, ddof=1)) / math.sqrt(replicas) / end
+    total_rate = float(rate.sum())
+    event_counts = rng.poisson(total_rate * end_time, replicas)
+    uniform = rng.random((int(event_counts.max()), replicas))
+    fired_edges = np.searchsorted(np.cumsum(rate) / total_rate, uniform)
+    fired_edges = np.minimum(fired_edges, len(rate) - 1)
+
+    for event, edge in enumerate(fired_edges):
+        active = np.flatnonzero(event_counts > event)
+        i, j = ends[edge[active]].T
+        state[active, i] = state[active, j] = (state[active, i] + state[active, j]) / 2
+    error_after = (state * state).sum(axis=1)
+
+    mean_before = float(error_before.mean())
+    mean_after = float(error_after.mean())
+    measured_rate = math.log(mean_before / mean_after) / end_time
+
+    # The standard error of the logarithm of a ratio of means, to first order.
+    deviation = float(np.std(error_after / mean_after - error_before / mean_before, ddof=1))
+    standard_error = deviation / math.sqrt(replicas) / end_time
     return SimulatedDecay(
-        rate=measured,
-        low=measured - Z_95 * error,
-        high=measured + Z_95 * error,
-        horizon=end,
+        rate=measured_rate,
+        low=measured_rate - Z_95 * standard_error,
+        high=measured_rate + Z_95 * standard_error,
+        horizon=end_time,
         replicas=replicas,
-        events=int(counts.sum()),
+        events=int(event_counts.sum()),
     )
 
 
@@ -104,40 +118,48 @@ def simulate_blocking(
     events: int = 2000,
     seed: int = 0,
 ) -> SimulatedThroughput:
-    """Return the rates achieved when an exchange on e holds both ends for `duration[e]`.
+    """Return the rates achieved when an exchange on edge e occupies both ends for `duration[e]`.
 
     An event that finds a busy worker is lost, or with `waits` queued first come, first served.
     `events` is the number of events per replica.
     """
     rng = np.random.default_rng(np.random.SeedSequence([seed, 2]))
-    total, row = float(rate.sum()), np.arange(replicas)
-    cumulative = np.cumsum(rate) / total
-    clock = np.zeros(replicas)
-    free_at = np.zeros((replicas, nodes))
-    done = np.zeros(len(rate))
-    lost, waited, last = 0, 0.0, np.zeros(replicas)
+    total_rate = float(rate.sum())
+    cumulative = np.cumsum(rate) / total_rate
+
+    replica = np.arange(replicas)
+    now = np.zeros(replicas)
+    busy_until = np.zeros((replicas, nodes))
+    last_finish = np.zeros(replicas)
+
+    exchanges = np.zeros(len(rate))
+    lost_events = 0
+    total_wait = 0.0
     for _ in range(events):
-        clock += rng.exponential(1 / total, replicas)
+        # Draw the next event of every replica.
+        now += rng.exponential(1 / total_rate, replicas)
         edge = np.minimum(np.searchsorted(cumulative, rng.random(replicas)), len(rate) - 1)
         i, j = ends[edge].T
-        ready = np.maximum(free_at[row, i], free_at[row, j])
-        runs = np.full(replicas, True) if waits else ready <= clock
-        begin = np.maximum(clock, ready)
-        until = np.where(runs, begin + duration[edge], 0.0)
-        free_at[row, i], free_at[row, j] = (
-            np.maximum(free_at[row, i], until),
-            np.maximum(free_at[row, j], until),
-        )
-        last = np.maximum(last, until)
-        done += np.bincount(edge[runs], minlength=len(rate))
-        lost += int((~runs).sum())
-        waited += float((begin - clock)[runs].sum())
-    # The last exchange ends after the last event, where events wait perhaps long after.
-    span = np.maximum(last, clock)
+
+        # The exchange begins once both workers are idle. A lost event occupies nobody.
+        both_idle = np.maximum(busy_until[replica, i], busy_until[replica, j])
+        is_served = np.full(replicas, True) if waits else both_idle <= now
+        begin = np.maximum(now, both_idle)
+        finish = np.where(is_served, begin + duration[edge], 0.0)
+        busy_until[replica, i] = np.maximum(busy_until[replica, i], finish)
+        busy_until[replica, j] = np.maximum(busy_until[replica, j], finish)
+        last_finish = np.maximum(last_finish, finish)
+
+        exchanges += np.bincount(edge[is_served], minlength=len(rate))
+        lost_events += int((~is_served).sum())
+        total_wait += float((begin - now)[is_served].sum())
+
+    # With a queue, the last exchange may finish long after the last event.
+    elapsed = np.maximum(last_finish, now)
     return SimulatedThroughput(
-        achieved=done / float(span.sum()),
-        lost=lost / (events * replicas),
-        mean_wait=waited / max(float(done.sum()), 1.0),
-        horizon=float(span.mean()),
+        achieved=exchanges / float(elapsed.sum()),
+        lost=lost_events / (events * replicas),
+        mean_wait=total_wait / max(float(exchanges.sum()), 1.0),
+        horizon=float(elapsed.mean()),
         replicas=replicas,
     )

@@ -3,6 +3,11 @@
 The momentum of accelerated gossip is set by the largest effective resistance of any link, even one
 that is hardly used. Dropping links of normal speed also raises the objective, but not the speed of
 training, so they are kept.
+
+A link's interval is the shortest mean time between its exchanges that the budgets allow. A link is
+slow if its interval is several times that of the links which suffice to connect the network. Sets
+of links are Boolean masks over the m edges. A scope is a text that names the edges which a plan
+keeps, so that the plan is compared only with bounds for the same edges.
 """
 
 import bisect
@@ -21,26 +26,41 @@ EVERY_EDGE = "every edge"
 SLOWDOWNS = (8, 4, 2)
 """A link is slow if it takes this many times as long as those that connect the network."""
 NAMED_EDGES = 3
+"""Dropped edges that a scope lists by name."""
 
 
 def slow_sets(view: NetworkView) -> list[BoolArray]:
     """Return nested sets (m,) of slow links, the smallest first; the rest stays connected."""
     if view.objective != "gradient_rate" or view.is_matching or not view.usable.any():
         return []
+
     with np.errstate(divide="ignore"):
         interval = 1 / np.minimum(budgeted_rates(view), view.max_rate)
     if view.clock is not None:
+        # An edge exchanges at most as often as its two workers wake up.
         interval = np.maximum(interval, 1 / view.clock[view.ends].sum(axis=1))
-    needed, slowest = connecting_time(view, interval), interval[view.usable].max()
-    limits = [slowdown * needed for slowdown in SLOWDOWNS]
-    # Where slow links are of use, a far slower one must still be able to go alone.
-    limits.insert(0, max(slowest / 2, limits[0]))
-    sets = [view.usable & (view.min_rate == 0) & (interval > limit) for limit in limits]
-    return list({slow.sum(): slow for slow in sets if slow.any()}.values())
+
+    connecting_interval = connecting_time(view, interval)
+    thresholds = [slowdown * connecting_interval for slowdown in SLOWDOWNS]
+    # A further threshold lets a plan drop only the very slowest links, and keep other slow ones.
+    slowest = interval[view.usable].max()
+    thresholds.insert(0, max(slowest / 2, thresholds[0]))
+
+    # The sets are nested, so two of the same size are equal.
+    may_drop = view.usable & (view.min_rate == 0)
+    sets_by_size: dict[int, BoolArray] = {}
+    for threshold in thresholds:
+        is_slow = may_drop & (interval > threshold)
+        if is_slow.any():
+            sets_by_size[int(is_slow.sum())] = is_slow
+    return list(sets_by_size.values())
 
 
 def connecting_time(view: NetworkView, seconds: FloatArray) -> float:
-    """Return the least of `seconds` (m,) up to which the usable links connect the network."""
+    """Return the smallest t for which the usable links with `seconds` <= t connect the network.
+
+    If even all usable links do not connect it, their largest time is returned.
+    """
     levels = np.unique(seconds[view.usable]).tolist()
 
     def connects(limit: float) -> bool:
@@ -63,9 +83,14 @@ def edge_names(instance: GossipRates, edges: IntArray) -> list[str]:
 
 
 def edge_scope(instance: GossipRates, kept: BoolArray) -> str:
-    """Return the name of the class of plans that keep exactly these usable edges."""
-    names = edge_names(instance, np.flatnonzero(instance.view.usable & ~kept))
-    scope = f"{EVERY_EDGE} but {', '.join(names[:NAMED_EDGES])}" if names else EVERY_EDGE
-    more = len(names) - NAMED_EDGES
-    # Bounds are matched with plans by this text, so it must differ between any two sets.
-    return f"{scope} and {more:,} more (set {digest(names)[:12]})" if more > 0 else scope
+    """Return the scope of the plans that keep exactly these usable edges."""
+    dropped = edge_names(instance, np.flatnonzero(instance.view.usable & ~kept))
+    if not dropped:
+        return EVERY_EDGE
+
+    scope = f"{EVERY_EDGE} but {', '.join(dropped[:NAMED_EDGES])}"
+    unnamed = len(dropped) - NAMED_EDGES
+    if unnamed > 0:
+        # Bounds are matched with plans by this text, so a hash tells any two sets apart.
+        scope += f" and {unnamed:,} more (set {digest(dropped)[:12]})"
+    return scope

@@ -1,5 +1,8 @@
 """Feasibility checks of a gossip plan: shapes, budgets, matchings, clocks and connectivity.
 
+A `RatesPlan` gives each edge an exchange rate. A `MatchingPlan` lists matchings, that is, sets of
+edges without a common worker, and the share of the rounds in which each matching runs.
+
 With clocks, worker i wakes clock_i times per second and calls one peer. An edge's rate is the sum
 of its two call rates, rate_ij = a_ij + a_ji with a >= 0, subject to sum_j a_ij <= clock_i (Boyd,
 Ghosh, Prabhakar and Shah 2006, with a_ij = clock_i P_ij).
@@ -85,7 +88,7 @@ MAX_LISTED = 10
 
 
 def shape_violations(view: NetworkView, plan: GossipPlan) -> Iterator[Violation]:
-    """Yield columns that do not fit the network, and rates below zero."""
+    """Yield the violations that prevent an evaluation: malformed arrays and negative rates."""
     if isinstance(plan, MatchingPlan):
         yield from matching_violations(view, plan)
         return
@@ -93,13 +96,16 @@ def shape_violations(view: NetworkView, plan: GossipPlan) -> Iterator[Violation]
         where = f"{len(plan.rate)} rates for {view.edges} edges"
         yield Violation(code="rates-count", constraint="plan.rate", where=where)
         return
+
     dropped = plan.dropped
-    if ((dropped < 0) | (dropped >= view.edges)).any() or len(np.unique(dropped)) < len(dropped):
+    is_unknown = (dropped < 0) | (dropped >= view.edges)
+    if is_unknown.any() or len(np.unique(dropped)) < len(dropped):
         where = "an edge that does not exist, or one twice"
         yield Violation(code="dropped-unknown", constraint="plan.dropped", where=where)
     elif plan.rate[dropped].any():
         where = "a dropped edge has a rate"
         yield Violation(code="dropped-used", constraint="plan.dropped", where=where)
+
     if view.objective not in SYNCHRONOUS and (plan.rate < 0).any():
         worst = int(plan.rate.argmin())
         yield Violation(
@@ -125,15 +131,15 @@ def limit_violations(view: NetworkView, rate: FloatArray) -> Iterator[Violation]
 
 def listed_violations(view: NetworkView, constraints: Iterable[Constraint]) -> Iterator[Violation]:
     """Yield the first violated rows of each constraint of one plan."""
-    for each in constraints:
-        for row in np.flatnonzero(each.is_violated)[:MAX_LISTED].tolist():
-            where = each.where.format(row=row, load=each.load[row])
+    for constraint in constraints:
+        for row in np.flatnonzero(constraint.is_violated)[:MAX_LISTED].tolist():
+            where = constraint.where.format(row=row, load=constraint.load[row])
             yield Violation(
-                code=each.code,
-                constraint=each.field,
+                code=constraint.code,
+                constraint=constraint.field,
                 where=edge_name(view, row) if where == EDGE else where,
-                amount=float(each.excess[row]),
-                unit=each.unit,
+                amount=float(constraint.excess[row]),
+                unit=constraint.unit,
             )
 
 
@@ -155,9 +161,10 @@ def edge_name(view: NetworkView, edge: int) -> str:
 
 def matching_violations(view: NetworkView, plan: MatchingPlan) -> Iterator[Violation]:
     """Yield inconsistent columns, adjacent edges within a matching, and a total share above 1."""
+    # Matching k has the edges edge[start[k] : start[k + 1]].
     start, edge = plan.start, plan.edge
-    fits = len(start) == len(plan.share) + 1 and len(start) and start[0] == 0
-    if not fits or start[-1] != len(edge) or (np.diff(start) < 0).any():
+    covers_edges = len(start) == len(plan.share) + 1 and start[0] == 0 and start[-1] == len(edge)
+    if not covers_edges or (np.diff(start) < 0).any():
         where = "`start` does not divide `edge` among the matchings"
         yield Violation(code="matchings-shape", constraint="plan.start", where=where)
         return
@@ -165,16 +172,19 @@ def matching_violations(view: NetworkView, plan: MatchingPlan) -> Iterator[Viola
         where = "an edge that does not exist"
         yield Violation(code="matchings-shape", constraint="plan.edge", where=where)
         return
+
     if (plan.share < 0).any() or plan.share.sum() > 1 + COMBINATORIAL:
         amount = float(plan.share.sum() - 1)
         where = f"the shares sum to {plan.share.sum():g}"
         yield Violation(code="matchings-share", constraint="plan.share", where=where, amount=amount)
+
+    # Both ends of each edge get the key matching * n + node. A repeated key is a clash.
     matching_of = np.repeat(np.arange(len(plan.share)), np.diff(start))
     endpoint_key = (matching_of[:, None] * view.nodes + view.ends[edge]).ravel()
     ordered = np.sort(endpoint_key)
     clash = np.flatnonzero(ordered[1:] == ordered[:-1])
-    for place in clash[:MAX_LISTED].tolist():
-        matching, node = divmod(int(ordered[place]), view.nodes)
+    for position in clash[:MAX_LISTED].tolist():
+        matching, node = divmod(int(ordered[position]), view.nodes)
         where = f"node {node} twice in matching {matching}"
         yield Violation(code="matchings-clash", constraint="plan.edge", where=where)
 
@@ -187,9 +197,12 @@ def clock_violations(view: NetworkView, plan: GossipPlan) -> Iterator[Violation]
         where = f"{view.edges} edges need their calls, and workers have clocks"
         yield Violation(code="calls-missing", constraint="plan.calls", where=where)
         return
+
+    # `calls` holds a_ij of each edge's first end i, so it must lie between 0 and the rate.
     tolerance = COMBINATORIAL * plan.rate
-    wrong = (plan.calls < -tolerance) | (plan.calls > plan.rate + tolerance)
-    for edge in np.flatnonzero(wrong)[:MAX_LISTED].tolist():
+    is_out_of_range = (plan.calls < -tolerance) | (plan.calls > plan.rate + tolerance)
+    for edge in np.flatnonzero(is_out_of_range)[:MAX_LISTED].tolist():
         where = edge_name(view, edge)
         yield Violation(code="calls-range", constraint="plan.calls", where=where)
+
     yield from listed_violations(view, [clock_constraint(view, plan.rate, plan.calls)])

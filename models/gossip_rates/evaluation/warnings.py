@@ -1,7 +1,12 @@
-"""Warnings about bandwidth: overloaded links and NICs, ignored rates, a faster all-reduce."""
+"""Warnings about bandwidth: overloaded links and NICs, ignored rates, a faster all-reduce.
+
+These warnings concern feasible plans that would disappoint in practice. A plan has a rate or weight
+for each of the m edges of the instance's view. These edges are the physical links if `overlay` is
+`given`. If it is `complete`, they are all pairs of workers, routed over the physical links.
+"""
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -49,24 +54,33 @@ SATURATED_LOAD = 0.99
 """Load from which a worker counts as always busy."""
 
 
+class _Usage(NamedTuple):
+    """The traffic of a link or NIC. Usages compare by their utilisation first."""
+
+    utilisation: float
+    bytes_per_second: float
+    name: str
+
+
 def faster_all_reduce(metrics: Mapping[str, Any]) -> str:
-    """Return a sentence on the all-reduce that beats the plan's time to average, if one does."""
+    """Return a sentence on the all-reduce that averages faster than the plan; empty if none."""
     kinds = [kind for kind in ("ring", "tree") if f"{kind}_all_reduce" in metrics]
     gossip_seconds = metrics.get("consensus_time", metrics.get("seconds_to_1e-6"))
     if not kinds or gossip_seconds is None:
         return ""
     seconds, kind = min((metrics[f"{kind}_all_reduce"], kind) for kind in kinds)
-    # A budget may leave all workers idle most of the time, as the default of one per second does.
+
+    # A small budget leaves the workers idle, whereas an all-reduce runs at full speed. For a fair
+    # comparison, speed the gossip up until its busiest worker is always busy.
     load = min(1.0, metrics.get("busiest_worker_load", 1.0))
     gossip_seconds *= load
+
     times = f"{readable(seconds, DURATION)} against {readable(gossip_seconds, DURATION)}"
     if load < SATURATED_LOAD:
         times += " with the rates scaled to capacity"
-    return (
-        f"A {kind} all-reduce averages faster: {times}."
-        if seconds * FULL_UTILISATION < gossip_seconds
-        else ""
-    )
+    if seconds * FULL_UTILISATION < gossip_seconds:
+        return f"A {kind} all-reduce averages faster: {times}."
+    return ""
 
 
 def bandwidth_warnings(
@@ -76,31 +90,45 @@ def bandwidth_warnings(
     if faster := faster_all_reduce(metrics):
         message = f"{faster} Use it, unless workers cannot wait for each other."
         yield PlanWarning(code="gossip-all-reduce-faster", field="topology", message=message)
-    is_synchronous = instance.objective in SYNCHRONOUS
-    if is_synchronous and np.ptp(edge_columns(instance)[1]["bandwidth"]):
+
+    if instance.objective in SYNCHRONOUS and _has_unequal_bandwidths(instance):
         message = (
             f"`{instance.objective}` minimises rounds and ignores the bandwidths, but every round "
             "waits for the slowest link. Remove any slow links, or plan asynchronous rates with "
             "`algorithm: a2cid2`."
         )
         yield PlanWarning(code="gossip-bandwidth-ignored", field="topology", message=message)
+
     if instance.view.is_matching and instance.overlay == "given":
         yield from _slow_rounds(instance)
     yield from overload_warnings(instance, rate)
 
 
+def _has_unequal_bandwidths(instance: GossipRates) -> bool:
+    _, columns = edge_columns(instance)
+    return bool(np.ptp(columns["bandwidth"]))
+
+
 def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
-    view, seconds = instance.view, exchange_times(instance)
-    needed = max(connecting_time(view, seconds), seconds[view.min_rate > 0].max(initial=0))
-    is_slow = view.usable & (seconds > min(SLOWDOWNS) * needed)
-    if is_slow.any():
-        (name,) = edge_names(instance, (seconds * is_slow).argmax(axis=0, keepdims=True))
-        rest = readable(float(seconds[view.usable & ~is_slow].max()), DURATION)
-        message = (
-            f"Every round lasts {readable(float(view.duration[0]), DURATION)} because of {name}. "
-            f"Links of up to {rest} connect the network: try `max_rate: 0` on the slower ones."
-        )
-        yield PlanWarning(code="gossip-slow-round", field="budget.matching", message=message)
+    """Yield a warning if every round of matchings waits for a slow link that is not needed."""
+    view = instance.view
+    seconds = exchange_times(instance)
+
+    # A round must be long enough for links that connect the network, and for all mandatory links.
+    slowest_mandatory = seconds[view.min_rate > 0].max(initial=0)
+    shortest_round = max(connecting_time(view, seconds), slowest_mandatory)
+    is_slow = view.usable & (seconds > min(SLOWDOWNS) * shortest_round)
+    if not is_slow.any():
+        return
+
+    slowest_edge = np.where(is_slow, seconds, 0.0).argmax()
+    (name,) = edge_names(instance, np.array([slowest_edge]))
+    faster_round = readable(float(seconds[view.usable & ~is_slow].max()), DURATION)
+    message = (
+        f"Every round lasts {readable(float(view.duration[0]), DURATION)} because of {name}. "
+        f"Links of up to {faster_round} connect the network: try `max_rate: 0` on the slower ones."
+    )
+    yield PlanWarning(code="gossip-slow-round", field="budget.matching", message=message)
 
 
 def overload_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanWarning]:
@@ -108,13 +136,15 @@ def overload_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanW
     is_enforced = instance.budget.bandwidth and instance.overlay == "given"
     if instance.message_size is None or instance.objective in SYNCHRONOUS or is_enforced:
         return
+
     traffic = rate * exchange_size(instance)
-    utilisation, load, name = max(
-        [_busiest_link(instance, traffic), *_nic_loads(instance, traffic)]
-    )
+    usages = [_busiest_link(instance, traffic), *_nic_usages(instance, traffic)]
+    utilisation, load, name = max(usages)
     if utilisation <= FULL_UTILISATION:
         return
+
     field, fix = suggested_fix(instance)
+    # A slight overload needs more digits, or it would be printed as 1.
     digits = 3 if utilisation > 1.01 else 7
     message = (
         f"{name} would carry {readable(load, LINK_RATE)}, {utilisation:.{digits}g} times its "
@@ -123,48 +153,61 @@ def overload_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanW
     yield PlanWarning(code="gossip-over-capacity", field=field, message=message)
 
 
-def _busiest_link(instance: GossipRates, traffic: FloatArray) -> tuple[float, float, str]:
-    """Return utilisation, load (B/s) and name of a physical link; `traffic` is B/s by edge."""
+def _busiest_link(instance: GossipRates, traffic: FloatArray) -> _Usage:
+    """Return the most utilised physical link; `traffic` (m,) is in bytes per second."""
+    # Merge and sort the physical links as the view does. Without an overlay they are its edges.
     ends, columns = edge_columns(instance)
     kept = merge_parallel(ends, columns, by_rate=instance.objective == "edge_selection")
     ends = np.sort(ends[kept], axis=1)
     columns = {name: column[kept] for name, column in columns.items()}
+
+    link_traffic = traffic
     if instance.overlay == "complete":
-        traffic = link_rates(instance.view.nodes, ends, columns, instance.view.ends, traffic)
-    utilisation = traffic / columns["bandwidth"]
+        link_traffic = link_rates(instance.view.nodes, ends, columns, instance.view.ends, traffic)
+
+    utilisation = link_traffic / columns["bandwidth"]
     link = int(utilisation.argmax())
     names = instance.topology.names()
     name = " - ".join(names[node] for node in ends[link].tolist())
-    return float(utilisation[link]), float(traffic[link]), f"The link {name}"
+    return _Usage(float(utilisation[link]), float(link_traffic[link]), f"The link {name}")
 
 
-def _nic_loads(instance: GossipRates, traffic: FloatArray) -> Iterator[tuple[float, float, str]]:
-    """Yield utilisation, load (B/s) and name of every NIC that has a rate."""
+def _nic_usages(instance: GossipRates, traffic: FloatArray) -> Iterator[_Usage]:
+    """Yield the usage of every NIC that has a `nic_rate`."""
     topology = instance.topology
+    if not isinstance(topology, EdgeList):
+        return
+
+    # The traffic of an edge passes the NICs at both its ends.
     names = topology.names()
     loads = np.bincount(instance.view.ends.ravel(), traffic.repeat(2), len(names))
-    for worker in topology.workers if isinstance(topology, EdgeList) else ():
+    for worker in topology.workers:
         if worker.nic_rate is not None:
             load = float(loads[names.find(worker.node)])
-            yield load / worker.nic_rate, load, f"The NIC of {worker.node}"
+            yield _Usage(load / worker.nic_rate, load, f"The NIC of {worker.node}")
 
 
 def suggested_fix(instance: GossipRates) -> tuple[str, str]:
-    """Return the field that slows a plan down, and what to do with it."""
+    """Return the input field that can remove an overload, and a sentence on how to change it."""
     if instance.objective == "edge_selection":
         is_listed = isinstance(instance.topology, EdgeList) and instance.topology.edges
         if is_listed:
             return "topology.edges[*].max_rate", "Lower `topology.edges[*].max_rate`."
         return "topology.edge_table", "Lower `max_rate` in `topology.edge_table`."
-    also = ""
+
+    objective_advice = ""
     if instance.objective == "fewest_messages":
         if instance.budget.total is not None or instance.overlay != "given":
             return "budget.total", "Lower `budget.total`; the number of messages stays the same."
-        # Under a limit, an algorithm changes to this objective by itself.
+        # A bandwidth limit needs the objective `gradient_rate`. The switch is automatic only if
+        # the user has left the choice of the objective to `algorithm`.
         if instance.algorithm is None or instance._is_written("objective"):
-            also = " and `objective: gradient_rate`"
+            objective_advice = " and `objective: gradient_rate`"
+
     if instance.overlay == "given":
-        return "budget.bandwidth", f"Set `budget.bandwidth: true`{also}."
+        return "budget.bandwidth", f"Set `budget.bandwidth: true`{objective_advice}."
+
+    # The routes of an overlay share physical links, which `budget.bandwidth` does not model.
     if instance.budget.node is None and not instance.budget.matching:
         return "budget.node", "Set `budget.node: 1`."
     return "budget.node", "Lower `budget.node` and any `concurrency` of a worker."
