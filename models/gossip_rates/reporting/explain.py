@@ -1,4 +1,15 @@
-"""Bottleneck analysis: saturated workers and edges, largest resistances, and the Fiedler cut."""
+"""Bottleneck analysis: saturated workers and edges, largest resistances, and the Fiedler cut.
+
+`explain` tells the user what limits a plan of gossip rates, in three parts:
+
+1. The budgets and rate limits that the plan uses in full.
+2. For accelerated gossip, the edges of largest effective resistance, which enters the objective.
+3. The cut between the positive and negative entries of the Fiedler vector. That eigenvector of the
+   Laplacian is the disagreement between workers that decays most slowly.
+
+Each helper returns a `Reason`, or `None` if it has nothing to report. `rate` has one entry per
+edge, and `used` holds the indices of the edges with a positive rate.
+"""
 
 import numpy as np
 
@@ -54,14 +65,17 @@ def explain(
     view = instance.view
     if view.objective in SYNCHRONOUS or view.nodes > MAX_SPARSE_NODES:
         return []
+
     rate = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
     used = np.flatnonzero(rate > 0)
     connectivity, vector = fiedler(view.nodes, view.ends[used], rate[used])
     if connectivity <= 0:
         return []
 
-    checks = (_spent_budget, _saturated_workers, _saturated_nics, _edges_at_limit)
-    limits = [reason for check in checks if (reason := check(instance, rate))]
+    limits = []
+    for check in (_spent_budget, _saturated_workers, _saturated_nics, _edges_at_limit):
+        if reason := check(instance, rate):
+            limits.append(reason)
     if len(limits) == 1 and _scales_all_rates(instance, limits[0].constraint):
         limits[0] = limits[0].model_copy(update={"message": f"{limits[0].message} {_SCALING}"})
 
@@ -77,8 +91,8 @@ def _scales_all_rates(instance: GossipRates, field: str) -> bool:
     if instance.objective == "edge_selection" or instance.budget.clock:
         return False
     workers = getattr(instance.topology, "workers", ())
-    has_own_limits = any(each.concurrency for each in workers)
-    return field == "budget.total" or (field == "budget.node" and not has_own_limits)
+    has_worker_overrides = any(worker.concurrency for worker in workers)
+    return field == "budget.total" or (field == "budget.node" and not has_worker_overrides)
 
 
 def _spent_budget(instance: GossipRates, rate: FloatArray) -> Reason | None:
@@ -110,16 +124,20 @@ def _saturated_nics(instance: GossipRates, rate: FloatArray) -> Reason | None:
     names = instance.topology.names()
     saturated = np.flatnonzero(nic_loads(instance.view, rate) >= 1 - BINDING_TOLERANCE)
     where = _listed([names[node] for node in saturated.tolist()])
-    field, message = "topology.workers.nic_rate", "The NICs of these workers are saturated."
-    reason = Reason(code="binding-worker", constraint=field, where=where, message=message)
-    return reason if where else None
+    if not where:
+        return None
+    return Reason(
+        code="binding-worker",
+        constraint="topology.workers.nic_rate",
+        where=where,
+        message="The NICs of these workers are saturated.",
+    )
 
 
 def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
     view = instance.view
-    saturated = np.flatnonzero(
-        (view.max_rate < NO_LIMIT) & view.usable & (rate >= view.max_rate * (1 - BINDING_TOLERANCE))
-    )
+    has_limit = (view.max_rate < NO_LIMIT) & view.usable
+    saturated = np.flatnonzero(has_limit & (rate >= view.max_rate * (1 - BINDING_TOLERANCE)))
     if not len(saturated):
         return None
     return Reason(
@@ -133,9 +151,12 @@ def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
 def _most_resistive_edges(
     instance: GossipRates, rate: FloatArray, used: IntArray, proof: GossipCertificate | None
 ) -> Reason | None:
-    """Name the edges whose resistance is the largest, by multiplier where a proof has them."""
+    """Name the edges whose effective resistance limits the objective, bridges first."""
     view = instance.view
     resistance = resistances(view.nodes, view.ends[used], rate[used])
+
+    # `binding` indexes `used`. A certificate's `theta` holds the Lagrange multipliers of the
+    # resistance constraints, which also rank the edges by importance.
     if isinstance(proof, MessagesCertificate) and len(proof.theta) == view.edges:
         order = np.argsort(-proof.theta[used], kind="stable")
         binding = order[proof.theta[used[order]] >= MIN_MULTIPLIER_SHARE * proof.theta.sum()]
@@ -143,12 +164,16 @@ def _most_resistive_edges(
         binding = np.flatnonzero(resistance >= resistance.max() * (1 - BINDING_TOLERANCE))
     if not len(binding):
         return None
+
     # Rate times resistance is 1 exactly where no other path joins both ends.
     is_bridge = resistance[binding] * rate[used[binding]] >= 1 - BINDING_TOLERANCE
     bridges = int(is_bridge.sum())
     binding = binding[np.argsort(~is_bridge, kind="stable")]
-    which = "first is a bridge" if bridges == 1 else f"first {bridges} are bridges"
-    bridge_note = f" The {which}, with no alternative path." if bridges else ""
+
+    bridge_note = ""
+    if bridges:
+        which = "first is a bridge" if bridges == 1 else f"first {bridges} are bridges"
+        bridge_note = f" The {which}, with no alternative path."
     return Reason(
         code="binding-edge",
         constraint="topology.edges",

@@ -11,24 +11,32 @@ from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
 
 def from_table(instance: GossipRates, table: EditedTable) -> GossipPlan:
     """Return the plan in a table of edges or of rounds; an edge without a row is dropped."""
-    view, names = instance.view, instance.topology.names()
+    view = instance.view
+    names = instance.topology.names()
     worker = table.positions("worker", names)
     edge = _edges(instance, table, worker, table.positions("peer", names))
     if "matching" in table:
         return _matchings(table, edge)
+
     _, first_rows = np.unique(edge, return_index=True)
-    for row in np.setdiff1d(np.arange(len(edge)), first_rows).tolist():
-        raise table.error(row, "peer", "this edge has two rows", "Keep one.")
+    repeated_rows = np.setdiff1d(np.arange(len(edge)), first_rows).tolist()
+    if repeated_rows:
+        raise table.error(repeated_rows[0], "peer", "this edge has two rows", "Keep one.")
+
     rate = np.zeros(view.edges)
     is_weight = view.objective in SYNCHRONOUS
     rate[edge] = table.numbers("weight") if is_weight else table.numbers("rate", view.unit)
     is_dropped = np.ones(view.edges, dtype=bool)
     is_dropped[edge] = table.flags("dropped")
-    calls = np.zeros(view.edges if "worker calls" in table else 0)
+
+    calls = np.zeros(0)
     if "worker calls" in table:
-        written = table.numbers("worker calls", view.unit)
+        # A plan stores the calls of each edge's first end, which a row may name as the peer.
+        worker_calls = table.numbers("worker calls", view.unit)
         is_reversed = view.ends[edge, 0] != worker
-        calls[edge] = np.where(is_reversed, rate[edge] - written, written)
+        calls = np.zeros(view.edges)
+        calls[edge] = np.where(is_reversed, rate[edge] - worker_calls, worker_calls)
+
     return RatesPlan(rate=rate, dropped=np.flatnonzero(is_dropped), calls=calls)
 
 
@@ -43,13 +51,17 @@ def _edges(instance: GossipRates, table: EditedTable, worker: IntArray, peer: In
 
 
 def _matchings(table: EditedTable, edge: IntArray) -> MatchingPlan:
+    """Return the plan in which the rows with the same `matching` number form one matching."""
     share = table.numbers("share of rounds")
     _, first_row, matching, sizes = np.unique(
         table.integers("matching"), return_index=True, return_inverse=True, return_counts=True
     )
-    for row in np.flatnonzero(share != share[first_row][matching]).tolist():
+
+    deviating_rows = np.flatnonzero(share != share[first_row][matching]).tolist()
+    if deviating_rows:
         fix = "Give all rows of a matching the same share."
-        raise table.error(row, "share of rounds", "this matching has two shares", fix)
+        raise table.error(deviating_rows[0], "share of rounds", "this matching has two shares", fix)
+
     return MatchingPlan(
         share=share[first_row],
         start=np.concatenate([[0], np.cumsum(sizes)]),

@@ -15,7 +15,7 @@ def _common_concurrency(instance: GossipRates, load: float) -> float | None:
     Adding that field would lift the default total, and may select another objective.
     """
     workers = getattr(instance.topology, "workers", ())
-    if instance.budget.node is None or any(each.concurrency for each in workers):
+    if instance.budget.node is None or any(worker.concurrency for worker in workers):
         return None
     return load
 

@@ -1,6 +1,9 @@
 """Meaning, unit and label of every objective and metric of gossip rates.
 
-Times and rates are dimensionless unless the instance has a `message_size`.
+Times and rates are dimensionless unless the instance has a `message_size`, so `unit_on` gives their
+unit for an instance. `follows` names the objectives that also optimise a metric, and `limit_field`
+the input field that can limit it. MSE is the mean squared error between the workers' states and
+their mean, and A2CiD2 is a gossip algorithm with momentum.
 """
 
 from collections.abc import Sequence
@@ -32,6 +35,7 @@ def _duration(meaning: str, label: str | None = None, *, is_main: bool = False) 
 
 
 def _speed(meaning: str, label: str | None = None) -> Measure:
+    """Return the measure of a rate for which higher is better."""
     return replace(_per_time(meaning), sense="max", label=label)
 
 

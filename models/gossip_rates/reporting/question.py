@@ -1,4 +1,8 @@
-"""The rows that restate an instance in its answer."""
+"""The rows that restate a gossip instance in its answer, each as a label and a text.
+
+Limits that the user wrote appear under `budget`. Defaults and simplifications of the model appear
+under `assumed`.
+"""
 
 from collections.abc import Iterator
 
@@ -34,14 +38,27 @@ def question(instance: GossipRates) -> Iterator[tuple[str, str]]:
         yield "objective", f"{meaning} (`{instance.objective}`)"
 
     if instance.message_size is not None and view.edges:
-        extremes = (view.duration.min(), view.duration.max())
-        times = " to ".join(dict.fromkeys(readable(float(time), DURATION) for time in extremes))
-        if extremes[0] < extremes[1]:
-            times += ", depending on the link"
-        yield "exchange", f"{readable(instance.message_size, SIZE)} in {times}"
-    if instance.objective not in SYNCHRONOUS and (budgets := list(_budgets(instance, view))):
-        yield "budget", ", ".join(budgets)
+        yield "exchange", f"{readable(instance.message_size, SIZE)} in {_exchange_times(view)}"
+
+    if instance.objective not in SYNCHRONOUS:
+        budgets = list(_budgets(instance, view))
+        if budgets:
+            yield "budget", ", ".join(budgets)
+
     yield "assumed", "; ".join(_assumptions(instance, view))
+
+
+def _exchange_times(view: NetworkView) -> str:
+    """Return the duration of an exchange, or its range over the links."""
+    shortest = float(view.duration.min())
+    longest = float(view.duration.max())
+
+    text = readable(shortest, DURATION)
+    if readable(longest, DURATION) != text:
+        text += f" to {readable(longest, DURATION)}"
+    if shortest < longest:
+        text += ", depending on the link"
+    return text
 
 
 def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
@@ -64,6 +81,7 @@ def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
 
 
 def _assumptions(fields: Fields, view: NetworkView) -> Iterator[str]:
+    """Yield the defaults and simplifications that apply to this instance."""
     yield "workers agree once the squared error has fallen to a millionth"
     if fields.message_size is not None:
         yield f"{fields.duplex} duplex"
@@ -86,6 +104,7 @@ def _assumptions(fields: Fields, view: NetworkView) -> Iterator[str]:
 
 
 def _total(view: NetworkView) -> str:
+    """Return the total budget in words: as a number of exchanges if each costs 1."""
     if (view.cost == 1).all():
         return f"{_exchanges(view.total or 0)} per {_period(view)} in total"
     return f"{view.total:g} per {_period(view)} for the cost of all exchanges"

@@ -10,19 +10,22 @@ from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
 
 
 def table(instance: GossipRates, plan: GossipPlan) -> Table:
-    """Return one row per edge, the largest rate first; of rounds one per edge of each matching."""
+    """Return one row per edge, largest rate first, or one row per edge of each matching."""
     if isinstance(plan, MatchingPlan):
         return _rounds(instance, plan)
     view, names = instance.view, instance.topology.names()
     order = np.argsort(-plan.rate, kind="stable")
-    heading = "weight" if view.objective in SYNCHRONOUS else "rate"
 
     def make(rows: IntArray) -> list[Column]:
         edges = order[rows]
         first, second = view.ends[edges].T
         rate = plan.rate[edges]
         columns = [Column("worker", pick(names, first)), Column("peer", pick(names, second))]
-        columns.append(Column(heading, rate, "1" if heading == "weight" else view.unit))
+        if view.objective in SYNCHRONOUS:
+            columns.append(Column("weight", rate, "1"))
+        else:
+            columns.append(Column("rate", rate, view.unit))
+
         if _has_calls(plan):
             calls = plan.calls[edges]
             columns.append(Column("worker calls", calls, view.unit))
@@ -39,14 +42,16 @@ def _has_calls(plan: RatesPlan) -> bool:
 
 
 def _rounds(instance: GossipRates, plan: MatchingPlan) -> Table:
+    """Return the edges of each matching, starting with the matching of the largest share."""
     view, names = instance.view, instance.topology.names()
     order = np.argsort(-plan.share, kind="stable")
     size = np.diff(plan.start)[order]
-    first = np.cumsum(size) - size
+    first_row = np.cumsum(size) - size
 
     def make(rows: IntArray) -> list[Column]:
-        rank = np.searchsorted(first + size, rows, side="right")
-        edge = plan.edge[plan.start[order[rank]] + rows - first[rank]]
+        # Find each row's matching, by its rank in `order`, and the row's edge within it.
+        rank = np.searchsorted(first_row + size, rows, side="right")
+        edge = plan.edge[plan.start[order[rank]] + rows - first_row[rank]]
         ends = view.ends[edge]
         return [
             Column("matching", rank + 1),

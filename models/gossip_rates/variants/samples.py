@@ -1,4 +1,9 @@
-"""Generator of small, feasible random gossip instances for the conformance tests."""
+"""Generator of small, feasible random gossip instances for the conformance tests.
+
+An instance has a random objective, and either a standard graph or a random connected one. A
+physical instance also has a message size, bandwidths and latencies. The probabilities are
+arbitrary, and serve only to cover the features of the input.
+"""
 
 from typing import Any
 
@@ -21,6 +26,7 @@ OBJECTIVES = (
     *("fewest_messages", "fewest_messages", "fastest_mixing", "fastest_mixing"),
     *("gradient_rate", "total_resistance", "fdla", "fmmc"),
 )
+"""The objectives to draw from; those listed twice are twice as likely."""
 PHYSICAL = {"message_size": "45 Mbit", "budget": {"node": 1}}
 
 
@@ -33,16 +39,20 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "name": "sample",
         "objective": objective,
     }
-    is_physical = objective in ("fastest_mixing", "gradient_rate") and rng.random() < 0.3
+
+    takes_budget = objective in ("fastest_mixing", "gradient_rate")
+    is_physical = takes_budget and rng.random() < 0.3
     if rng.random() < 0.4 and not is_physical:
         name, size = FAMILIES[int(rng.integers(len(FAMILIES)))]
         values["topology"] = {"kind": "family", "family": name, "size": list(size)}
     else:
         values["topology"] = _network(rng, is_physical=is_physical)
+
     if is_physical:
         values |= PHYSICAL
-    elif objective in ("fastest_mixing", "gradient_rate"):
+    elif takes_budget:
         values["budget"] = _budget(rng, objective)
+
     if rng.random() < 0.15:
         values["overlay"] = "complete"
     return values
@@ -54,7 +64,9 @@ def _network(rng: np.random.Generator, *, is_physical: bool) -> dict[str, Any]:
     pairs = {(int(rng.integers(child)), child) for child in range(1, nodes)}
     for _ in range(int(rng.integers(0, 5))):
         a, b = sorted(rng.integers(0, nodes, 2).tolist())
-        pairs |= {(a, b)} if a < b else set()
+        if a < b:
+            pairs.add((a, b))
+
     has_costs = rng.random() < 0.4
     edges = []
     for a, b in sorted(pairs):
@@ -69,6 +81,7 @@ def _network(rng: np.random.Generator, *, is_physical: bool) -> dict[str, Any]:
 
 
 def _budget(rng: np.random.Generator, objective: str) -> dict[str, Any]:
+    """Return a random limit on the total cost, the workers, their clocks or the links."""
     kind = rng.random()
     if kind < 0.4:
         return {"total": round(float(rng.uniform(0.5, 4)), 3)}

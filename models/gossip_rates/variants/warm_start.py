@@ -2,6 +2,16 @@
 
 A study of link or node failures tries the mapped pair before it solves again. Any embedding and any
 non-negative dual variables give a valid bound, so the mapping affects only how tight it is.
+
+`_IndexMap` matches the nodes and edges of the two graphs, and every array is reindexed with it. The
+kinds of certificate share field names, so they are mapped field by field:
+
+- `points`, `positive` and `negative` are embeddings, with one point per node.
+- `*_price` are dual variables of the budgets. `set_*` describe the odd sets of nodes that limit
+  rounds of matchings.
+- `reference` (rates) and `theta` (multipliers of the resistances) have one entry per edge.
+- `side`, `members` and `node` name the nodes that prove infeasibility.
+- `branch` and `place` encode a branch-and-bound tree over edges, in preorder.
 """
 
 import numpy as np
@@ -44,22 +54,23 @@ def carry_over(
 
     Removed nodes and edges are dropped. A new edge gets rate zero, and a new node is embedded at
     the mean of its neighbours. The certificate still claims its old value, so the caller must
-    evaluate the plan and recompute the bound.
+    evaluate the plan and recompute the bound. A plan or certificate that does not fit the old
+    instance is returned unchanged. A certificate that cannot be mapped becomes `None`.
     """
     mapping = _IndexMap(old, new)
     if plan is not None and _plan_fits(old.view, plan):
-        before = plan
-        plan = _map_plan(mapping, before)
-        if isinstance(plan, RatesPlan) and isinstance(before, RatesPlan):
-            plan = _rescale_to_default_budget(old, new, before, plan)
-    if certificate is not None and not certificate._is_transferable:
-        return plan, None
-    if certificate is not None and _proof_fits(old.view, certificate):
-        if isinstance(certificate, CasesCertificate):
-            certificate = _map_branch_certificate(mapping, certificate)
+        if isinstance(plan, MatchingPlan):
+            plan = _map_matchings(mapping, plan)
         else:
-            certificate = _map_certificate(mapping, certificate)
-    return plan, certificate
+            plan = _rescale_to_default_budget(old, new, plan, _map_rates(mapping, plan))
+
+    if certificate is None or not certificate._is_transferable:
+        return plan, None
+    if not _proof_fits(old.view, certificate):
+        return plan, certificate
+    if isinstance(certificate, CasesCertificate):
+        return plan, _map_branch_certificate(mapping, certificate)
+    return plan, _map_certificate(mapping, certificate)
 
 
 def _rescale_to_default_budget(
@@ -70,78 +81,109 @@ def _rescale_to_default_budget(
     The default total of 1 is only a normalisation. Under an explicit budget the rates stay as they
     are, even if they violate it.
     """
-    implicit = all(one.budget.total is None and one.view.total is not None for one in (old, new))
-    cost = float(new.view.cost @ after.rate)
-    if not implicit or new.objective in SYNCHRONOUS or cost <= 0:
+    both_use_default = all(
+        instance.budget.total is None and instance.view.total is not None for instance in (old, new)
+    )
+    new_cost = float(new.view.cost @ after.rate)
+    if not both_use_default or new.objective in SYNCHRONOUS or new_cost <= 0:
         return after
-    share = float(old.view.cost @ before.rate) / cost
-    if abs(share - 1) <= COMBINATORIAL:
+
+    factor = float(old.view.cost @ before.rate) / new_cost
+    if abs(factor - 1) <= COMBINATORIAL:
         return after
-    return after.model_copy(update={"rate": after.rate * share, "calls": after.calls * share})
+    return after.model_copy(update={"rate": after.rate * factor, "calls": after.calls * factor})
 
 
 def _plan_fits(view: NetworkView, plan: GossipPlan) -> bool:
+    """Return whether the arrays of a plan are well formed for the old network."""
     if isinstance(plan, MatchingPlan):
         return not any(matching_violations(view, plan))
-    indices = (plan.dropped >= 0) & (plan.dropped < view.edges)
-    fits = plan.rate.shape == (view.edges,) and len(plan.calls) in (0, view.edges)
-    return fits and bool(indices.all())
+
+    is_known_edge = (plan.dropped >= 0) & (plan.dropped < view.edges)
+    shapes_match = plan.rate.shape == (view.edges,) and len(plan.calls) in (0, view.edges)
+    return shapes_match and bool(is_known_edge.all())
 
 
 def _proof_fits(view: NetworkView, proof: GossipCertificate) -> bool:
-    """Return whether every column has one entry per node or edge of the old network."""
-    values = dict(proof)
+    """Return whether the arrays of a certificate are well formed for the old network."""
     if isinstance(proof, CasesCertificate):
         return proof.points.size > 0 and len(proof.points) % view.nodes == 0
-    by_node = [values[name] for name in ("points", "positive", "negative") if name in values]
-    duals = [values.get(name, ()) for name in ("node_price", "clock_price", "nic_price")]
+
+    fields = dict(proof)
+    by_node = [fields[name] for name in ("points", "positive", "negative") if name in fields]
+    duals = [fields.get(name, ()) for name in ("node_price", "clock_price", "nic_price")]
     by_node += [dual for dual in duals if len(dual)]
-    by_edge = [values[name] for name in ("theta", "reference") if name in values]
-    indices = [values[name] for name in ("side", "set_node", "members") if name in values]
-    start = values.get("set_start", np.zeros(0, dtype=np.int64))
-    sets = len(values.get("set_price", ()))
+    by_edge = [fields[name] for name in ("theta", "reference") if name in fields]
+    node_lists = [fields[name] for name in ("side", "set_node", "members") if name in fields]
+
+    # Odd set k has the nodes set_node[set_start[k] : set_start[k + 1]].
+    start = fields.get("set_start", np.zeros(0, dtype=np.int64))
+    set_count = len(fields.get("set_price", ()))
     offsets_match = (
-        len(start) == sets + 1 and start[-1] == len(values["set_node"]) and start[0] == 0
+        len(start) == set_count + 1 and start[-1] == len(fields["set_node"]) and start[0] == 0
     )
+    sets_are_valid = not set_count or bool(offsets_match and (np.diff(start) >= 0).all())
+
     return (
         all(len(column) == view.nodes for column in by_node)
         and all(len(column) == view.edges for column in by_edge)
-        and all(((nodes >= 0) & (nodes < view.nodes)).all() for nodes in indices)
-        and (not sets or bool(offsets_match and (np.diff(start) >= 0).all()))
+        and all(((nodes >= 0) & (nodes < view.nodes)).all() for nodes in node_lists)
+        and sets_are_valid
     )
 
 
 class _IndexMap:
-    """The old index of each node and edge of the new graph, or -1 if it was added."""
+    """Matches the nodes and edges of the new graph with those of the old one.
+
+    Attributes
+    ----------
+    view
+        The new graph.
+    node, edge
+        The old index of each new node and edge, or -1 if it was added.
+    old_node_count, old_edge_count
+        The size of the old graph.
+    duration_ratio, cost_ratio
+        The largest ratio of old to new duration, and cost, of a surviving edge. Duals that are
+        scaled by it remain dual feasible on every surviving edge.
+    """
 
     def __init__(self, old: GossipRates, new: GossipRates) -> None:
-        old_names, names = old.topology.names(), new.topology.names()
         self.view: NetworkView = new.view
-        self.nodes, self.edges = old.view.nodes, old.view.edges
-        old_nodes = [old_names.find(name) for name in names[0 : len(names)]]
-        self.node = np.array(
-            [-1 if place is None else place for place in old_nodes], dtype=np.int64
-        )
-        old_ends = np.sort(self.node[new.view.ends], axis=1)
-        known = old_ends[:, 0] >= 0
-        size = old.view.nodes
-        key = old.view.ends[:, 0] * size + old.view.ends[:, 1]
-        wanted = np.where(known, old_ends[:, 0] * size + old_ends[:, 1], -1)
-        place = np.minimum(np.searchsorted(key, wanted), max(len(key) - 1, 0))
-        hit = known & (key[place] == wanted) if len(key) else known & False
-        self.edge: IntArray = np.where(hit, place, -1)
-        kept, source = np.flatnonzero(self.edge >= 0), self.edge[self.edge >= 0]
-        # Duals scaled by the largest ratio remain dual feasible on every surviving edge.
-        before, after = old.view, new.view
-        self.duration_ratio = _max_ratio(before.duration[source], after.duration[kept])
-        self.cost_ratio = _max_ratio(before.cost[source], after.cost[kept])
+        self.old_node_count = old.view.nodes
+        self.old_edge_count = old.view.edges
 
-    def inverted(self, old_index: IntArray, count: int) -> IntArray:
-        """Return the new index of each of `count` old items, or -1 if it was removed."""
-        new_index = np.full(count, -1, dtype=np.int64)
-        kept = np.flatnonzero(old_index >= 0)
-        new_index[old_index[kept]] = kept
-        return new_index
+        old_names = old.topology.names()
+        names = new.topology.names()
+        old_nodes = [old_names.find(name) for name in names[0 : len(names)]]
+        self.node = np.array([-1 if node is None else node for node in old_nodes], dtype=np.int64)
+        self.edge = _find_edges(old.view, self.node[new.view.ends])
+
+        surviving = np.flatnonzero(self.edge >= 0)
+        old_edge = self.edge[surviving]
+        self.duration_ratio = _max_ratio(old.view.duration[old_edge], new.view.duration[surviving])
+        self.cost_ratio = _max_ratio(old.view.cost[old_edge], new.view.cost[surviving])
+
+
+def _find_edges(view: NetworkView, pairs: IntArray) -> IntArray:
+    """Return the edge that joins each pair of nodes (k, 2); -1 if none does, or a node is -1."""
+    if not view.edges:
+        return np.full(len(pairs), -1, dtype=np.int64)
+
+    # The edges of a view are sorted by the key low * n + high, which allows a binary search.
+    edge_key = view.ends[:, 0] * view.nodes + view.ends[:, 1]
+    low, high = np.sort(pairs, axis=1).T
+    pair_key = np.where(low >= 0, low * view.nodes + high, -1)
+    edge = np.minimum(np.searchsorted(edge_key, pair_key), view.edges - 1)
+    return np.where(edge_key[edge] == pair_key, edge, -1)
+
+
+def _new_indices(old_index: IntArray, old_count: int) -> IntArray:
+    """Invert a map: return the new index of each old item, or -1 if it was removed."""
+    new_index = np.full(old_count, -1, dtype=np.int64)
+    surviving = np.flatnonzero(old_index >= 0)
+    new_index[old_index[surviving]] = surviving
+    return new_index
 
 
 def _max_ratio(before: FloatArray, after: FloatArray) -> float:
@@ -150,60 +192,67 @@ def _max_ratio(before: FloatArray, after: FloatArray) -> float:
     return float((before[known] / after[known]).max()) if known.any() else 1.0
 
 
-def _map_plan(mapping: _IndexMap, plan: GossipPlan) -> GossipPlan:
-    if isinstance(plan, MatchingPlan):
-        old_count = int(plan.edge.max()) + 1 if len(plan.edge) else 0
-        new_index = mapping.inverted(
-            mapping.edge, max(old_count, int(mapping.edge.max(initial=-1)) + 1)
-        )
-        edge = new_index[plan.edge]
-        matching = np.repeat(np.arange(len(plan.share)), np.diff(plan.start))[edge >= 0]
-        start = np.append(0, np.cumsum(np.bincount(matching, minlength=len(plan.share))))
-        return plan.model_copy(update={"edge": edge[edge >= 0], "start": start.astype(np.int64)})
+def _map_matchings(mapping: _IndexMap, plan: MatchingPlan) -> MatchingPlan:
+    """Return the same matchings with the same shares, without the removed edges."""
+    edge = _new_indices(mapping.edge, mapping.old_edge_count)[plan.edge]
+    survives = edge >= 0
+
+    matching_of = np.repeat(np.arange(len(plan.share)), np.diff(plan.start))
+    sizes = np.bincount(matching_of[survives], minlength=len(plan.share))
+    start = np.append(0, np.cumsum(sizes))
+    return plan.model_copy(update={"edge": edge[survives], "start": start.astype(np.int64)})
+
+
+def _map_rates(mapping: _IndexMap, plan: RatesPlan) -> RatesPlan:
+    """Return the plan in the new order of the edges, with a rate of zero on added ones."""
     rate = _reindex(mapping.edge, plan.rate)
     dropped = np.flatnonzero(np.isin(mapping.edge, plan.dropped))
+
     calls = plan.calls
     if len(calls):
-        # Where the ends have changed places, the calls of the other direction come first.
-        is_reversed = np.diff(mapping.node[mapping.view.ends], axis=1)[:, 0] < 0
+        # `calls` are those of an edge's first end, which renumbering may have made its second.
+        old_first, old_second = mapping.node[mapping.view.ends].T
         calls = _reindex(mapping.edge, calls)
-        calls = np.where(is_reversed, rate - calls, calls)
+        calls = np.where(old_first > old_second, rate - calls, calls)
     return plan.model_copy(update={"rate": rate, "dropped": dropped, "calls": calls})
 
 
 def _map_certificate(mapping: _IndexMap, proof: GossipCertificate) -> GossipCertificate | None:
-    values = dict(proof)
+    """Return the mapped certificate; `None` if it is about a single node that was removed."""
+    fields = dict(proof)
     for name in ("points", "positive", "negative"):
-        if name in values:
-            values[name] = _map_embedding(mapping, values[name])
-    values |= _map_node_duals(mapping, values)
-    if "reference" in values:
-        values |= _map_edge_multipliers(mapping, values)
+        if name in fields:
+            fields[name] = _map_embedding(mapping, fields[name])
+
+    fields |= _map_node_duals(mapping, fields)
+    if "reference" in fields:
+        fields |= _map_edge_multipliers(mapping, fields)
     if isinstance(proof, DualCertificate):
-        values |= {
-            "total_price": proof.total_price * mapping.cost_ratio,
-            **_map_odd_sets(mapping, proof),
-        }
+        fields["total_price"] = proof.total_price * mapping.cost_ratio
+        fields |= _map_odd_sets(mapping, proof)
+
+    # Witnesses of infeasibility keep their surviving nodes. The check decides if they still hold.
     if isinstance(proof, PiecesCertificate):
-        values["side"] = np.flatnonzero(np.isin(mapping.node, proof.side))
+        fields["side"] = np.flatnonzero(np.isin(mapping.node, proof.side))
     if isinstance(proof, LeastCertificate) and proof.node is not None:
-        kept = np.flatnonzero(mapping.node == proof.node)
-        if not len(kept):
+        matches = np.flatnonzero(mapping.node == proof.node)
+        if not len(matches):
             return None
-        values["node"] = int(kept[0])
+        fields["node"] = int(matches[0])
     if isinstance(proof, LeastCertificate) and len(proof.members):
-        # A set that loses a node is no odd set any more.
-        values["members"] = np.flatnonzero(np.isin(mapping.node, proof.members))
+        fields["members"] = np.flatnonzero(np.isin(mapping.node, proof.members))
+
     if isinstance(proof, MessagesCertificate):
-        values["beta"] = _best_beta(mapping.view, proof.model_copy(update=values))
-    return proof.model_copy(update=values)
+        fields["beta"] = _best_beta(mapping.view, proof.model_copy(update=fields))
+    return proof.model_copy(update=fields)
 
 
 def _map_branch_certificate(mapping: _IndexMap, proof: CasesCertificate) -> CasesCertificate | None:
     """Return the branch-and-bound certificate with its edges and embeddings mapped."""
-    embeddings = proof.points.reshape(-1, mapping.nodes, proof.points.shape[-1])
+    embeddings = proof.points.reshape(-1, mapping.old_node_count, proof.points.shape[-1])
     points = np.concatenate([_map_embedding(mapping, embedding) for embedding in embeddings])
-    new_index = mapping.inverted(mapping.edge, mapping.edges)
+
+    new_index = _new_indices(mapping.edge, mapping.old_edge_count)
     tree = _map_branch_tree(mapping.view, new_index, BranchTree(proof.branch, proof.place, points))
     if tree is None:
         return None
@@ -223,15 +272,20 @@ def _map_node_duals(mapping: _IndexMap, values: dict[str, FloatArray]) -> dict[s
 
 
 def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
-    """Return the beta that gives the multipliers their best bound, the old one if there is none."""
+    """Return the weight beta of the resistance terms that gives the tightest bound on messages.
+
+    For another objective, or if the terms cannot be computed, the old beta is kept.
+    """
     terms = lagrangian_terms(
         view, proof.points, proof.theta, proof.reference, dense=proof.inverse == "whole"
     )
     if terms is None or view.objective != "fewest_messages":
         return proof.beta
-    stretch, square = terms.stretch, terms.sensitivity / terms.rate / terms.rate
+
+    # The bound is inversely proportional to the largest (stretch / beta + sensitivity beta) / cost.
+    sensitivity = terms.sensitivity / terms.rate / terms.rate
     cost = view.cost[view.usable]
-    return minimax_scale(stretch[view.usable] / cost, square[view.usable] / cost)
+    return minimax_scale(terms.stretch[view.usable] / cost, sensitivity[view.usable] / cost)
 
 
 def _map_edge_multipliers(
@@ -239,9 +293,10 @@ def _map_edge_multipliers(
 ) -> dict[str, FloatArray]:
     """Return reference rates and multipliers; a new edge gets the mean rate and no multiplier.
 
-    A reference may be any positive rates.
+    Any reference is valid that is positive on exactly the usable edges.
     """
-    usable, rate = mapping.view.usable, _reindex(mapping.edge, values["reference"])
+    usable = mapping.view.usable
+    rate = _reindex(mapping.edge, values["reference"])
     mean = float(rate[rate > 0].mean()) if (rate > 0).any() else 1.0
     mapped = {"reference": np.where(usable, np.where(rate > 0, rate, mean), 0.0)}
     if "theta" in values:
@@ -257,28 +312,36 @@ def _reindex(old_index: IntArray, column: FloatArray) -> FloatArray:
 
 
 def _map_embedding(mapping: _IndexMap, points: FloatArray) -> FloatArray:
-    known = mapping.node >= 0
-    mapped = np.where(known[:, None], points[np.maximum(mapping.node, 0)], 0.0)
-    if known.all():
+    """Return one point per new node: its old point, or the mean of its surviving neighbours'."""
+    survives = mapping.node >= 0
+    mapped = np.where(survives[:, None], points[np.maximum(mapping.node, 0)], 0.0)
+    if survives.all():
         return mapped
+
     # The mean of its neighbours keeps a new node's edges short, and so the bound tight.
-    total, count = np.zeros_like(mapped), np.zeros(len(mapped))
-    for a, b in (mapping.view.ends.T, mapping.view.ends.T[::-1]):
-        np.add.at(total, a, np.where(known[b][:, None], mapped[b], 0.0))
-        np.add.at(count, a, known[b].astype(float))
-    return np.where(known[:, None], mapped, total / np.maximum(count, 1)[:, None])
+    neighbour_sum = np.zeros_like(mapped)
+    neighbour_count = np.zeros(len(mapped))
+    first, second = mapping.view.ends.T
+    for node, neighbour in ((first, second), (second, first)):
+        np.add.at(neighbour_sum, node, mapped[neighbour])  # Added nodes are still at the origin.
+        np.add.at(neighbour_count, node[survives[neighbour]], 1.0)
+
+    neighbour_mean = neighbour_sum / np.maximum(neighbour_count, 1)[:, None]
+    return np.where(survives[:, None], mapped, neighbour_mean)
 
 
 def _map_odd_sets(mapping: _IndexMap, proof: DualCertificate) -> dict[str, FloatArray | IntArray]:
     """Return the odd sets that have lost no node, with their duals."""
     if not len(proof.set_price):
         return {}
+
     old_count = int(max(mapping.node.max(), proof.set_node.max())) + 1
-    new_index = mapping.inverted(mapping.node, old_count)
+    new_index = _new_indices(mapping.node, old_count)
     sets = np.split(new_index[proof.set_node], proof.set_start[1:-1])
-    intact = [place for place, nodes in enumerate(sets) if (nodes >= 0).all()]
-    lengths = [len(sets[place]) for place in intact]
-    nodes = np.concatenate([sets[place] for place in intact]) if intact else np.zeros(0, np.int64)
+
+    intact = [index for index, nodes in enumerate(sets) if (nodes >= 0).all()]
+    lengths = [len(sets[index]) for index in intact]
+    nodes = np.concatenate([sets[index] for index in intact]) if intact else np.zeros(0, np.int64)
     return {
         "set_price": proof.set_price[intact] * mapping.duration_ratio,
         "set_start": np.append(0, np.cumsum(lengths)).astype(np.int64),
@@ -297,20 +360,25 @@ def _map_branch_tree(view: NetworkView, new_index: IntArray, tree: BranchTree) -
         return None
     leaves = _LeafEmbeddings(view, tree.points)
     branch, place = [], []
+
+    # The stack has the subproblem of each old tree node still to come, or `None` to discard it.
+    # Of two children, the one that includes the edge comes first, and so is pushed last.
     stack: list[Subproblem | None] = [root_subproblem(view)]
-    for edge, old in zip(tree.branch.tolist(), tree.place.tolist(), strict=True):
+    for edge, old_embedding in zip(tree.branch.tolist(), tree.place.tolist(), strict=True):
         if not stack or not LEAF <= edge < len(new_index):
             return None
         subproblem = stack.pop()
+
         if edge == LEAF:
             if subproblem is not None:
                 branch.append(LEAF)
-                place.append(leaves.index_for(subproblem, old))
+                place.append(leaves.index_for(subproblem, old_embedding))
             continue
         if subproblem is None:
             # This node lies in a discarded subtree, so its children are discarded too.
             stack += [None, None]
             continue
+
         new_edge = int(new_index[edge])
         if new_edge < 0 or subproblem.excluded[new_edge]:
             stack += [subproblem, None]
@@ -320,6 +388,7 @@ def _map_branch_tree(view: NetworkView, new_index: IntArray, tree: BranchTree) -
             branch.append(new_edge)
             place.append(NO_EMBEDDING)
             stack += [subproblem.without(new_edge), subproblem.with_edge(new_edge)]
+
     return None if stack else BranchTree(np.array(branch), np.array(place), tree.points)
 
 
@@ -338,10 +407,11 @@ class _LeafEmbeddings:
             return NO_EMBEDDING
         if old != NO_EMBEDDING:
             return old
-        bound = [
-            np.inf
-            if contribution is None
-            else subproblem_bound(subproblem, contribution, self.size)
-            for contribution in self.contributions
-        ]
-        return int(np.argmin(bound)) if bound else NO_EMBEDDING
+
+        bounds = []
+        for contribution in self.contributions:
+            if contribution is None:
+                bounds.append(np.inf)
+            else:
+                bounds.append(subproblem_bound(subproblem, contribution, self.size))
+        return int(np.argmin(bounds)) if bounds else NO_EMBEDDING

@@ -1,8 +1,18 @@
-"""The decision of a gossip plan, against uniform or degree-based rates or Metropolis weights."""
+"""The wording of the answer for a gossip plan: its decision, baselines and compared figures.
+
+`headline` returns the parts of the answer's first sentence and the rows below it. `figures` chooses
+the columns of the table that compares the plan with its baselines. There are two kinds of plan:
+
+- Exchange rates, which are compared with uniform and degree-based rates.
+- Weights of synchronous averaging (the `SYNCHRONOUS` objectives), which are compared with
+  Metropolis weights.
+
+The workers agree once their mean squared error has fallen to a millionth. `Outcome` holds the
+plan's objective and metrics. `EXTENDED` and `ADDED` mark a run in which the user changed the model.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
-from functools import partial
 
 import numpy as np
 
@@ -32,7 +42,10 @@ MAX_NODES = 1_000
 MAX_EDGES = 20_000
 """Sizes up to which the eigenvalues of the baseline are computed."""
 
-_TIME, _ROUNDS = "consensus_time", "rounds_to_1e-6"
+# The metrics of the time, and of the synchronous rounds, until the workers agree.
+_TIME = "consensus_time"
+_ROUNDS = "rounds_to_1e-6"
+
 _AGREEMENT = "the workers agree {difference} than with {baseline}"
 _COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
 """The objectives that are compared instead of the time to agree."""
@@ -51,9 +64,9 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
     """Return which links exchange, and how much sooner the workers then agree."""
     rate = matching_rates(instance.view, plan) if isinstance(plan, MatchingPlan) else plan.rate
     if outcome.objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
-        parts = _weights(instance, plan, outcome)
+        parts = _weights_headline(instance, plan, outcome)
     else:
-        parts = _rates(instance, plan, rate, outcome)
+        parts = _rates_headline(instance, plan, rate, outcome)
 
     parts = replace(parts, overview=list(_overview(instance, rate)))
     if instance.algorithm and outcome.method != "metropolis_hastings":
@@ -62,7 +75,8 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
     if any(overload_warnings(instance, rate)):
         reason = "they exceed the stated bandwidths"
         return replace(parts, decision="Do not use these rates", reason=reason)
-    # Advice knows the instance, but not the user's changes to its model.
+
+    # An all-reduce might violate constraints that the user has added to the model.
     if faster_all_reduce(outcome.metrics) and not outcome.options.get(EXTENDED):
         decision = "Use an all-reduce if the workers can wait for each other"
         return replace(parts, decision=decision, reason="it averages faster than this gossip plan")
@@ -70,33 +84,40 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
 
 def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
-    """Return the time to average, or else the rounds; an objective that is a cost comes first."""
+    """Return the figures to compare, of which the first known one leads the table.
+
+    That is the time to agree, or else the rounds. An objective that is a cost precedes the time.
+    """
     objective = outcome.objective
     time = outcome.metrics.get(_TIME)
     if objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
-        short = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
+        summary = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
         second = None
         if outcome.metrics.get(_ROUNDS):
             second = objective if time is None else _ROUNDS
-        return Figures(plan=short, figures=[_TIME, _ROUNDS], second=second, headings=_HEADINGS)
+        return Figures(plan=summary, figures=[_TIME, _ROUNDS], second=second, headings=_HEADINGS)
 
-    short = f"{outcome.metrics['edges_used']:,} of {counted(instance.view.edges, 'edge')}"
+    summary = f"{outcome.metrics['edges_used']:,} of {counted(instance.view.edges, 'edge')}"
     headings = _HEADINGS
     if instance.view.unit != "1/s":
         headings = _HEADINGS | {_TIME: "time units to agree"}
+
     if time is None or objective in _COSTS:
-        return Figures(plan=short, figures=[objective, _TIME], second=_TIME, headings=headings)
+        return Figures(plan=summary, figures=[objective, _TIME], second=_TIME, headings=headings)
     return Figures(
-        plan=short,
+        plan=summary,
         figures=[_TIME],
-        # The error decays at a rate that is proportional to these objectives.
-        convert=lambda rate: time * outcome.value / rate,
+        # The time to agree is inversely proportional to these objectives.
+        convert=lambda other_value: time * outcome.value / other_value,
         second=objective,
         headings=headings,
     )
 
 
-def _rates(instance: GossipRates, plan: GossipPlan, rate: FloatArray, outcome: Outcome) -> Headline:
+def _rates_headline(
+    instance: GossipRates, plan: GossipPlan, rate: FloatArray, outcome: Outcome
+) -> Headline:
+    """Return the headline of exchange rates, compared with uniform and degree-based rates."""
     view = instance.view
     links = _links(instance, rate)
     if isinstance(plan, MatchingPlan):
@@ -109,39 +130,54 @@ def _rates(instance: GossipRates, plan: GossipPlan, rate: FloatArray, outcome: O
 
     is_small = view.nodes <= MAX_NODES and view.edges <= MAX_EDGES
     dropped = list(_dropped(instance, plan))
-    usual = partial(Baseline, note="keeping every link" if dropped else "")
+    note = "keeping every link" if dropped else ""
     baselines = [
-        usual(name="uniform rates", method="uniform", plan=lambda: equal_plan(view)),
-        usual(name="degree-based rates", method="metropolis", plan=lambda: metropolis_plan(view)),
+        Baseline(name="uniform rates", note=note, method="uniform", plan=lambda: equal_plan(view)),
+        Baseline(
+            name="degree-based rates",
+            note=note,
+            method="metropolis",
+            plan=lambda: metropolis_plan(view),
+        ),
     ]
-    cost = _COSTS.get(outcome.objective)
 
-    # The constants of accelerated gossip hold only at the planned rates.
-    is_greedy = outcome.objective not in ACCELERATED and greedy_pairs.refuses(view) is None
+    comparative = FASTER
+    gain = _AGREEMENT
+    if outcome.objective in _COSTS:
+        comparative = LOWER
+        gain = f"{{difference}} {_COSTS[outcome.objective]} than with {{baseline}}"
+
+    # Where possible, recommend exporting a schedule of greedily chosen pairs. It departs from the
+    # planned rates, which accelerated gossip needs because its constants are derived from them.
+    advises_greedy = outcome.objective not in ACCELERATED and greedy_pairs.refuses(view) is None
     return Headline(
         decision=decision,
         baselines=baselines if is_small else [],
         is_too_large=not is_small,
-        comparative=LOWER if cost else FASTER,
-        gain=f"{{difference}} {cost} than with {{baseline}}" if cost else _AGREEMENT,
+        comparative=comparative,
+        gain=gain,
         scope_note=_scope_note(outcome.bound_scope),
         details=[*dropped, *_unused(view, plan)],
-        exports=["gossip-schedule"] if is_greedy else None,
-        export_options={"pairs": "greedy"} if is_greedy else {},
+        exports=["gossip-schedule"] if advises_greedy else None,
+        export_options={"pairs": "greedy"} if advises_greedy else {},
     )
 
 
-def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:
+def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:
+    """Return the headline of synchronous weights, compared with Metropolis weights."""
     metrics = dict(outcome.metrics)
-    if "metropolis_rounds" not in metrics:  # A result of an earlier version.
+    if "metropolis_rounds" not in metrics:  # A stored result may lack this metric.
         metrics |= evaluate(instance, plan).metrics
     if not metrics[_ROUNDS]:
         return Headline(decision="Do not use these weights", reason="the workers never agree")
 
-    # A round lasts as long as the exchanges of the busiest worker.
-    rounds, seconds = metrics["metropolis_rounds"], None
+    # The rounds and the time that Metropolis weights need. A round has one exchange on every
+    # usable link, and lasts as long as the exchanges of the busiest worker.
+    rounds = metrics["metropolis_rounds"]
+    seconds = None
     if rounds and _TIME in outcome.metrics:
-        seconds = rounds * float(node_loads(instance.view, 1.0 * instance.view.usable).max())
+        exchanges_per_round = instance.view.usable.astype(float)
+        seconds = rounds * float(node_loads(instance.view, exchanges_per_round).max())
     metropolis = Baseline(
         name="Metropolis weights",
         method="metropolis_hastings",
@@ -156,7 +192,7 @@ def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headli
         factor = f"A round multiplies the error by at most {outcome.value:.3g}."
         details.append(("convergence", factor))
 
-    # Without stored rounds the figure is the objective, with which rounds cannot be compared.
+    # The baseline's figure is in rounds or seconds, so the stored result must have rounds too.
     is_comparable = rounds and _ROUNDS in outcome.metrics
     parts = Headline(
         decision=f"Average over {_links(instance, plan.rate)}, with weights of {_span(plan.rate)}",
@@ -192,15 +228,18 @@ def _links(instance: GossipRates, rate: FloatArray) -> str:
 def _span(rate: FloatArray) -> str:
     """Return the range of the rates or weights in use: `4.55 to 12.4`."""
     used = rate[rate != 0]
-    return " to ".join(dict.fromkeys(_rounded(each) for each in (used.min(), used.max())))
+    lowest = _rounded(used.min())
+    highest = _rounded(used.max())
+    return lowest if lowest == highest else f"{lowest} to {highest}"
 
 
 def _rounded(value: float) -> str:
+    """Return a value with three significant digits and thousands separators."""
     return f"{float(f'{value:.3g}'):,g}"
 
 
 def _scope_note(scope: str | None) -> str:
-    """Return for which plans a bound holds that depends on the links that are kept."""
+    """Return which links the plans covered by the bound must keep, or "" for no such note."""
     if scope is None or ADDED in scope:
         return ""
     return "keeping every link" if scope == EVERY_EDGE else "without the dropped links"
@@ -229,7 +268,8 @@ def _dropped(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str
         return
     view = instance.view
     kept = subgraph(view, plan.dropped).usable
-    if not len(dropped := np.flatnonzero(view.usable & ~kept)):
+    dropped = np.flatnonzero(view.usable & ~kept)
+    if not len(dropped):
         return
 
     links = "link" if len(dropped) == 1 else "links"
@@ -253,7 +293,10 @@ def _unused(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
 
 
 def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
-    """Return the bridges (m,): at unit rates their resistance is 1, any other 1 - 1/n at most."""
+    """Return a mask of the kept edges whose removal would disconnect the network.
+
+    At unit rates, a bridge has an effective resistance of 1, and any other edge at most 1 - 1 / n.
+    """
     resistance = np.zeros(view.edges)
     resistance[kept] = resistances(view.nodes, view.ends[kept], np.ones(kept.sum()))
     return resistance > 1 - 0.5 / view.nodes
