@@ -1,4 +1,15 @@
-"""Gossip plans as one weight or rate per edge, in the order in which the user listed the edges."""
+"""Gossip plans as one weight or rate per edge, in the order in which the user listed the edges.
+
+`EdgeValues` lets a user score many plans at once, and converts between three forms of a plan:
+
+- An array has one value for each of the m edges, in listed order. If workers have clocks, it has
+  2 m call rates instead: how often each edge's first node calls the second, and then the reverse.
+- A `RatesPlan` follows the order of the instance's view, whose edges are sorted by their nodes.
+- The native forms are a networkx graph, a pandas table, and an (n, n) mixing matrix on the n nodes.
+
+An array cannot say which edges a plan drops. By convention, it drops the largest of the nested sets
+of slow links (see `slow_sets`) on which all its rates are zero.
+"""
 
 from numbers import Real
 from typing import Any
@@ -22,7 +33,8 @@ from planner.models.topologies.labels import EdgeMapping, node_labels, rank_orde
 MATRIX_TOLERANCE = 1e-6
 """Error allowed in the symmetry and row sums of a matrix, which may be in single precision."""
 ROUNDED_ROW_SUM = 0.05
-"""Error in the row sums up to which a matrix is recognised, if only to be refused."""
+"""Error in the row sums up to which an array is taken for a mixing matrix. This is looser than
+`MATRIX_TOLERANCE`, so that a rounded matrix gets an error message instead of being misread."""
 
 
 def listed_edges(instance: GossipRates) -> tuple[IntArray, IntArray]:
@@ -30,8 +42,11 @@ def listed_edges(instance: GossipRates) -> tuple[IntArray, IntArray]:
     view = instance.view
     if instance.overlay == "complete" or instance.family is not None:
         return view.ends, np.arange(view.edges)
+
     ends, _ = edge_columns(instance)
     ends = ends[ends[:, 0] != ends[:, 1]]
+
+    # `np.unique` sorts the pairs as the view does, and finds where each is first listed.
     _, first = np.unique(np.sort(ends, axis=1), axis=0, return_index=True)
     return ends[np.sort(first)], np.argsort(first)
 
@@ -40,55 +55,82 @@ class EdgeValues(ArrayForm):
     """Weights or rates by edge; with clocks, call rates along each edge and then against each."""
 
     def __init__(self, instance: GossipRates) -> None:
-        self._instance, view = instance, instance.view
+        view = instance.view
         if view.is_matching:
             raise CapabilityError(
                 "under `budget.matching` a plan is a list of matchings, which has no array form; "
                 "`budget: {node: 1}` is its relaxation"
             )
-        ends, position = listed_edges(instance)
+
+        self._instance = instance
         self._noun = "weight" if view.objective in SYNCHRONOUS else "rate"
         self._has_calls = view.clock is not None
-        self.quantity = f"the {self._noun} of each edge"
-        self.limits = (0 if self._has_calls else -MAX_MAGNITUDE, MAX_MAGNITUDE)
+        self.work_size = view.nodes**2
+
         if self._has_calls:
             self.quantity = "the rate at which the first node of each pair calls the second"
+            self.limits = (0, MAX_MAGNITUDE)
+        else:
+            self.quantity = f"the {self._noun} of each edge"
+            self.limits = (-MAX_MAGNITUDE, MAX_MAGNITUDE)
+        if self._noun == "rate" and view.unit == "1/s":
+            self.quantity += " per second"
+
+        ends, position = listed_edges(instance)
+        if self._has_calls:
+            # In the view's order, the m calls by the lower-numbered ends precede the other m.
             ends = np.concatenate([ends, ends[:, ::-1]])
-            position = np.tile(position, 2) + view.edges * (ends[:, 0] > ends[:, 1])
-        self.quantity += " per second" if (self._noun, view.unit) == ("rate", "1/s") else ""
-        self._ends, self._position, self._column = ends, position, np.argsort(position)
+            position = np.tile(position, 2) + np.where(ends[:, 0] > ends[:, 1], view.edges, 0)
+        self._ends = ends
+        self._view_position = position  # For each column of an array, its position in the view.
+        self._array_column = np.argsort(position)  # The inverse permutation.
+
         self._names = list(instance.topology.names())
         labels = node_labels(instance, self._names)
         self.axes = {"edge": [(labels[a], labels[b]) for a, b in ends.tolist()]}
-        self._index = EdgeMapping({edge: at for at, edge in enumerate(self.axes["edge"])})
-        self.work_size = view.nodes**2
+        self._column_of = EdgeMapping(
+            {edge: column for column, edge in enumerate(self.axes["edge"])}
+        )
+
+        # Masks (sets, m) of the edges that a plan may drop: no edge, and then ever larger sets.
         self._droppable = np.array([np.zeros(view.edges, dtype=bool), *slow_sets(view)])
 
     def _dropped_set(self, rate: FloatArray) -> IntArray:
         """Return the index of the largest set of slow links that rates (..., m) do not use."""
-        return np.asarray((abs(rate) @ self._droppable[1:].T == 0).sum(axis=-1))
+        # The sets are nested, so the number of unused ones is the index of the largest.
+        is_unused = abs(rate) @ self._droppable[1:].T == 0
+        return np.asarray(is_unused.sum(axis=-1))
 
     def _rates_and_calls(self, array: FloatArray) -> tuple[FloatArray, FloatArray]:
-        values = array[..., self._column]
+        """Return the `rate` and `calls` of a `RatesPlan`; the calls are empty without clocks."""
+        values = array[..., self._array_column]
         if not self._has_calls:
             return values, values[..., :0]
         forward, backward = np.split(values, 2, axis=-1)
         return forward + backward, forward
 
     def score(self, plans: FloatArray) -> Scores:
-        """Score in one batch, except for large networks, which need sparse factors."""
-        view, is_left = self._instance.view, np.ones(len(plans), dtype=bool)
-        scores = Scores(np.empty(len(plans)), ~is_left)
+        """Score the plans in batches; large networks and ill-conditioned plans one at a time."""
+        view = self._instance.view
+        scores = Scores(np.empty(len(plans)), np.zeros(len(plans), dtype=bool))
+        is_unscored = np.ones(len(plans), dtype=bool)
+
         if view.nodes <= DENSE_SOLVE_NODES or view.objective in SYNCHRONOUS:
+            # The plans that drop the same edges form a batch.
             rate, calls = self._rates_and_calls(plans)
             dropped_set = self._dropped_set(rate)
             for index in np.unique(dropped_set):
-                rows, kept = dropped_set == index, subgraph(view, self._droppable[index])
-                part, is_left[rows] = batch.score(kept, rate[rows], calls[rows])
-                scores.value[rows], scores.feasible[rows] = part
-        for at in np.flatnonzero(is_left):
-            found = evaluate(self._instance, self.plan(plans[at]))
-            scores.value[at], scores.feasible[at] = found.objectives[0].value, not found.violations
+                in_batch = dropped_set == index
+                network = subgraph(view, self._droppable[index])
+                scored, is_ill_conditioned = batch.score(network, rate[in_batch], calls[in_batch])
+                scores.value[in_batch] = scored.value
+                scores.feasible[in_batch] = scored.feasible
+                is_unscored[in_batch] = is_ill_conditioned
+
+        for row in np.flatnonzero(is_unscored):
+            evaluation = evaluate(self._instance, self.plan(plans[row]))
+            scores.value[row] = evaluation.objectives[0].value
+            scores.feasible[row] = not evaluation.violations
         return scores
 
     def plan(self, array: FloatArray) -> RatesPlan:
@@ -105,99 +147,142 @@ class EdgeValues(ArrayForm):
             or len(plan.calls if self._has_calls else plan.rate) != view.edges
         ):
             raise CapabilityError(f"the plan does not give {self.quantity}")
-        is_kept = view.usable & ~self._droppable[self._dropped_set(plan.rate)]
-        if view.objective in ACCELERATED and is_kept[plan.dropped].any():
+
+        # The accelerated objectives depend on every kept edge, even at a rate of zero.
+        is_kept_by_array = view.usable & ~self._droppable[self._dropped_set(plan.rate)]
+        if view.objective in ACCELERATED and is_kept_by_array[plan.dropped].any():
             raise CapabilityError(
                 "an array cannot drop these edges; give them `max_rate: 0` instead"
             )
-        values = (
-            np.append(plan.calls, plan.rate - plan.calls).clip(0) if self._has_calls else plan.rate
-        )
-        return values[self._position]
+
+        values = plan.rate
+        if self._has_calls:
+            values = np.append(plan.calls, plan.rate - plan.calls).clip(0)
+        return values[self._view_position]
 
     def from_native(self, given: Any) -> Any:
-        """Convert a networkx graph, mixing matrices, or a table whose edges may be reversed."""
+        """Convert a networkx graph, a pandas table or mixing matrices; return others unchanged."""
         if hasattr(given, "adj"):
             return self._from_graph(given)
         if hasattr(given, "iloc"):
             return self._from_table(given)
+
         try:
             matrix = given.toarray() if hasattr(given, "toarray") else np.asarray(given)
         except ValueError:  # The caller reports ragged lists.
             return given
         nodes = len(self._names)
-        if matrix.shape[-2:] != (nodes, nodes) or matrix.dtype.kind not in "iuf":
+        if matrix.shape[-2:] != (nodes, nodes) or not _is_numeric(matrix):
             return given
-        row = self._rows_of(matrix)
-        return given if self._is_stack(matrix, row) else self._from_matrix(matrix, row)
 
-    def _rows_of(self, matrix: Any) -> IntArray:
-        """Return each node's row: networkx keeps the listed order, and exports that of ranks."""
-        listed, by_rank = np.arange(len(self._names)), np.argsort(rank_order(self._names))
-        if self._is_stack(matrix, listed) or not _is_close(matrix[..., self._absent(listed)], 0):
+        node_row = self._node_rows(matrix)
+        if self._is_stack_of_plans(matrix, node_row):
+            return given
+        return self._from_matrix(matrix, node_row)
+
+    def _node_rows(self, matrix: Any) -> IntArray:
+        """Return the row of each node in an unlabelled matrix, judging by its pattern of zeros.
+
+        A matrix from networkx has the nodes in listed order, and an exported one in rank order.
+        Raises an input error if both orders fit but give different plans.
+        """
+        listed = np.arange(len(self._names))
+        by_rank = np.argsort(rank_order(self._names))
+        if self._is_stack_of_plans(matrix, listed) or not self._has_only_edges(matrix, listed):
             return by_rank
-        is_either = _is_close(matrix[..., self._absent(by_rank)], 0)
-        if is_either and not _is_close(matrix, matrix[..., by_rank[:, None], by_rank]):
-            message = "the rows may follow the listed order of the nodes, or their numbers"
-            raise refuse("array-shape", message, "Label them in a DataFrame.", "plan")
+
+        if self._has_only_edges(matrix, by_rank):
+            reordered = matrix[..., by_rank[:, None], by_rank]
+            if not _is_close(matrix, reordered):
+                message = "the rows may follow the listed order of the nodes, or their numbers"
+                raise refuse("array-shape", message, "Label them in a DataFrame.", "plan")
         return listed
 
-    def _is_stack(self, square: Any, row: IntArray) -> bool:
-        """With as many edges as nodes, a square array is a stack unless it has the graph's form."""
-        if len(row) != len(self._ends) or square.dtype.kind not in "iuf":
-            return False
-        i, j = row[self._ends].T
-        has_pattern = square[..., i, j].any() and _is_close(square[..., self._absent(row)], 0)
-        is_stochastic = np.allclose(square.sum(axis=-1), 1, atol=ROUNDED_ROW_SUM)
-        return not (has_pattern and is_stochastic and _is_close(square, square.mT))
+    def _is_stack_of_plans(self, square: Any, node_row: IntArray) -> bool:
+        """Return whether an (n, n) array holds n plans rather than one mixing matrix.
 
-    def _absent(self, row: IntArray) -> BoolArray:
-        """Return the entries of a mixing matrix that must be zero."""
-        i, j = row[self._ends].T
-        is_absent = ~np.eye(len(row), dtype=bool)
-        is_absent[i, j] = is_absent[j, i] = False
-        return is_absent
+        This is possible only if a plan has n values. The array then counts as a mixing matrix if it
+        has the graph's pattern, is symmetric, and its rows sum to about 1.
+        """
+        if len(node_row) != len(self._ends) or not _is_numeric(square):
+            return False
+
+        i, j = node_row[self._ends].T
+        has_pattern = square[..., i, j].any() and self._has_only_edges(square, node_row)
+        is_stochastic = np.allclose(square.sum(axis=-1), 1, atol=ROUNDED_ROW_SUM)
+        is_mixing_matrix = has_pattern and is_stochastic and _is_close(square, square.mT)
+        return not is_mixing_matrix
+
+    def _has_only_edges(self, matrix: Any, node_row: IntArray) -> bool:
+        """Return whether a matrix is zero between all pairs of nodes that have no edge."""
+        i, j = node_row[self._ends].T
+        must_be_zero: BoolArray = ~np.eye(len(node_row), dtype=bool)
+        must_be_zero[i, j] = must_be_zero[j, i] = False
+        return _is_close(matrix[..., must_be_zero], 0)
 
     def _from_graph(self, graph: Any) -> FloatArray:
+        """Return the `weight` or `rate` attributes of a networkx graph; 0 for a missing edge."""
         if graph.is_multigraph() or graph.is_directed() != self._has_calls:
             raise self._error(f"the plan must be a `{'DiGraph' if self._has_calls else 'Graph'}`")
+
         array = np.zeros(len(self._ends))
         for a, b, value in graph.edges(data=self._noun):
             if not isinstance(value, Real):
                 raise self._error(f"the edge {(a, b)} has no number as its `{self._noun}`")
-            if (a, b) in self._index:
-                array[self._index[a, b]] = value
+            if (a, b) in self._column_of:
+                array[self._column_of[a, b]] = value
             elif a != b and value:
                 raise self._error(f"the network has no edge {(a, b)}")
         return array
 
     def _from_table(self, table: Any) -> Any:
-        names = [list(map(node_name, axis)) for axis in table.axes]
-        if list(map(sorted, names)) == [sorted(self._names)] * 2:
-            named = table.set_axis(names[0]).set_axis(names[1], axis=1)
-            matrix, row = named.loc[self._names, self._names].to_numpy(), np.arange(len(table))
-            if not (list(table.columns) == row.tolist() and self._is_stack(matrix, row)):
-                return self._from_matrix(matrix, row, table.attrs.get("step"))
-        columns = [self._index.get(label, -1) for label in table.axes[-1]]
+        """Convert a pandas table that is labelled by nodes or by edges; return others unchanged."""
+        # A table with the nodes on both axes is a mixing matrix.
+        axis_names = [list(map(node_name, axis)) for axis in table.axes]
+        nodes = sorted(self._names)
+        if [sorted(names) for names in axis_names] == [nodes, nodes]:
+            row_names, column_names = axis_names
+            labelled = table.set_axis(row_names).set_axis(column_names, axis=1)
+            matrix = labelled.loc[self._names, self._names].to_numpy()
+            node_row = np.arange(len(table))
+
+            # The default labels 0, 1, ... of a stack of plans may equal the node names by chance.
+            has_default_labels = list(table.columns) == node_row.tolist()
+            if not (has_default_labels and self._is_stack_of_plans(matrix, node_row)):
+                return self._from_matrix(matrix, node_row, table.attrs.get("step"))
+
+        # Otherwise the last axis may name every edge once, in any order.
+        columns = [self._column_of.get(label, -1) for label in table.axes[-1]]
         if sorted(columns) == list(range(len(self._ends))):
             return table.to_numpy()[..., np.argsort(columns)]
         return table
 
-    def _from_matrix(self, matrix: Any, row: IntArray, step: float | None = None) -> FloatArray:
-        """Return the edges' values in W = I - step L; `row` is the row of each node."""
+    def _from_matrix(
+        self, matrix: Any, node_row: IntArray, step: float | None = None
+    ) -> FloatArray:
+        """Return the edges' values in W = I - step L, where L is their Laplacian.
+
+        `node_row` (n,) is the row of each node. Weights have a step of 1; rates need its value.
+        """
         if self._has_calls or (self._noun == "rate" and step is None):
             raise self._error("a mixing matrix does not determine rates")
-        if matrix.dtype.kind not in "iuf" or not _is_close(matrix.sum(axis=-1), 1):
+        if not _is_numeric(matrix) or not _is_close(matrix.sum(axis=-1), 1):
             raise self._error("the rows of the mixing matrix do not sum to 1")
         if not _is_close(matrix, matrix.swapaxes(-1, -2)):
             raise self._error("the mixing matrix is not symmetric")
-        i, j = row[self._ends].T
-        if not _is_close(matrix[..., self._absent(row)], 0):
+        if not self._has_only_edges(matrix, node_row):
             raise self._error("the mixing matrix joins nodes that have no edge; check their order")
+
+        i, j = node_row[self._ends].T
         return np.asarray(matrix[..., i, j] / (step if self._noun == "rate" else 1))
 
     def _error(self, message: str) -> InputError:
         return refuse("array-shape", message, f"Give {self.quantity}.", "plan")
+
+
+def _is_numeric(array: Any) -> bool:
+    """Return whether an array holds integers or floats."""
+    return array.dtype.kind in "iuf"
 
 
 def _is_close(values: Any, expected: Any) -> bool:

@@ -1,8 +1,12 @@
 """The evaluator: objective, metrics and violations of gossip rates or averaging weights.
 
-Rates are scored by the algebraic connectivity and effective resistances of their Laplacian L.
-Synchronous weights are scored by the spectral radius of the mixing matrix I - L, without the
-constant eigenvector.
+Rates say how often the two workers of each edge average their states. They are scored by the
+algebraic connectivity lambda_2 and the effective resistances of their Laplacian L. A plan may drop
+edges; those that it keeps count towards the largest resistance even at a rate of zero.
+
+Synchronous weights (the `SYNCHRONOUS` objectives) are scored by the spectral radius of the mixing
+matrix W = I - L, without the constant eigenvector. The `ACCELERATED` objectives are those of gossip
+with momentum. Metrics such as `seconds_to_1e-6` refer to the relative mean squared error.
 """
 
 import math
@@ -40,7 +44,10 @@ from planner.models.gossip_rates.view import NetworkView
 
 MAXIMISED = ("fastest_mixing", "gradient_rate", "edge_selection")
 
-_PLACES = re.compile(r"edge \d+ \(nodes (\d+) and (\d+)\)|node (\d+)")
+_LOCATION = re.compile(r"edge \d+ \(nodes (\d+) and (\d+)\)|node (\d+)")
+"""An edge or a node in the text of a violation; the groups are node indices."""
+MIN_STABLE_SHARE = 0.5
+"""Share of the stable learning rate of Metropolis weights below which a plan gets a note."""
 
 
 def evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
@@ -52,6 +59,7 @@ def evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
     violations = list(shape_violations(view, plan))
     if violations:
         return _with_names(instance, _result(view, None, {}, violations))
+
     try:
         with np.errstate(all="ignore"):
             return _with_names(instance, _evaluate(instance, plan))
@@ -62,45 +70,59 @@ def evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
         return _result(view, None, {}, [violation])
 
 
-def _with_names(instance: GossipRates, found: Evaluation) -> Evaluation:
-    """Return an evaluation whose violations name workers as the instance does."""
+def _with_names(instance: GossipRates, evaluation: Evaluation) -> Evaluation:
+    """Return the evaluation with the node indices in its violations replaced by worker names."""
     names = instance.topology.names()
 
-    def name(match: re.Match[str]) -> str:
-        return " - ".join(names[int(place)] for place in match.groups() if place)
+    def worker_names(match: re.Match[str]) -> str:
+        return " - ".join(names[int(node)] for node in match.groups() if node)
 
-    violations = (
-        each.model_copy(update={"where": _PLACES.sub(name, each.where)})
-        for each in found.violations
+    violations = tuple(
+        violation.model_copy(update={"where": _LOCATION.sub(worker_names, violation.where)})
+        for violation in evaluation.violations
     )
-    return found.model_copy(update={"violations": tuple(violations)})
+    return evaluation.model_copy(update={"violations": violations})
 
 
 def _evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
+    """Evaluate a plan whose arrays match the network."""
     view = instance.view
     rate, kept = _rates_and_kept_edges(view, plan)
     if view.objective in SYNCHRONOUS:
         return _evaluate_weights(instance, rate)
-    limits = [*limit_violations(view, rate), *clock_violations(view, plan)]
-    violations = [*limits, *missing_rounds(view, plan), *connectivity_violations(view, rate, kept)]
-    needs_resistances = view.objective in ACCELERATED
-    spectral = _spectral_values(view, rate, kept, needs_resistances=needs_resistances)
-    total = total_resistance(view, rate) if view.objective == "total_resistance" else None
-    value = {
-        "fastest_mixing": spectral.connectivity if spectral.connectivity > 0 else None,
-        "edge_selection": spectral.connectivity if spectral.connectivity > 0 else None,
-        "fewest_messages": spectral.messages,
-        "gradient_rate": spectral.gradient_rate,
-        "total_resistance": total,
-    }[view.objective]
+
+    violations = [
+        *limit_violations(view, rate),
+        *clock_violations(view, plan),
+        *missing_rounds(view, plan),
+        *connectivity_violations(view, rate, kept),
+    ]
+
+    spectral = _spectral_values(view, rate, kept, needs_resistances=view.objective in ACCELERATED)
+    value = _objective_value(view, rate, spectral)
     metrics = _metrics(view, rate, kept, spectral) | all_reduce_times(instance)
     warnings = () if value is None else tuple(bandwidth_warnings(instance, rate, metrics))
+
+    # The scope names the kept edges, because some bounds hold only for one set of edges.
     evaluation = _result(view, value, metrics, violations)
     scope = edge_scope(instance, kept)
     return evaluation.model_copy(update={"scope": scope, "warnings": warnings})
 
 
+def _objective_value(view: NetworkView, rate: FloatArray, spectral: SpectralValues) -> float | None:
+    """Return the objective of rates; `None` if they are disconnected or it is too costly."""
+    if view.objective == "total_resistance":
+        return total_resistance(view, rate)
+    if view.objective == "fewest_messages":
+        return spectral.messages
+    if view.objective == "gradient_rate":
+        return spectral.gradient_rate
+    # `fastest_mixing` and `edge_selection` both maximise lambda_2.
+    return spectral.connectivity if spectral.connectivity > 0 else None
+
+
 def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
+    """Evaluate the edge weights of a mixing matrix, and compare them with Metropolis weights."""
     view = instance.view
     mixing = spectrum(view.nodes, view.ends, weight, dense=True)
     metropolis = metropolis_spectrum(view.nodes, view.ends[view.usable])
@@ -113,10 +135,13 @@ def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
         "metropolis_rounds": metropolis.rounds,
         **all_reduce_times(instance),
     }
+
     if instance.message_size is not None and mixing.rounds is not None:
-        # As in the all-reduces, a worker has one exchange at a time.
-        metrics["seconds_to_1e-6"] = mixing.rounds * float(node_loads(view, weight != 0).max())
+        # A round has one exchange per edge in use, and a worker makes one exchange at a time.
+        round_time = float(node_loads(view, weight != 0).max())
+        metrics["seconds_to_1e-6"] = mixing.rounds * round_time
         metrics["consensus_time"] = metrics["seconds_to_1e-6"]
+
     constraints = weight_constraints(view, weight, np.array([mixing.smallest]))
     result = _result(view, mixing.radius, metrics, list(listed_violations(view, constraints)))
     warnings = tuple(bandwidth_warnings(instance, weight, metrics))
@@ -125,10 +150,10 @@ def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
 
 
 def _stability_notes(mixing: Spectrum, metropolis: Spectrum) -> tuple[str, ...]:
-    """Return a note if x <- W x - rate * gradient is stable for much smaller rates only."""
-    # On a quadratic of curvature L, that update is stable for rates below (1 + lambda_min) / L.
+    """Return a note if x <- W x - lr g needs a much smaller learning rate lr with these weights."""
+    # On a quadratic, that update is stable for lr < (1 + smallest eigenvalue of W) / curvature.
     share = (1 + mixing.smallest) / (1 + metropolis.smallest)
-    if not 0 < share < 0.5:
+    if not 0 < share < MIN_STABLE_SHARE:
         return ()
     return (
         "Average after the gradient step, x <- W (x - lr g). The order x <- W x - lr g is stable "
@@ -146,13 +171,15 @@ def _spectral_values(
     except MemoryError:
         if needs_resistances:
             raise
-    mixing, _ = fiedler(view.nodes, view.ends[kept], rate[kept])
-    return SpectralValues(mixing, None, float(view.cost @ rate))
+
+    connectivity, _ = fiedler(view.nodes, view.ends[kept], rate[kept])
+    return SpectralValues(connectivity, None, float(view.cost @ rate))
 
 
 def _result(
     view: NetworkView, value: float | None, metrics: dict[str, Metric], violations: list[Violation]
 ) -> Evaluation:
+    """Assemble an evaluation; raises `OverflowError` if the objective is not finite."""
     if value is not None and not math.isfinite(value):
         raise OverflowError(view.objective)
     objective = Objective(
@@ -165,6 +192,7 @@ def _result(
 
 
 def _rates_and_kept_edges(view: NetworkView, plan: GossipPlan) -> tuple[FloatArray, np.ndarray]:
+    """Return each edge's rate, and a mask of the edges that are neither forbidden nor dropped."""
     kept = view.usable.copy()
     if isinstance(plan, MatchingPlan):
         return matching_rates(view, plan), kept
@@ -175,11 +203,15 @@ def _rates_and_kept_edges(view: NetworkView, plan: GossipPlan) -> tuple[FloatArr
 def _metrics(
     view: NetworkView, rate: FloatArray, kept: np.ndarray, spectral: SpectralValues
 ) -> dict[str, Metric]:
-    busy = node_loads(view, rate)
-    decay_rate = own_decay_rate = spectral.connectivity / 2
+    """Return the metrics of rates, whose meanings are listed in `reporting.metrics`."""
+    # Under plain gossip, the mean squared error decays at least as exp(-lambda_2 t / 2).
+    plain_decay = spectral.connectivity / 2
+    actual_decay = plain_decay
     if view.objective in ACCELERATED:
-        # A2CiD2 (arXiv 2306.08289) guarantees 1 / (2 sqrt(chi1 chi2)).
-        own_decay_rate = (spectral.gradient_rate or 0) / math.sqrt(2)
+        # With momentum, A2CiD2 (arXiv 2306.08289) guarantees the rate 1 / (2 sqrt(chi1 chi2)).
+        actual_decay = (spectral.gradient_rate or 0) / math.sqrt(2)
+
+    busy = node_loads(view, rate)
     total_rate = float(rate.sum())
     return {
         "lambda_2": spectral.connectivity,
@@ -194,10 +226,10 @@ def _metrics(
         "edges_dropped": int((~kept).sum()),
         "busiest_worker": int(busy.argmax()),
         "busiest_worker_load": float(busy.max()),
-        "consensus_time": math.log(1e6) / own_decay_rate if own_decay_rate > 0 else None,
-        "seconds_to_1e-3": math.log(1e3) / decay_rate if decay_rate > 0 else None,
-        "seconds_to_1e-6": math.log(1e6) / decay_rate if decay_rate > 0 else None,
-        "averages_to_1e-6": total_rate * math.log(1e6) / decay_rate if decay_rate > 0 else None,
+        "consensus_time": math.log(1e6) / actual_decay if actual_decay > 0 else None,
+        "seconds_to_1e-3": math.log(1e3) / plain_decay if plain_decay > 0 else None,
+        "seconds_to_1e-6": math.log(1e6) / plain_decay if plain_decay > 0 else None,
+        "averages_to_1e-6": total_rate * math.log(1e6) / plain_decay if plain_decay > 0 else None,
         "tree_messages": 2 * (view.nodes - 1),
         **convergence_metrics(view, rate, spectral.connectivity, spectral.resistance),
     }

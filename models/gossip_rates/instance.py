@@ -1,4 +1,11 @@
-"""The gossip rates instance: spectral optimisation of edge weights under budget constraints."""
+"""The gossip rates instance: spectral optimisation of edge weights under budget constraints.
+
+`Fields` declares the input. `GossipRates` adds what follows from it: the default objective of a
+training algorithm, the default bandwidth limit, validation, and the `view`, the instance as arrays.
+
+In the formulas, n is the number of workers, b_e the incidence vector of edge e, c the edge costs,
+lambda_2 the second smallest eigenvalue of the Laplacian L, and L^+ its pseudo-inverse.
+"""
 
 import functools
 import math
@@ -17,16 +24,28 @@ from planner.models.gossip_rates.view import NetworkView, compile_view
 
 
 def _may_overload(instance: "GossipRates") -> bool:
-    """Return whether the stated limits let the rates exceed the bandwidth of a link or a NIC."""
-    budget, workers = instance.budget, getattr(instance.topology, "workers", ())
-    concurrency = max([budget.node or math.inf, *(each.concurrency or 0 for each in workers)])
-    if instance.message_size is None or budget.matching or concurrency <= 1:
+    """Return whether the given limits let the rates exceed the bandwidth of a link or a NIC.
+
+    If so, `budget.bandwidth` is switched on by default.
+    """
+    budget = instance.budget
+    if instance.message_size is None or budget.matching:
         return False
-    if any(each.nic_rate for each in workers):
-        # Like any limit of a worker, a NIC's rate takes part in choosing the objective.
+
+    # A worker with one exchange at a time cannot overload its links or its NIC.
+    workers = getattr(instance.topology, "workers", ())
+    concurrencies = [budget.node or math.inf, *(worker.concurrency or 0 for worker in workers)]
+    if max(concurrencies) <= 1:
+        return False
+
+    if any(worker.nic_rate for worker in workers):
+        # A NIC's rate is a capacity limit, which can change the default objective tested below.
         instance = instance.model_copy(update={"budget": Budget(bandwidth=True)})
     elif budget.link or not (budget.total or budget.node or budget.clock):
+        # Either each link is limited already, or the user has given no budget to tighten.
         return False
+
+    # The other objectives reject or ignore a bandwidth limit.
     return instance.corrected().objective in ("fastest_mixing", "gradient_rate", "total_resistance")
 
 
@@ -52,13 +71,15 @@ class GossipRates(Fields):
     )
 
     def corrected(self) -> Self:
-        """Return the instance with its objective, and with today's formulas."""
+        """Return the instance with its default objective, and the current formulas switched on."""
         return former.with_corrections(self._with_objective())
 
     def _with_objective(self) -> Self:
         """Return the instance with the objective of its algorithm, unless one is given."""
         if self.algorithm is None or "objective" in self.model_fields_set:
             return self
+
+        # `fewest_messages` is scale-invariant, so it cannot respect limits on workers or links.
         objective = OBJECTIVES_OF[self.algorithm][0]
         if objective == "fewest_messages" and (self.has_capacity_limits or rate_limits(self)):
             objective = "gradient_rate"
@@ -76,6 +97,7 @@ class GossipRates(Fields):
         view = compile_view(self)
         if self.algorithm != "gradient_tracking" or self.min_eigenvalue is not None:
             return view
+
         metropolis = metropolis_spectrum(view.nodes, view.ends[view.usable])
         return replace(view, min_eigenvalue=metropolis.smallest)
 
@@ -85,7 +107,8 @@ class GossipRates(Fields):
     def summary(self) -> str:
         """Return one line that counts nodes and edges."""
         edges = self.view.edges
-        return f"{self.view.nodes} workers, {edges} edge{'s' * (edges != 1)}"
+        noun = "edge" if edges == 1 else "edges"
+        return f"{self.view.nodes} workers, {edges} {noun}"
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the validation errors that involve several fields."""

@@ -1,7 +1,11 @@
 """Compiles a gossip instance to arrays: a simple graph with costs, durations and rate limits.
 
-Parallel edges are merged, an overlay is routed, and the budgets become per-edge and per-node
-limits. Evaluators and solvers read only this form.
+Nodes are workers, and an edge's rate says how often its two workers exchange their states. The
+`NetworkView` is built in three steps, and evaluators and solvers read only this form:
+
+1. The listed or generated edges become columns, one array per attribute. Parallel edges are merged.
+2. With a complete overlay, all pairs of workers replace these edges, and are routed over them.
+3. The budgets become limits on the total cost, on each edge and on each node.
 """
 
 from collections.abc import Mapping
@@ -16,6 +20,7 @@ from planner.models.gossip_rates.input.fields import SYNCHRONOUS, Budget, EdgeLi
 from planner.models.gossip_rates.input.overlay import overlay_edges
 
 NO_LIMIT = float(np.finfo(np.float64).max)
+"""Stands for an unlimited rate or bandwidth."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +35,7 @@ class NetworkView:
     duration: FloatArray
     """Seconds (or units of time) that an exchange takes, shape (m,)."""
     latency: FloatArray
+    """Latency of each edge, in seconds."""
     bandwidth: FloatArray
     """Bytes per second of each edge, regardless of NICs."""
     min_rate: FloatArray
@@ -41,6 +47,7 @@ class NetworkView:
     concurrency: FloatArray | None
     """Limit on the concurrent exchanges of each node, shape (n,)."""
     is_matching: bool
+    """Whether exchanges run in rounds, in each of which a node has at most one peer."""
     max_edges: int | None
     """Number of edges that may be selected, besides those with a minimum rate."""
     objective: str
@@ -49,6 +56,7 @@ class NetworkView:
     clock: FloatArray | None = None
     """Calls that each node makes per unit of time at most, shape (n,)."""
     min_eigenvalue: float | None = None
+    """Lower limit on the eigenvalues of a synchronous mixing matrix."""
     nic_time: FloatArray | None = None
     """Seconds for which an exchange fills each node's NIC, shape (n,); 0 without a limit."""
 
@@ -65,26 +73,39 @@ class NetworkView:
 
 def compile_view(instance: Fields) -> NetworkView:
     """Return the view of a validated instance, with parallel edges merged."""
-    topology, has_budget = instance.topology, instance.objective not in SYNCHRONOUS
+    topology = instance.topology
+    ends, columns = _merged_edges(instance)
+
+    # The weights of synchronous averaging ignore the budget.
+    has_budget = instance.objective not in SYNCHRONOUS
     budget = instance.budget if has_budget else Budget()
-    ends, columns = edge_columns(instance)
-    kept = merge_parallel(ends, columns, by_rate=instance.objective == "edge_selection")
-    ends, columns = np.sort(ends[kept], axis=1), {name: col[kept] for name, col in columns.items()}
-    if instance.overlay == "complete":
-        pairs = overlay_edges(len(topology.names()), ends, columns)
-        pairs |= {"duration": _duration(instance, pairs), **_unlimited(len(pairs["ends"]))}
-        ends, columns = pairs.pop("ends"), pairs
-    duration, max_rate = columns["duration"], columns["max_rate"]
+
+    duration = columns["duration"]
+    max_rate = columns["max_rate"]
     if budget.matching:
-        # A round lasts as long as its longest exchange may.
+        # Every exchange takes a whole round, which lasts as long as the slowest edge. With
+        # `usable_rounds`, forbidden edges do not count.
         counted = duration[max_rate > 0] if budget.usable_rounds else duration
-        duration = np.full(len(ends), float(counted.max()) if len(counted) else 1.0)
+        round_time = float(counted.max()) if len(counted) else 1.0
+        duration = np.full(len(ends), round_time)
     if budget.link:
         max_rate = np.minimum(max_rate, 1 / duration)
-    # An exchange occupies both its ends, so a node budget of matchings holds as well.
-    node = 1.0 if budget.matching and budget.node is None else budget.node
-    limited = (has_budget and instance.has_capacity_limits) or budget.edges is not None
-    physical = instance.message_size is not None
+
+    # Matchings imply a limit of one exchange at a time per node.
+    node_limit = budget.node
+    if budget.matching and node_limit is None:
+        node_limit = 1.0
+    concurrency = None
+    if node_limit is not None:
+        concurrency = _concurrency(topology, node_limit, budget.matching)
+
+    # Without any limit the rates would be unbounded, so the total cost defaults to 1.
+    has_other_limits = (has_budget and instance.has_capacity_limits) or budget.edges is not None
+    total = budget.total
+    if total is None and not has_other_limits:
+        total = 1.0
+
+    is_in_seconds = instance.message_size is not None
     view = NetworkView(
         nodes=len(topology.names()),
         ends=ends,
@@ -94,27 +115,49 @@ def compile_view(instance: Fields) -> NetworkView:
         bandwidth=columns["bandwidth"],
         min_rate=columns["min_rate"],
         max_rate=max_rate,
-        total=budget.total if budget.total is not None or limited else 1.0,
-        concurrency=None if node is None else _concurrency(topology, node, budget.matching),
+        total=total,
+        concurrency=concurrency,
         clock=None if budget.clock is None else by_worker(topology, "clock", budget.clock),
         is_matching=budget.matching,
         max_edges=budget.edges,
         objective=instance.objective,
-        unit="1/s" if physical else "1",
+        unit="1/s" if is_in_seconds else "1",
         min_eigenvalue=instance.min_eigenvalue,
     )
-    return _with_bandwidth_limits(instance, view) if budget.bandwidth and physical else view
+    if budget.bandwidth and is_in_seconds:
+        return _with_bandwidth_limits(instance, view)
+    return view
+
+
+def _merged_edges(instance: Fields) -> tuple[IntArray, dict[str, FloatArray]]:
+    """Return the ends (m, 2) and the columns (m,) of the view's edges, before budgets apply."""
+    ends, columns = edge_columns(instance)
+    kept = merge_parallel(ends, columns, by_rate=instance.objective == "edge_selection")
+    ends = np.sort(ends[kept], axis=1)
+    columns = {name: column[kept] for name, column in columns.items()}
+    if instance.overlay != "complete":
+        return ends, columns
+
+    pairs = overlay_edges(len(instance.topology.names()), ends, columns)
+    pairs["duration"] = _duration(instance, pairs)
+    pairs |= _unlimited(len(pairs["ends"]))
+    return pairs.pop("ends"), pairs
 
 
 def _with_bandwidth_limits(instance: Fields, view: NetworkView) -> NetworkView:
-    """Add the limits of links and NICs that no budget implies; others would rule out methods."""
-    nic_rate = by_worker(instance.topology, "nic_rate", np.inf)
-    reachable = budgeted_rates(view)
-    if view.concurrency is not None:
-        nic_rate[view.concurrency <= 1] = np.inf
+    """Return the view with the limits that the bandwidths of links and NICs impose.
+
+    Limits that the budgets already imply are left out, since some methods do not support them.
+    """
     size = exchange_size(instance)
     capacity = view.bandwidth / size
-    max_rate = np.where(capacity < reachable, np.minimum(view.max_rate, capacity), view.max_rate)
+    may_overload = capacity < budgeted_rates(view)
+    max_rate = np.where(may_overload, np.minimum(view.max_rate, capacity), view.max_rate)
+
+    # One exchange at a time cannot overload a NIC.
+    nic_rate = by_worker(instance.topology, "nic_rate", np.inf)
+    if view.concurrency is not None:
+        nic_rate[view.concurrency <= 1] = np.inf
     nic_time = size / nic_rate
     return replace(view, max_rate=max_rate, nic_time=nic_time if nic_time.any() else None)
 
@@ -126,7 +169,7 @@ def budgeted_rates(view: NetworkView) -> FloatArray:
 
 
 def exchange_times(instance: Fields) -> FloatArray:
-    """Return each edge's own duration (m,), where the view may have that of a whole round."""
+    """Return the duration (m,) of an exchange on each edge, not extended to a whole round."""
     return compile_view(instance.model_copy(update={"budget": Budget()})).duration
 
 
@@ -136,16 +179,22 @@ def exchange_size(instance: Fields) -> float:
 
 
 def edge_columns(instance: Fields) -> tuple[IntArray, dict[str, FloatArray]]:
-    """Return the ends (k, 2) and the attributes (k,) of all edges, before merging."""
+    """Return the ends (k, 2) and the columns (k,) of all k edges, before merging.
+
+    The columns are `cost`, `latency`, `bandwidth`, `min_rate`, `max_rate` and `duration`.
+    """
     topology = instance.topology
-    table = (
-        _listed_columns(topology) if isinstance(topology, EdgeList) else _family_columns(topology)
-    )
+    if isinstance(topology, EdgeList):
+        table = _listed_columns(topology)
+    else:
+        table = _family_columns(topology)
+
     table["duration"] = _duration(instance, table)
     return table.pop("ends"), table
 
 
 def _listed_columns(topology: EdgeList) -> dict[str, Any]:
+    """Return the columns of `edge_table` or of `edges`, with the defaults filled in."""
     names = topology.names()
     if topology.edge_table is not None:
         arrays = topology.edge_table.content.arrays
@@ -200,6 +249,7 @@ def _duration(instance: Fields, table: dict[str, Any]) -> FloatArray:
 
 
 def _concurrency(topology: EdgeList | Family, node: float, is_matching: bool) -> FloatArray:
+    """Return each node's limit on concurrent exchanges, (n,), with `node` as the default."""
     values = by_worker(topology, "concurrency", node)
     return np.minimum(values, 1.0) if is_matching else values
 
@@ -208,8 +258,12 @@ def by_worker(topology: EdgeList | Family, field: str, default: float) -> FloatA
     """Return a field of `Worker` for every node, with `default` where it is not given."""
     names = topology.names()
     values = np.full(len(names), default)
-    for worker in topology.workers if isinstance(topology, EdgeList) else ():
-        if (value := getattr(worker, field)) is not None:
+    if not isinstance(topology, EdgeList):
+        return values
+
+    for worker in topology.workers:
+        value = getattr(worker, field)
+        if value is not None:
             values[names.find(worker.node)] = value
     return values
 
@@ -221,16 +275,24 @@ def merge_parallel(ends: IntArray, columns: Mapping[str, FloatArray], *, by_rate
     and the highest maximum rate. With `by_rate`, the maximum rate comes before the cost.
     """
     ends = np.sort(ends, axis=1)
-    proper = np.flatnonzero(ends[:, 0] != ends[:, 1])
-    pairs, first_index = np.unique(ends[proper] @ [ends.max(initial=0) + 1, 1], return_index=True)
-    if len(pairs) == len(proper):
-        return proper[first_index]
-    cost, duration, max_rate = (columns[name][proper] for name in ("cost", "duration", "max_rate"))
-    keys = [-max_rate, duration, cost]
-    if by_rate:
-        keys = [duration, cost, -max_rate]
-    order = proper[np.lexsort((*keys, max_rate <= 0, *ends[proper].T[::-1]))]
-    ends = ends[order]
-    first = np.concatenate(([True], (ends[1:] != ends[:-1]).any(axis=1)))[: len(ends)]
-    kept: IntArray = order[first]
+    non_loops = np.flatnonzero(ends[:, 0] != ends[:, 1])
+    low, high = ends[non_loops].T
+
+    # Without parallel edges, it suffices to sort by one integer key per pair.
+    pair_key = low * (ends.max(initial=0) + 1) + high
+    unique_keys, first_index = np.unique(pair_key, return_index=True)
+    if len(unique_keys) == len(non_loops):
+        return non_loops[first_index]
+
+    # Sort by pair, and within a pair by preference. The last key of `lexsort` is the primary one.
+    cost = columns["cost"][non_loops]
+    duration = columns["duration"][non_loops]
+    max_rate = columns["max_rate"][non_loops]
+    preference = [duration, cost, -max_rate] if by_rate else [-max_rate, duration, cost]
+    is_forbidden = max_rate <= 0
+    order = non_loops[np.lexsort((*preference, is_forbidden, high, low))]
+
+    sorted_ends = ends[order]
+    is_first_of_pair = np.concatenate(([True], (sorted_ends[1:] != sorted_ends[:-1]).any(axis=1)))
+    kept: IntArray = order[is_first_of_pair]
     return kept
