@@ -20,7 +20,6 @@ from planner.models.gossip_rates.input.fields import (
     MIN_MAGNITUDE,
     OBJECTIVES_OF,
     SYNCHRONOUS,
-    Budget,
     EdgeList,
     Family,
     Fields,
@@ -390,7 +389,8 @@ def _check_selection(instance: Fields) -> Iterator[Issue]:
             yield Issue(code="budget-unused", loc=(*loc, "edges"), message=message, fix=fix)
         return
 
-    has_other_limits = budget != Budget(edges=budget.edges)
+    # Records are equal only if their classes are, and the budget may be of a subclass.
+    has_other_limits = budget != type(budget)(edges=budget.edges)
     if has_other_limits or budget.edges is None:
         message = "`edge_selection` needs the number of edges, and no other budget"
         fix = "Give `edges` in `budget` and nothing else."
