@@ -1,4 +1,8 @@
-"""The defaults of version 2: delivered pairs, lossy fibre, and timing that follows the hardware."""
+"""The defaults of schema version 2: delivered pairs, lossy fibre, and timing from the hardware.
+
+Each `Default` has the path of a field, and a function of the instance that gives its value. Files
+of version 1 keep the former values; they get a warning where the function `matters` is true.
+"""
 
 from planner.models.base.defaults import Default
 from planner.models.entanglement_scheduling.input.fields import Fields
@@ -12,39 +16,45 @@ from planner.models.entanglement_scheduling.input.slot import (
 SWAP_TIME = 1e-3
 """Seconds for gates, readout and signalling in a metropolitan network."""
 MAX_ROUTED_LINKS = 200
+"""Links up to which timetables get alternative routes; a tuning value."""
 MAX_ROUTING_WORK = 200_000
 """Demands times links up to which reservations get alternative routes."""
 
 
 def _never(_: Fields) -> bool:
-    """Leave the warning to `fibre-loss-ignored`, `success-low`, the headline or another default."""
+    """Give no warning for this default, since another warning or the answer covers its effect."""
     return False
 
 
 def _meshed_links(instance: Fields) -> int:
-    """Return the number of links if they outnumber a tree's, and otherwise zero."""
+    """Return the number of links if there are more than a tree has, and otherwise zero."""
     links = instance.topology.graph().links
-    linked = {node for link in links for node in (link.a, link.b)}
-    return len(links) if len(linked) <= len(links) else 0
+    linked_nodes = {node for link in links for node in (link.a, link.b)}
+    return len(links) if len(links) >= len(linked_nodes) else 0
 
 
 def _has_alternative_routes(instance: Fields) -> bool:
+    """Return whether the network is a mesh, and small enough to try several routes per demand."""
     workload = instance.workload
     has_few_demands = workload.kind == "demands" and len(workload.demands) <= MAX_DEMANDS
     return has_few_demands and 0 < _meshed_links(instance) <= MAX_ROUTED_LINKS
 
 
 def _reservation_routes(instance: Fields) -> str | None:
+    """Return `auto` for a mesh that is too large for `routes: auto`, but not for reservations."""
     is_decided = "routes" in instance.protocols.model_fields_set
     if is_decided or instance.workload.kind != "demands" or _has_alternative_routes(instance):
         return None
+
     work = len(instance.workload.demands) * _meshed_links(instance)
     return "auto" if 0 < work <= MAX_ROUTING_WORK else None
 
 
 def _fine_slot(instance: Fields) -> float | None:
-    is_free = "slot" not in instance.hardware.model_fields_set and instance.corrected()._is_tunable
-    return derived_slot(instance, FINE_RESOLUTION) if is_free else None
+    """Return a shorter slot for the solve to try, unless the user has set the slot."""
+    if "slot" in instance.hardware.model_fields_set or not instance.corrected()._is_tunable:
+        return None
+    return derived_slot(instance, FINE_RESOLUTION)
 
 
 DEFAULTS = (

@@ -91,7 +91,8 @@ class Fields(Instance):
 
     def _against_reservations(self) -> str | None:
         """Return the part of the input that standing reservations cannot honour, if any."""
-        workload, limits = self.workload, self.limits
+        workload = self.workload
+        limits = self.limits
         listed = workload.demands if workload.kind == "demands" else ()
         obstacles = {
             f"`workload.kind: {workload.kind}`": workload.kind not in ("demands", "random"),
@@ -106,15 +107,20 @@ class Fields(Instance):
 
     @property
     def _allows_reservations(self) -> bool:
+        """Whether the plan may consist of standing reservations."""
         return self.mode in ("auto", "reservations") and not self._against_reservations()
 
     @property
     def _is_tunable(self) -> bool:
-        """Whether timings can be compared by trials; random demands depend on the generations."""
+        """Whether the planner may choose the slot and the generation times, by trial schedules.
+
+        Random demands rule that out, since which of them are drawn depends on these times.
+        """
         return self.workload.kind == "demands" and self.limits.rates == "delivered"
 
     @property
     def _allows_fitting(self) -> bool:
+        """Whether each generation of a pair can be given the length that suits its demand."""
         return self._is_tunable and "pareto" in self.protocols.schemes
 
     @property
@@ -133,6 +139,7 @@ class Fields(Instance):
         return self._with_fields(**{section: part})
 
     def _with_fields(self, **values: object) -> Self:
+        """Return a copy with other top-level fields, which remembers the written input too."""
         changed = self.model_copy(update=values)
         changed._written = self._written or self.data()
         return changed

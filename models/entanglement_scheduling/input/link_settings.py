@@ -1,4 +1,9 @@
-"""Operating points (fidelity and rate) of links: listed, tabulated, or from a physical model."""
+"""The operating points of quantum links, from a list, a table or a physical model.
+
+A link can trade fidelity against rate. A *capability* is one such pair of values, and a
+`LinkSetting` adds what it means in a schedule: the slots that one generation of a pair takes, and
+the probability that it succeeds. Pairs arrive as a Poisson process.
+"""
 
 import functools
 import math
@@ -65,15 +70,19 @@ def settings_of(
     Modelled settings that take longer than the longest period are dropped, unless all do. Lists
     are never filtered, because plans refer to their entries by index.
     """
-    capabilities = written = link_capabilities or hardware.capabilities
-    if capabilities is None and hardware.profile is not None:
-        capabilities = profile(hardware.profile, length)
-    elif capabilities is None:
-        capabilities = single_click(hardware.single_click, length)
-    settings = tuple(_setting(capability, length, hardware) for capability in capabilities)
-    usable = tuple(setting for setting in settings if written or setting.slots <= MAX_PERIOD)
+    listed = link_capabilities or hardware.capabilities
+    if listed is not None:
+        return tuple(_setting(capability, length, hardware) for capability in listed)
+
+    if hardware.profile is not None:
+        modelled = profile(hardware.profile, length)
+    else:
+        modelled = single_click(hardware.single_click, length)
+    settings = tuple(_setting(capability, length, hardware) for capability in modelled)
+    usable = tuple(setting for setting in settings if setting.slots <= MAX_PERIOD)
     if usable or not settings:
         return usable
+
     # A link that is too long stays in the network, and almost never yields a pair in time.
     fastest = max(settings, key=lambda setting: setting.rate)
     success = -math.expm1(-fastest.rate * MAX_PERIOD * hardware.slot)
@@ -89,14 +98,17 @@ def profile(source: str | LinkProfile, length: float) -> tuple[Capability, ...]:
     the emission time plus the flight time.
     """
     table = published_profile(source) if isinstance(source, str) else source
-    lengths, published = np.array(table.length_km) * 1e3, np.array(table.rate_hz)
+    lengths = np.array(table.length_km) * 1e3
+    published = np.array(table.rate_hz)  # By [length, setting].
     emission = table.emission_us * 1e-6
+
     if length in lengths:
         rates = published[int(np.flatnonzero(lengths == length)[0])]
     else:
         success = published * (emission + lengths / FIBRE_SPEED)[:, None]
         attempt = emission + length / FIBRE_SPEED
         rates = np.array([np.interp(length, lengths, column) for column in success.T]) / attempt
+
     rows = zip(table.fidelity, rates.tolist(), table.bright, strict=True)
     return tuple(
         Capability.model_construct(fidelity=fidelity, rate=rate, bright=bright)
@@ -113,6 +125,7 @@ def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
     """
     transmission = 10 ** (-model.loss_db_per_km * length / 2_000 / 10)
     attempt = model.emission + length / FIBRE_SPEED
+
     capabilities = []
     for alpha in model.bright:
         fidelity = model.intercept - model.slope * alpha
@@ -127,16 +140,20 @@ def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
 
 
 def _setting(capability: Capability, length: float, hardware: Hardware) -> LinkSetting:
-    rate, slot = capability.rate, hardware.slot
-    if hardware.link_success is None:
+    """Return a capability with the length of a generation, as `hardware.link_success` sets it."""
+    rate = capability.rate
+    slot = hardware.slot
+
+    if hardware.link_success is None:  # The mean time between pairs.
         slots = period_slots(rate, slot)
     elif hardware.link_success == "fitted":
         # The herald must arrive, unless a given rate shows that the link is faster than its length.
         slots = min(math.ceil(min(length / FIBRE_SPEED, 1 / rate) / slot), MAX_PERIOD)
-    else:
+    else:  # Solve 1 - exp(-rate * time) = target for the time.
         given = hardware.link_success
         target = LINK_SUCCESSES[0] if isinstance(given, str) else given
         slots = math.ceil(-math.log1p(-target) / (rate * slot))
+
     success = -math.expm1(-rate * slots * slot)
     return LinkSetting(capability.fidelity, rate, max(1, slots), success, capability.bright)
 

@@ -1,35 +1,45 @@
-"""The default slot, which resolves the fastest link; it is no property of the hardware."""
+"""The default length of a time slot.
+
+A slot is the planner's unit of time, and no property of the hardware. It must be short enough to
+resolve a generation and a swap, and long enough for the slowest demand's period to fit the limit.
+"""
 
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.link_settings import all_settings
 from planner.models.entanglement_scheduling.input.workload import Demands
 
 ROUND_SLOTS = [float(f"{digit}e{power}") for power in range(-9, 5) for digit in (1, 2, 5)]
+"""1, 2 and 5 times the powers of ten, in seconds."""
 RESOLUTION = 10
 """Slots that the fastest generation and a swap take together, at least."""
 FINE_RESOLUTION = 50
 """The same for `hardware.fine_slot`."""
 LATENCY_SLOT = 1e-4
-"""Latencies count slots, and are comparable only if the slot is independent of the hardware."""
+"""The slot for `objective: latency`. Latencies count slots, so it must be the same for all."""
 MAX_DEMANDS, MAX_LINKS = 24, 32
 """Sizes up to which settings are compared by trial schedules."""
 
 
 def derived_slot(instance: Fields, resolution: int = RESOLUTION) -> float:
-    """Return a round slot that resolves the fastest link, and keeps periods within their limit."""
+    """Return a round slot, of which the fastest generation and a swap take `resolution`."""
     if not isinstance(instance.workload, Demands):
         return instance.hardware.slot  # Tasks and random rates are defined in slots.
-    rates = [demand.rate for demand in instance.workload.demands]
+
+    # Each link counts with the rate of its highest fidelity.
+    demand_rates = [demand.rate for demand in instance.workload.demands]
     link_rates = [
         max(settings, key=lambda setting: setting.fidelity).rate
         for settings in all_settings(instance)
         if settings
     ]
-    generation = 1 / max([min(rates), *link_rates])
+    generation = 1 / max([min(demand_rates), *link_rates])
+
     # A demand between neighbours needs no swap, and may be faster than one.
-    attempt = generation + min(instance.hardware.swap, 1 / max(rates))
+    attempt = generation + min(instance.hardware.swap, 1 / max(demand_rates))
     wanted = LATENCY_SLOT if instance.objective == "latency" else attempt / resolution
-    return round_slot(wanted, 1 / (min(rates) * instance.limits.hyperperiod))
+
+    shortest = 1 / (min(demand_rates) * instance.limits.hyperperiod)
+    return round_slot(wanted, shortest)
 
 
 def round_slot(wanted: float, shortest: float) -> float:

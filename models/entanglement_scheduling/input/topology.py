@@ -15,6 +15,7 @@ Fidelity = Annotated[float, Field(ge=0.25, le=1.0), SHARE]
 """Fidelity of a two-qubit state to a Bell state; 0.25 is noise."""
 Speedup = Annotated[float, Field(ge=1, le=10), NUMBER]
 Pairs = list[tuple[int, int]]
+"""Links, as the numbers of their two nodes."""
 
 
 class Capability(Record):
@@ -131,4 +132,5 @@ def _symmetric(size: int | None) -> tuple[set[int], Pairs]:
 
 
 _FAMILIES = {"star": _star, "h": _h, "line": _line, "symmetric": _symmetric}
+"""For each named network, the function that returns its end nodes and its links."""
 Topology = Annotated[Graph | Generated, Field(discriminator="kind")]

@@ -1,4 +1,10 @@
-"""The cause of a rejection in one line: busy qubits, or a target beyond reach."""
+"""The cause of a demand's rejection in one line: busy qubits, or a target beyond reach.
+
+Qubits are counted in *pools*: pool 2 v holds the communication qubits of node v, and pool 2 v + 1
+its storage qubits. A *candidate* is a protocol or a reservation that could serve a demand. If a
+rejected demand has candidates, the cause is the fullest pool that it shares with admitted demands,
+its *rivals*. If it has none, the cause is what it could get at best alone.
+"""
 
 from typing import NamedTuple
 
@@ -65,63 +71,91 @@ def in_mode_of(view: View, plan: EntanglementPlan | ReservationPlan) -> View:
 def _needs(view: View, demand: int) -> list[FloatArray]:
     """Return the mean qubits (pools,) of each candidate of a demand."""
     if view.instance.mode == "reservations":
+        # A reservation holds communication qubits only, so each node's storage pool gets a zero.
         return [np.kron(each.held, [1, 0]).astype(float) for each in candidates_of(view, demand)]
+
     period = view.demands[demand].period
     return [each.shape.busy(len(view.pools)) / period for each in view.candidates_of(demand)]
 
 
 def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Contention:
-    """Return the fullest shared pool of the candidate that comes nearest to fitting."""
-    used, size = use.sum(axis=0), np.maximum(view.capacity, 1)
+    """Return the fullest shared pool of the candidate that comes nearest to fitting.
+
+    `use` is the plan's `mean_use`, and `needs` has the mean qubits of each candidate by pool.
+    """
+    used = use.sum(axis=0)
+    size = np.maximum(view.capacity, 1)
+
+    # The utilisation with a candidate added, of the pools that both it and the plan use.
     loads = (np.where(need * used > 0, (used + need) / size, 0) for need in needs)
     load = min(loads, key=np.max)
     pool = int(load.argmax())
-    rivals = [j for j in np.argsort(-use[:, pool], kind="stable").tolist() if use[j, pool]]
-    return Contention(pool, used[pool] / size[pool], rivals if load[pool] else [], load[pool] <= 1)
+
+    rivals = []
+    if load[pool]:
+        heaviest_first = np.argsort(-use[:, pool], kind="stable").tolist()
+        rivals = [demand for demand in heaviest_first if use[demand, pool]]
+    return Contention(pool, used[pool] / size[pool], rivals, has_capacity=load[pool] <= 1)
 
 
-def _limit(view: View, path: tuple[int, ...], found: list[Attainable], demand: int) -> str:
+def _limit(view: View, path: tuple[int, ...], reachable: list[Attainable], demand: int) -> str:
     """Return a clause on an unfinished search, or on the slowest link if the rate is the limit."""
     instance = view.instance
     is_final = instance.protocols.widened or instance._is_written("limits.periods")
     if view.is_fitted and instance.limits.periods and not is_final:
         return f"; {CUT_SHORT}"
-    if any(each.rate == view.demands[demand].requested_rate for each in found):
+    if any(each.rate == view.demands[demand].requested_rate for each in reachable):
         return ""
-    rate, link = min((max(each.rate for each in view.network.settings[k]), k) for k in path)
+
+    best_rates = {link: max(each.rate for each in view.network.settings[link]) for link in path}
+    rate, link = min((rate, link) for link, rate in best_rates.items())
     return f"; the link {link_name(view, link)} generates {float(f'{rate:.3g}'):g} Hz per qubit"
 
 
 def cause_of(view: View, use: FloatArray, demand: int) -> str:
     """Return why a plan with this `mean_use` rejects a demand, without a full stop."""
-    spec, network = view.demands[demand], view.network
+    spec = view.demands[demand]
+    network = view.network
     source, target, fidelity = spec.ends_and_fidelity
-    if not (paths := shortest_paths(network, source, target, 1)):
+    paths = shortest_paths(network, source, target, 1)
+    if not paths:
         return "no links join its nodes"
-    if not (needs := _needs(view, demand)):
+
+    needs = _needs(view, demand)
+    if not needs:
         nodes = np.array(nodes_on(network, list(paths[0]), source))
-        found = attainable(view, spec)
-        stuck = [v for v in nodes[1:-1] if network.communication[v] + network.storage[v] < 2]
-        if stuck and not found:
-            return f"a swap needs two qubits, and {network.names[stuck[0]]} has one"
-        if found != [Attainable(spec.requested_rate, fidelity, "")]:
-            return in_words(view, spec, found) + _limit(view, paths[0], found, demand)
-        # It needs a period that does not suit the other demands.
+        reachable = attainable(view, spec)
+        qubits = network.communication + network.storage
+        cannot_swap = [node for node in nodes[1:-1] if qubits[node] < 2]
+        if cannot_swap and not reachable:
+            return f"a swap needs two qubits, and {network.names[cannot_swap[0]]} has one"
+        if reachable != [Attainable(spec.requested_rate, fidelity, "")]:
+            return in_words(view, spec, reachable) + _limit(view, paths[0], reachable, demand)
+
+        # Alone it could be served, but in a period that does not suit the other demands. A token
+        # need for the communication qubits of its route finds these rivals.
         needs = [np.where(np.isin(range(len(view.pools)), 2 * nodes), 1e-9, 0)]
-    pool, utilisation, rivals, has_capacity = _contention(view, use, needs)
-    if network.spare and use.any() and not pool % 2:
+
+    return _contention_words(view, use, _contention(view, use, needs))
+
+
+def _contention_words(view: View, use: FloatArray, contention: Contention) -> str:
+    """Return the cause for a demand that could be served alone."""
+    node, is_storage = divmod(contention.pool, 2)
+    if view.network.spare and use.any() and not is_storage:
         return "the served demands use up `topology.qubit_budget`"
-    if not rivals:
+    if not contention.rivals:
         return "it can be served alone, but this search found no place for it"
 
-    count = int(view.capacity[pool])
-    node = network.names[pool // 2]
-    kind = "storage" if pool % 2 else "communication"
-    subject = f"the {count:,} {kind} qubits of {node} are"
+    count = int(view.capacity[contention.pool])
+    name = view.network.names[node]
+    kind = "storage" if is_storage else "communication"
+    subject = f"the {count:,} {kind} qubits of {name} are"
     if count == 1:
-        subject = f"the only {kind} qubit of {node} is"
-    cause = f"{subject} {100 * utilisation:.0f} % busy"
-    if has_capacity and view.instance.mode != "reservations":
+        subject = f"the only {kind} qubit of {name} is"
+
+    cause = f"{subject} {100 * contention.utilisation:.0f} % busy"
+    if contention.has_capacity and view.instance.mode != "reservations":
         cause += "; no gaps were found that are long enough along the whole route"
     return cause
 
@@ -140,6 +174,7 @@ def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[
         pool, _, rivals, _ = _contention(view, use, needs)
         if not rivals:
             continue
+
         names = list(map(view.described, rivals))
         if len(names) > NAMED_RIVALS + 1:
             names[NAMED_RIVALS:] = [f"{len(names) - NAMED_RIVALS:,} more"]

@@ -1,7 +1,11 @@
-"""Explanation of a result: binding constraints from the duals, and why demands were rejected."""
+"""Explanation of a result: binding constraints from the duals, and why demands were rejected.
+
+A *pool* is the communication qubits or the storage qubits of one node.
+"""
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.evaluation.allocation import with_allocation
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
@@ -38,6 +42,7 @@ REASONS = {
 }
 
 _SHOWN = 8
+"""The most pools, nodes or conflicts that are named."""
 
 
 @by_kind(reservations=explain_reservations, allocation=explain_allocation)
@@ -57,14 +62,16 @@ def explain(
 
 
 def _without_repeats(reasons: list[Reason]) -> list[Reason]:
-    """Return the reasons with each text once; a later one refers to the first that has it."""
-    first: dict[str, Reason] = {}
+    """Return the reasons, in which a rejection with an earlier one's text only refers to that."""
+    first_with_text: dict[str, Reason] = {}
     shortened = []
     for reason in reasons:
-        original = first.setdefault(reason.message, reason)
-        message = f"The same holds as for {original.where}."
-        is_repeat = original is not reason and reason.code == "demand-rejected"
-        shortened.append(reason.model_copy(update={"message": message}) if is_repeat else reason)
+        first = first_with_text.setdefault(reason.message, reason)
+        if first is not reason and reason.code == "demand-rejected":
+            reference = f"The same holds as for {first.where}."
+            shortened.append(reason.model_copy(update={"message": reference}))
+        else:
+            shortened.append(reason)
     return shortened
 
 
@@ -86,6 +93,9 @@ def _busiest(view: View, plan: EntanglementPlan) -> list[Reason]:
 def _outdated_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
     """Return the rates that a stored schedule misses, which its stored metrics do not show."""
     rows = parse_plan(view, plan).rows
+    if rows is None:
+        return []
+
     return [
         Reason(
             code="schedule-outdated",
@@ -93,71 +103,76 @@ def _outdated_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
             where="stored schedule",
             message=f"{missed.where}.",
         )
-        for missed in (() if rows is None else rate_violations(view, rows))
+        for missed in rate_violations(view, rows)
     ]
 
 
 def _binding_constraints(view: View, certificate: EntanglementCertificate | None) -> list[Reason]:
-    """Return the pools or nodes with the largest dual variables in a certificate."""
+    """Return the qubits or nodes on which the certificate's bound rests."""
     if isinstance(certificate, KnapsackCertificate) and certificate.pool < len(view.pools):
         pool = certificate.pool
         qubits = pool_words(view, pool)
         message = f"With these periods and protocols, no better set of demands fits on {qubits}."
-        field = pool_field(view, pool)
-        return [
-            Reason(code="pools-bind", constraint=field, where=view.pools[pool], message=message)
-        ]
+        return [_binding(pool_field(view, pool), [view.pools[pool]], message)]
+
     if isinstance(certificate, BranchingCertificate):
         return _binding_in_tree(view, certificate)
+
     if isinstance(certificate, NodeUseCertificate):
-        names, duals = view.network.names, certificate.price
-        message = "The communication qubits of these nodes limit any protocol on any route."
-        field = "topology.communication_qubits"
-    elif isinstance(certificate, UtilisationCertificate):
-        names, duals = view.pools, certificate.price
-        message = (
-            "These qubits limit the plan. One more would raise the best possible value by at most "
-            "{}, and the plan may gain less."
-        )
-        field = "topology"
-    else:
-        return []
-    binding = sorted((pool for pool in range(min(len(duals), len(names))) if duals[pool] > 0),
-                  key=lambda pool: -duals[pool])[:_SHOWN]  # fmt: skip
-    if not binding:
-        return []
-    shadow_prices = ", ".join(f"{duals[pool]:.3g} at {names[pool]}" for pool in binding)
-    where = ", ".join(names[pool] for pool in binding)
+        nodes = _largest_duals(certificate.price, len(view.network.names))
+        if nodes:
+            names = [view.network.names[node] for node in nodes]
+            message = "The communication qubits of these nodes limit any protocol on any route."
+            return [_binding("topology.communication_qubits", names, message)]
+
     if isinstance(certificate, UtilisationCertificate):
-        field = pool_field(view, binding[0])
-    return [
-        Reason(
-            code="pools-bind", constraint=field, where=where, message=message.format(shadow_prices)
-        )
-    ]
+        duals = certificate.price
+        pools = _largest_duals(duals, len(view.pools))
+        if pools:
+            gains = ", ".join(f"{duals[pool]:.3g} at {view.pools[pool]}" for pool in pools)
+            message = (
+                "These qubits limit the plan. One more would raise the best possible value by at "
+                f"most {gains}, and the plan may gain less."
+            )
+            names = [view.pools[pool] for pool in pools]
+            return [_binding(pool_field(view, pools[0]), names, message)]
+
+    return []
+
+
+def _largest_duals(duals: FloatArray, count: int) -> list[int]:
+    """Return the positions of the largest positive dual variables among the first `count`."""
+    positive = [index for index in range(min(len(duals), count)) if duals[index] > 0]
+    return sorted(positive, key=lambda index: -duals[index])[:_SHOWN]
+
+
+def _binding(field: str, names: list[str], message: str) -> Reason:
+    return Reason(code="pools-bind", constraint=field, where=", ".join(names), message=message)
 
 
 def _binding_in_tree(view: View, certificate: BranchingCertificate) -> list[Reason]:
-    """Return the pools with a positive dual at the most leaves, and the conflict sets."""
+    """Return the pools that bind at the most leaves of a branch-and-bound tree, and its conflicts.
+
+    `price` is the dual variable by [leaf, pool], and `crowds` lists sets of demands in conflict.
+    """
+    reasons = []
     binding_leaves = (np.atleast_2d(certificate.price) > 0).sum(axis=0)[: len(view.pools)]
-    binding = [
-        int(pool)
-        for pool in np.argsort(-binding_leaves, kind="stable")[:_SHOWN]
-        if binding_leaves[pool] > 0
-    ]
-    reasons = [
-        Reason(
-            code="demands-exclude",
-            constraint="workload",
-            where=", ".join(view.described(j) for j in members if j < len(view.demands)),
-            message="These demands cannot all be served, whatever their start times.",
-        )
-        for members in certificate.crowds[:_SHOWN]
-    ]
-    if binding:
-        qubits = ", ".join(pool_words(view, pool) for pool in binding)
+    most_often = np.argsort(-binding_leaves, kind="stable")[:_SHOWN].tolist()
+    pools = [pool for pool in most_often if binding_leaves[pool] > 0]
+    if pools:
+        qubits = ", ".join(pool_words(view, pool) for pool in pools)
         message = f"No better set of demands fits into the time of {qubits}."
-        where = ", ".join(view.pools[pool] for pool in binding)
-        reasons.insert(0, Reason(code="pools-bind", constraint=pool_field(view, binding[0]),
-                               where=where, message=message))  # fmt: skip
+        names = [view.pools[pool] for pool in pools]
+        reasons.append(_binding(pool_field(view, pools[0]), names, message))
+
+    for members in certificate.crowds[:_SHOWN]:
+        demands = [view.described(demand) for demand in members if demand < len(view.demands)]
+        reasons.append(
+            Reason(
+                code="demands-exclude",
+                constraint="workload",
+                where=", ".join(demands),
+                message="These demands cannot all be served, whatever their start times.",
+            )
+        )
     return reasons

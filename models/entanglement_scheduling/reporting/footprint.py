@@ -48,39 +48,49 @@ class Footprint(NamedTuple):
 
 
 def _of_reservations(view: View, plan: ReservationPlan) -> Footprint:
+    """Return a route for each reservation; those of a demand share its rate in proportion."""
     routes = []
-    for demand, own in by_demand(plan).items():
-        rates = np.array([predicted(view, each).rate for each in own])
-        for each, rate in zip(own, view.rate[demand] * rates / rates.sum(), strict=True):
-            routes.append(Route(view.described(demand), list(each.links), rate))
-    return Footprint(
-        np.maximum(memories_held(view, plan.reservations), view.network.minimum), routes
-    )
+    for demand, reservations in by_demand(plan).items():
+        rates = np.array([predicted(view, reservation).rate for reservation in reservations])
+        shares = view.rate[demand] * rates / rates.sum()
+        for reservation, rate in zip(reservations, shares, strict=True):
+            routes.append(Route(view.described(demand), list(reservation.links), rate))
+
+    memories = np.maximum(memories_held(view, plan.reservations), view.network.minimum)
+    return Footprint(memories, routes)
 
 
 def _of_allocation(view: View, plan: AllocationPlan) -> Footprint:
-    network, rates = view.network, defaultdict[tuple[str, ...], float](float)
+    """Return the routes of the random requests, with the grants of both directions together."""
+    network = view.network
+
     # Of parallel links, the shortest comes last and stays.
-    link = {
+    link_between = {
         frozenset(network.names[node] for node in network.ends[index]): index
         for index in np.argsort(-network.length)
     }
+
     grants = per_hour(equilibrium(view.traffic, plan.memories[None]).grants[0])
+    rate_by_route = defaultdict[tuple[str, ...], float](float)
     for route, rate in zip(view.traffic.routes, grants, strict=True):
-        rates[tuple(min(route, route[::-1]))] += rate
+        rate_by_route[tuple(min(route, route[::-1]))] += rate
+
     routes = []
-    for nodes in filter(rates.get, rates):
-        links = [link[frozenset(hop)] for hop in itertools.pairwise(nodes)]
-        routes.append(Route(f"{nodes[0]}-{nodes[-1]}", links, rates[nodes]))
+    for nodes, total in rate_by_route.items():
+        if total:
+            links = [link_between[frozenset(hop)] for hop in itertools.pairwise(nodes)]
+            routes.append(Route(f"{nodes[0]}-{nodes[-1]}", links, total))
     return Footprint(plan.memories, routes)
 
 
 @by_kind(reservations=_of_reservations, allocation=_of_allocation)
 def footprint(view: View, plan: EntanglementPlan) -> Footprint:
     """Return the footprint of a well-formed plan; rigid tasks have no routes."""
-    parsed, routes = parse_plan(view, plan), []
+    parsed = parse_plan(view, plan)
     if parsed.rows is None:
         raise CapabilityError("the plan does not match its instance")
+
+    routes = []
     for demand, protocol in zip(plan.demand, parsed.protocols, strict=False):
         links = sorted({step.link for step in protocol.operations if isinstance(step, Link)})
         routes.append(Route(view.described(demand), links, view.demands[demand].requested_rate))

@@ -30,14 +30,17 @@ class Setting(NamedTuple):
 def question(asked: EntanglementScheduling) -> Iterator[tuple[str, str]]:
     """Yield the network and the workload, then the settings that were given and those assumed."""
     view = asked.view
-    instance, network = view.instance, view.network
+    instance = view.instance
+    network = view.network
     workload = instance.workload
 
     nodes = counted(len(network.names), "node")
     if network.spare:
         nodes += f" with {counted(network.spare, 'more qubit')} to allocate"
     has_physics = workload.kind not in ("requests", "tasks")
-    yield "network", f"{nodes}; {_links(instance, network)}" if has_physics else nodes
+    if has_physics:
+        nodes += f"; {_links(instance, network)}"
+    yield "network", nodes
 
     if workload.kind == "requests":
         yield from (("callers", _callers(group)) for group in workload.callers)
@@ -66,8 +69,10 @@ def _demands(view: View) -> str:
 
 def _settings(view: View) -> Iterator[Setting]:
     """Yield the settings that decide a plan for this kind of workload."""
-    instance, network = view.instance, view.network
-    hardware, kind = instance.hardware, instance.workload.kind
+    instance = view.instance
+    network = view.network
+    hardware = instance.hardware
+    kind = instance.workload.kind
 
     def qubits(use: str, counts: Iterable[int]) -> Setting:
         count = span(counts)
@@ -79,10 +84,13 @@ def _settings(view: View) -> Iterator[Setting]:
         text = words.format(readable(getattr(hardware, field), DURATION))
         return Setting(text, (f"hardware.{field}",))
 
-    fewest = qubits("communication", network.minimum)
-    yield fewest._replace(text=f"at least {fewest.text}") if network.spare else fewest
+    communication = qubits("communication", network.minimum)
+    if network.spare:  # The plan allocates further qubits from a budget.
+        communication = communication._replace(text=f"at least {communication.text}")
+    yield communication
     if kind == "requests":
         return
+
     # Reservations hold only communication qubits, and have no slots.
     is_timetable = instance.mode != "reservations"
     if is_timetable:
@@ -98,10 +106,10 @@ def _settings(view: View) -> Iterator[Setting]:
     yield Setting(f"swap success {100 * hardware.swap_success:g} %", ("hardware.swap_success",))
     yield Setting(f"swap error {hardware.swap_error:g}", ("hardware.swap_error",))
 
-    most = instance.protocols.routes
+    offered = instance.protocols.routes
     if view.is_fitted or not is_timetable:
-        most = instance.protocols.reservation_routes or most
-    routes = "a shortest route and detours" if most == "auto" else counted(most, "route")
+        offered = instance.protocols.reservation_routes or offered
+    routes = "a shortest route and detours" if offered == "auto" else counted(offered, "route")
     yield Setting(f"{routes} per demand", ("protocols.routes",))
     if instance.protocols.fidelity != "decohered":
         yield Setting("fidelity targets without decoherence", ("protocols.fidelity",))
@@ -127,12 +135,17 @@ def _generation(view: View) -> tuple[str, str]:
 
 
 def _callers(group: Callers) -> str:
-    lead, held, retry = (readable(s, DURATION) for s in (group.lead, group.duration, group.retry))
-    timing = f"{lead} ahead, retried after {retry}"
+    """Return who makes random requests, for how many memories, and when."""
     if group.arrival_rate:
         timing = f"arriving at {group.arrival_rate:g} Hz, lost if refused"
-    sources, targets = (", ".join(own or ["all"]) for own in (group.sources, group.targets))
-    return f"{sources} to {targets}: {span(group.size)} memories for {held}, {timing}"
+    else:
+        lead = readable(group.lead, DURATION)
+        timing = f"{lead} ahead, retried after {readable(group.retry, DURATION)}"
+
+    sources = ", ".join(group.sources or ["all"])
+    targets = ", ".join(group.targets or ["all"])
+    duration = readable(group.duration, DURATION)
+    return f"{sources} to {targets}: {span(group.size)} memories for {duration}, {timing}"
 
 
 def span(values: Iterable[float]) -> str:
@@ -143,16 +156,23 @@ def span(values: Iterable[float]) -> str:
 
 
 def _links(instance: Fields, network: Network) -> str:
-    hardware, links = instance.hardware, instance.topology.graph().links
-    settings = [setting for own in network.settings for setting in own]
-    rates, fidelities = span(s.rate for s in settings), span(s.fidelity for s in settings)
+    """Return the links with their rates and fidelities, and where these come from."""
+    hardware = instance.hardware
+    links = instance.topology.graph().links
+    settings = [setting for of_link in network.settings for setting in of_link]
+    rates = span(setting.rate for setting in settings)
+    fidelities = span(setting.fidelity for setting in settings)
     quality = f"{rates} Hz at fidelity {fidelities}"
-    fixed = sum(bool(link.capabilities or hardware.capabilities) for link in links)
-    if fixed == len(links):
+
+    with_given_rates = [link for link in links if link.capabilities or hardware.capabilities]
+    if len(with_given_rates) == len(links):
         return f"{counted(len(links), 'link')} with {quality}, whatever their length"
+
     model = f"`{hardware.links}`"
     if hardware.links == "single_click":
         model += f", {hardware.single_click.loss_db_per_km:g} dB/km"
-    others = f"; {fixed:,} with given rates, whatever their length" if fixed else ""
-    lengths = f"{counted(len(links), 'link')} of {span(network.length / 1e3)} km"
-    return f"{lengths} ({model}) with {quality}{others}"
+    lengths = span(network.length / 1e3)
+    text = f"{counted(len(links), 'link')} of {lengths} km ({model}) with {quality}"
+    if with_given_rates:
+        text += f"; {len(with_given_rates):,} with given rates, whatever their length"
+    return text

@@ -2,6 +2,10 @@
 
 The schedule stays fixed. A lower rate, a lower fidelity, one more qubit and other protocol settings
 are each tested by first-fit insertion into the free slots.
+
+A *pool* is the communication or the storage qubits of a node. A `Shape` says which pools a protocol
+holds in which slots. *Rigid* tasks have one given shape. Otherwise a demand's rate counts either
+attempts, one per period, or delivered pairs (`counts_pairs`), for which the period is chosen.
 """
 
 import math
@@ -63,12 +67,15 @@ class InsertionProbe:
     def fits(self, shapes: Sequence[Shape], period: int | None = None) -> bool:
         """Return whether some shape fits into every period, by default the demand's own."""
         period = self.spec.period if period is None else period
+
+        # The schedule and the demand together repeat after the least common multiple.
         free = self.free
         slots = math.lcm(free.shape[1], period)
         if len(free) * slots > MAX_TABLE_CELLS:
             return False
         if slots > free.shape[1]:
             free = np.tile(free, slots // free.shape[1])
+
         attempts = (
             find_starts(self.view, free, shape, period, self.spec.jitter) for shape in shapes
         )
@@ -82,7 +89,11 @@ class InsertionProbe:
             return self.fits(view.shapes[view.demands.index(self.spec)], demand.period)
         if view.is_fitted:
             options = options_of(view.network, demand, rules, divisors_of(view.hyperperiod))
-            return any(self.fits([own.shape.with_lanes(own.lanes)], own.period) for own in options)
+            return any(
+                self.fits([option.shape.with_lanes(option.lanes)], option.period)
+                for option in options
+            )
+
         if view.counts_pairs:
             # As in a new solve, the period follows from the demand.
             if (reference := reference_for(view, demand, rules)) is None:
@@ -90,16 +101,19 @@ class InsertionProbe:
             period = cheapest_period(reference, np.array(divisors_of(view.hyperperiod)))
             period = period or choose_periods([reference], view.instance.limits.hyperperiod)[0]
             demand = replace(demand, period=period)
-        return self.fits(
-            [candidate.shape for candidate in view.candidates_for(demand, rules)], demand.period
-        )
+
+        candidates = view.candidates_for(demand, rules)
+        return self.fits([candidate.shape for candidate in candidates], demand.period)
 
     def lower_rate(self) -> tuple[int | None, float | None]:
         """Return the period, if it alone sets the rate, and the highest rate at which it fits."""
-        view, demand = self.view, self.spec
+        view = self.view
+        demand = self.spec
         if view.counts_pairs:
-            # If it has no protocol, the reason already says which rate has one.
-            return None, highest_rate(demand, self.admits) if self.shapes else None
+            if not self.shapes:  # The reason already says which rate has a protocol.
+                return None, None
+            return None, highest_rate(demand, self.admits)
+
         for period in longer_periods(view, demand):
             if self.admits(replace(demand, period=period)):
                 return period, 1 / (period * view.slot)
@@ -127,11 +141,10 @@ class InsertionProbe:
 
     def helpful_settings(self) -> tuple[str, ...]:
         """Return, as text, settings of `protocols` that each admit the demand."""
-        view, demand = self.view, self.spec
-        if view.is_rigid:
+        if self.view.is_rigid:
             return ()
-        more = more_protocols(view.instance.protocols)
-        return tuple(text for text, rules in more if self.admits(demand, rules))
+        settings = more_protocols(self.view.instance.protocols)
+        return tuple(text for text, rules in settings if self.admits(self.spec, rules))
 
 
 REASONS = {
@@ -179,23 +192,35 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     rows = parse_plan(view, plan).rows
     if rows is None or len(view.capacity) * view.hyperperiod > MAX_TABLE_CELLS:
         return []
+
     rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
-    held, fixed = occupation(view, rows), view
-    if budget := view.instance.topology.qubit_budget:
-        # As if the allocation were given, with the unused qubits shared out in proportion.
+    held = occupation(view, rows)
+
+    # Under a budget, fix the plan's allocation, and share out the unused qubits in proportion.
+    fixed = view
+    budget = view.instance.topology.qubit_budget
+    if budget:
         used = with_allocation(view, rows).network.communication
         fixed = replace(view).with_qubits(apportion(used, budget, used.astype(np.float64)))
-    free, oracle = fixed.capacity[:, None] - held, ConflictOracle(fixed)
+
+    free = fixed.capacity[:, None] - held
+    oracle = ConflictOracle(fixed)
     analysed = [_analyse_rejection(fixed, oracle, free, demand) for demand in rejected]
-    return [_with_budget(view, held, rejection) for rejection in analysed] if budget else analysed
+    if budget:
+        return [_with_budget(view, held, rejection) for rejection in analysed]
+    return analysed
 
 
 def _with_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
     """Extend a rejection under the plan's allocation by the qubit budget that would admit it."""
     if not view.shapes[rejection.demand]:
         return replace(rejection, message=why_unserved(view, rejection.demand))
-    if rejection.fits or (needed := budget_to_admit(view, held, rejection.demand)) is None:
+    if rejection.fits:
         return rejection
+    needed = budget_to_admit(view, held, rejection.demand)
+    if needed is None:
+        return rejection
+
     rule = f"`topology.qubit_budget` {needed}"
     rejection = replace(rejection, rules=(*rejection.rules, rule))
     fixes = _describe_fixes(view, view.demands[rejection.demand], rejection)
@@ -203,24 +228,30 @@ def _with_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
 
 
 def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
-    """Return why each demand was not admitted, in words."""
+    """Return why each demand was not admitted; a large instance gets only a one-line cause."""
     if is_thorough(view):
-        found = rejections(view, plan)
+        analysed = rejections(view, plan)
     else:
         use = mean_use(view, plan)
-        rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
-        found = [Rejection(demand=j, message=f"{cause_of(view, use, j)}.") for j in rejected]
-    return [
-        Reason(
-            code="demand-rejected",
-            constraint=view.demands[rejection.demand].field
-            if rejection.pool is None
-            else pool_field(view, rejection.pool),
-            where=view.described(rejection.demand),
-            message=rejection.message + _in_reservations(view, rejection.demand),
+        analysed = [
+            Rejection(demand=demand, message=f"{cause_of(view, use, demand)}.")
+            for demand in np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
+        ]
+
+    reasons = []
+    for rejection in analysed:
+        field = view.demands[rejection.demand].field
+        if rejection.pool is not None:
+            field = pool_field(view, rejection.pool)
+        reasons.append(
+            Reason(
+                code="demand-rejected",
+                constraint=field,
+                where=view.described(rejection.demand),
+                message=rejection.message + _in_reservations(view, rejection.demand),
+            )
         )
-        for rejection in found
-    ]
+    return reasons
 
 
 def _in_reservations(view: View, demand: int) -> str:
@@ -236,30 +267,31 @@ def _in_reservations(view: View, demand: int) -> str:
 def _analyse_rejection(
     view: View, oracle: ConflictOracle, free: IntArray, demand: int
 ) -> Rejection:
+    """Try each relaxation of a demand in the free qubits, which are by [pool, slot]."""
     spec = view.demands[demand]
     shapes = [view.shapes[demand][index] for index in oracle.usable(demand)]
     probe = InsertionProbe(view, free, spec, shapes)
+
+    # First, would it fit if it asked for less?
     rejection = Rejection(demand=demand, fits=probe.fits(shapes))
     if not rejection.fits:
         period, rate = probe.lower_rate()
-        rejection = replace(
-            rejection, period=period, rate=rate, min_fidelity=probe.lower_fidelity()
-        )
+        fidelity = probe.lower_fidelity()
+        rejection = replace(rejection, period=period, rate=rate, min_fidelity=fidelity)
     if not shapes:
-        return replace(
-            rejection, message=why_unserved(view, demand) + _describe_fixes(view, spec, rejection)
-        )
-    pool, least = _bottleneck(view, free, shapes, spec.period)
-    available = float(view.capacity[pool] * view.hyperperiod)
-    used = (available - float(free[pool].sum())) / available
-    rejection = replace(
-        rejection,
-        pool=pool,
-        utilisation=used,
-        with_demand=used + least / float(view.capacity[pool]),
-        qubit=None if rejection.fits else probe.pool_to_enlarge(pool),
-        rules=() if rejection.fits else probe.helpful_settings(),
-    )
+        message = why_unserved(view, demand) + _describe_fixes(view, spec, rejection)
+        return replace(rejection, message=message)
+
+    pool, needed_qubits = _bottleneck(view, free, shapes, spec.period)
+    qubit_slots = float(view.capacity[pool] * view.hyperperiod)
+    utilisation = (qubit_slots - float(free[pool].sum())) / qubit_slots
+    with_demand = utilisation + needed_qubits / float(view.capacity[pool])
+    rejection = replace(rejection, pool=pool, utilisation=utilisation, with_demand=with_demand)
+
+    # Then, would it fit with one more qubit, or with more protocols to choose from?
+    if not rejection.fits:
+        qubit = probe.pool_to_enlarge(pool)
+        rejection = replace(rejection, qubit=qubit, rules=probe.helpful_settings())
     return replace(rejection, message=_message(view, spec, rejection))
 
 
@@ -269,10 +301,11 @@ def _bottleneck(
     """Return the tightest pool that all shapes need, and their least mean use of it."""
     busy = np.stack([shape.busy(len(view.capacity)) for shape in shapes]) / period
     needed = busy.min(axis=0)
-    if not (needed > 0).any():
+    if not (needed > 0).any():  # The shapes share no pool, so the first stands for all.
         needed = busy[0]
-    remaining = free.mean(axis=1) - needed
-    pool = int(np.argmin(np.where(needed > 0, remaining / np.maximum(view.capacity, 1), np.inf)))
+
+    free_share = (free.mean(axis=1) - needed) / np.maximum(view.capacity, 1)
+    pool = int(np.argmin(np.where(needed > 0, free_share, np.inf)))
     return pool, float(needed[pool])
 
 
@@ -291,8 +324,10 @@ def _message(view: View, demand: DemandSpec, rejection: Rejection) -> str:
     message = bottleneck + _describe_fixes(view, demand, rejection)
     if rejection.qubit is not None or view.is_rigid:
         return message
+
     # A trial in the fixed schedule cannot rule an upgrade out: protocols and periods change too.
-    topology, field = view.instance.topology, pool_field(view, rejection.pool)
+    topology = view.instance.topology
+    field = pool_field(view, rejection.pool)
     count = view.capacity[rejection.pool]
     if field == "topology.qubit_budget":
         count = topology.qubit_budget
@@ -304,6 +339,7 @@ def _message(view: View, demand: DemandSpec, rejection: Rejection) -> str:
 def _one_more(view: View, pool: int) -> str:
     if view.is_rigid:
         return f"one more qubit like {view.pools[pool]}"
+    # Pool 2 v holds the communication qubits of node v, and pool 2 v + 1 its storage qubits.
     use = "storage" if pool % 2 else "communication"
     return f"one more {use} qubit at {view.network.names[pool // 2]}"
 
@@ -313,8 +349,10 @@ def _describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str
     fixes = []
     if rejection.period is not None:
         rate = f"{rate_to_request(rejection.period, view.slot):.6g} pairs per second"
-        fixes.append(f"with a period of {rejection.period} slots ({rate})" if view.is_rigid
-                    else f"at {rate}")  # fmt: skip
+        if view.is_rigid:
+            fixes.append(f"with a period of {rejection.period} slots ({rate})")
+        else:
+            fixes.append(f"at {rate}")
     elif rejection.rate is not None:
         fixes.append(f"at {rejection.rate:g} pairs per second")
     if rejection.min_fidelity is not None:
@@ -324,6 +362,7 @@ def _describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str
     fixes += [f"with {text}" for text in rejection.rules]
     if not fixes:
         return ""
+
     is_periodic = demand.jitter or view.network.spare
     tried = "strictly periodic starts" if is_periodic else "all starts"
     return f" With the other demands unchanged, it fits {' or '.join(fixes)} ({tried} were tried)."

@@ -57,13 +57,15 @@ def report(instance: EntanglementScheduling, plan: EntanglementPlan) -> dict[str
 def quality_table(view: View, plan: EntanglementPlan | ReservationPlan) -> list[dict[str, Cell]]:
     """Return one record per demand of the instance, in its order.
 
-    Keys are `demand`, `from`, `to`, `min_fidelity`, `rate` (pairs/s), `admitted`, and for admitted
-    demands `protocol_slots`, `repetitions`, `start_jitter`, `delivery_jitter`, `response_time` (s),
-    and, where protocols are known, `fidelity`, `fidelity_decohered`, `margin` (what the latter is
-    above `min_fidelity`), `success`, `delivered_rate` (pairs/s) and `repetitions_for_90_percent`,
-    how many bring a pair with that probability. What is unknown is `None`. Of a plan that cannot be
-    read no demand is admitted. `rate` is the request; `scheduled_rate` counts attempts, of which
-    a repetition makes `lanes`. `confidence` is the probability that a `window` brings its pairs.
+    What is unknown is `None`, and a malformed plan admits no demand. The keys are:
+
+    - The request: `demand`, `from`, `to`, `min_fidelity`, `rate` (pairs/s) and `admitted`.
+    - Its schedule: `protocol_slots`, `repetitions`, `start_jitter`, `delivery_jitter` and
+      `response_time` (s). `scheduled_rate` counts attempts, of which a repetition makes `lanes`.
+    - Its pairs: `fidelity`, `fidelity_decohered`, the latter's `margin` above `min_fidelity`,
+      `success` and `delivered_rate` (pairs/s).
+    - `repetitions_for_90_percent`: how many repetitions bring a pair with that probability.
+    - `confidence`: the probability that a `window` brings its pairs.
     """
     rows = _admitted_records(view, plan)
     names = view.network.names
@@ -92,10 +94,15 @@ _COLUMNS = (
 
 
 def _reserved_records(view: View, plan: ReservationPlan) -> dict[int, dict[str, Cell]]:
+    """Return the columns of each demand that has reservations; none for a malformed plan."""
+    if any(route_violations(view, plan)):
+        return {}
+
     records: dict[int, dict[str, Cell]] = {}
-    for demand, own in () if any(route_violations(view, plan)) else by_demand(plan).items():
-        rate, fidelity = delivered(view, own)
-        margin = fidelity - view.demands[demand].ends_and_fidelity[2]
+    for demand, reservations in by_demand(plan).items():
+        rate, fidelity = delivered(view, reservations)
+        _, _, min_fidelity = view.demands[demand].ends_and_fidelity
+        margin = fidelity - min_fidelity
         known = {"fidelity_decohered": fidelity, "margin": margin, "delivered_rate": rate}
         records[demand] = dict.fromkeys(_COLUMNS) | known
     return records
@@ -103,13 +110,21 @@ def _reserved_records(view: View, plan: ReservationPlan) -> dict[int, dict[str, 
 
 @by_kind(reservations=_reserved_records)
 def _admitted_records(view: View, plan: EntanglementPlan) -> dict[int, dict[str, Cell]]:
+    """Return the columns of each admitted demand; none for a malformed plan."""
     parsed = parse_plan(view, plan)
     if parsed.rows is None:
         return {}
-    rows, timing = parsed.rows, regularity(view, parsed.rows)
-    qualities, unknown = delivered_qualities(view, plan, parsed), (None,) * len(rows.demand)
+
+    rows = parsed.rows  # One for each admitted demand.
+    timing = regularity(view, rows)
+    rates = scheduled_rates(view, rows).tolist()
+    lanes = rows.lanes.tolist()
+
+    # Rigid tasks have no protocols, so the quality of their pairs is unknown.
+    unknown = (None,) * len(rows.demand)
+    qualities = delivered_qualities(view, plan, parsed)
     confidence = confidences(view, rows, qualities) if qualities else unknown
-    rates, lanes = scheduled_rates(view, rows).tolist(), rows.lanes.tolist()
+
     return {
         demand: {
             "protocol_slots": int(rows.shapes[row].length),
@@ -129,10 +144,12 @@ def _admitted_records(view: View, plan: EntanglementPlan) -> dict[int, dict[str,
 def _pair_quality(
     view: View, demand: int, rate: float, lanes: int, quality: Quality | None
 ) -> dict[str, Cell]:
-    spec = view.demands[demand]
+    """Return the columns on a demand's pairs, from its attempts per second and per repetition."""
     if quality is None:
         return dict.fromkeys(_PAIR_COLUMNS)
-    min_fidelity, attempts = spec.min_fidelity, repetitions_for(quality.success)
+
+    min_fidelity = view.demands[demand].min_fidelity
+    attempts = repetitions_for(quality.success)
     return {
         "fidelity": quality.fidelity,
         "fidelity_decohered": quality.decohered,

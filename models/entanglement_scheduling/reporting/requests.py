@@ -1,4 +1,8 @@
-"""An allocation for random requests as a table, and the routers that refuse most."""
+"""An allocation for random requests as a table, and the routers that refuse most.
+
+An allocation gives each router a number of memories. The probabilities of refusal come from the
+`equilibrium` of a loss network, in which a router serves requests as an end or as a repeater.
+"""
 
 from collections.abc import Iterator
 
@@ -25,14 +29,19 @@ def allocation_table(instance: EntanglementScheduling, plan: AllocationPlan) -> 
     """Return each router's memories, its share of first tries refused, and its callers' grants."""
     if allocation_mismatch(instance.view, plan):
         return Table("routers", 0, lambda _: [])
+
     traffic = instance.view.traffic
-    state = equilibrium(traffic, plan.memories[None])
+    state = equilibrium(traffic, plan.memories[None])  # A batch of one allocation.
+
+    # The probability of refusal and the offered load, by [router, role, size of the request].
     is_possible = traffic.need <= plan.memories[:, None, None]
     refusal = 1 - np.exp(state.log_fit[0]) * is_possible
     offered = (traffic.roles.T @ (traffic.offered[:, None] * traffic.share)).reshape(refusal.shape)
     refused = (offered * refusal).sum(axis=(1, 2)) / offered.sum(axis=(1, 2)).clip(1e-300)
+
     sources = [plan.routers.index(route[0]) for route in traffic.routes]
     grants = per_hour(np.bincount(sources, state.grants[0], len(plan.routers)))
+
     columns = [
         Column("router", np.array(plan.routers, dtype=object)),
         Column("memories", plan.memories),
@@ -46,7 +55,9 @@ def explain_allocation(
     instance: EntanglementScheduling, plan: AllocationPlan, _: object
 ) -> Iterator[Reason]:
     """Yield the three routers that refuse the largest share of first tries."""
-    view, (_, _, refused, _) = instance.view, allocation_table(instance, plan).columns
+    view = instance.view
+    _, _, refused, _ = allocation_table(instance, plan).columns
+
     for node in np.argsort(-refused.values, kind="stable")[:3]:
         if share := refused.values[node]:
             message = (

@@ -38,6 +38,7 @@ def reservation_table(instance: EntanglementScheduling, plan: ReservationPlan) -
     demands = [each.demand for each in rows]
     names = np.array([view.demands[demand].name for demand in demands], dtype=object)
     rate, fidelity = np.reshape([predicted(view, each) for each in rows], (-1, 2)).T
+
     columns = [
         Column("demand", names, is_shown=view.has_names),
         Column("route", np.array([route_name(view, each) for each in rows], dtype=object)),
@@ -95,11 +96,13 @@ def rejected_demands(view: View, plan: ReservationPlan) -> dict[int, Reason]:
         return {}
     held = memories_held(view, plan.reservations)
     rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
-    return {j: rejection(view, j, held, _timetable_hint(view, j)) for j in rejected}
+    return {
+        demand: rejection(view, demand, held, _timetable_hint(view, demand)) for demand in rejected
+    }
 
 
 def _timetable_hint(view: View, demand: int) -> str:
-    """Return what either mode gives a demand that reservations do not serve even alone."""
+    """Return the nearest rate and fidelity, for a demand that no reservation serves even alone."""
     if len(view.demands) > MAX_DEMANDS or candidates_of(view, demand):
         return ""
     spec = view.demands[demand]

@@ -12,6 +12,7 @@ from planner.models.entanglement_scheduling.reporting.requests import allocation
 from planner.models.entanglement_scheduling.reporting.reservations import reservation_table
 
 _QUALITIES = {"fidelity": "fidelity", "after waiting": "decohered", "success": "success"}
+"""By the name of a column, the field of `Quality` that it shows."""
 _HEADINGS = {"fidelity": "ideal fidelity", "after waiting": "at delivery"}
 
 
@@ -29,13 +30,16 @@ def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
     rows = parsed.rows
     if rows is None:
         return Table("repetitions", 0, lambda _: [])
+
     qualities = delivered_qualities(view, plan, parsed)
     ends = np.array([(spec.source, spec.target) for spec in view.demands], dtype=object)
-    order, row_of = np.argsort(rows.start, kind="stable"), rows.row
+    by_start = np.argsort(rows.start, kind="stable")
+    row_of = rows.row  # For each repetition, the position of its demand among the admitted ones.
     node_names = view.network.names
 
     def make(selected: IntArray) -> list[Column]:
-        repetition = order[selected]
+        """Return the columns of these lines only, since a table can have millions."""
+        repetition = by_start[selected]
         row = row_of[repetition]
         demand = rows.demand[row]
         columns = [
@@ -47,6 +51,8 @@ def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
                 is_shown=view.has_names,
             ),
         ]
+
+        # Rigid tasks need not name their ends.
         for name, nodes in zip(("from", "to"), ends[demand].T, strict=True):
             if all(node is not None for node in nodes):
                 columns.append(Column(name, pick(node_names, nodes.astype(np.int64))))

@@ -22,15 +22,21 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
     rows = parse_plan(view, plan).rows
     if rows is None:
         raise CapabilityError(f"the plan does not match `{instance.name}` and has no schedule")
-    held = rows.held
+    held = rows.held  # The intervals in which a qubit is held; each becomes a bar.
+
+    # The qubits are ordered by pool. Within one, shorter names come first, so C2 precedes C10.
     names, first, qubit = np.unique(qubit_names(view, rows), return_index=True, return_inverse=True)
     lanes = np.lexsort((np.array([len(name) for name in names]), held.pool[first]))
+
+    # The bars are ordered by their start, and then by qubit.
     start = held.begin % view.hyperperiod
     order = np.lexsort((qubit, start))
+
     attempt = attempt_numbers(rows)
     details = {"repetition": attempt[order]}
     if view.counts_pairs:
         details["lane"] = (attempt % rows.lanes[held.row])[order]
+
     return Timeline(
         lanes=names[lanes].tolist(),
         groups=[view.demands[demand].name for demand in rows.demand],
@@ -47,8 +53,14 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
 
 
 def attempt_numbers(rows: Timetable) -> IntArray:
-    """Return k m + l for each held interval, which is in lane l of m in repetition k."""
-    held, lanes = rows.held, rows.lanes
+    """Return the number of the attempt that each held interval belongs to.
+
+    A repetition makes m parallel attempts, its lanes. Lane l of repetition k is attempt k m + l.
+    """
+    held = rows.held
+    lanes = rows.lanes
+
+    # A shape lists its intervals lane by lane, equally many for each.
     per_lane = np.array([len(shape.pool) // shape.lanes for shape in rows.shapes], dtype=np.int64)
     return held.repetition * lanes[held.row] + held.segment // per_lane[held.row]
 

@@ -30,6 +30,7 @@ def find_issues(instance: Fields, view: Callable[[], View]) -> Iterator[Issue]:
     """
     issues = [*find_topology_issues(instance.topology), *find_slow_operations(instance)]
     issues += find_budget_issues(instance)
+
     if instance.mode == "reservations" and (obstacle := instance._against_reservations()):
         message = f"standing reservations do not support {obstacle}"
         fix = "Change that field, or remove `mode`."
@@ -38,14 +39,18 @@ def find_issues(instance: Fields, view: Callable[[], View]) -> Iterator[Issue]:
         message = "`fitted` needs listed demands, `limits.rates: delivered` and the scheme `pareto`"
         loc, fix = ("hardware", "link_success"), "Write `auto`."
         issues.append(Issue(code="fitting-unsupported", loc=loc, message=message, fix=fix))
+
     if isinstance(instance.workload, Requests):
         yield from issues or find_request_issues(compile_network(instance), instance.workload)
         return
+
+    # Demands name nodes, so they are checked only if these names are unique.
     if all(issue.code != "name-repeated" for issue in issues):
         issues += find_workload_issues(instance)
     if not issues and isinstance(instance.workload, Random):
         issues += find_random_issues(instance)
     issues = issues or list(find_rate_issues(instance))
+
     # Periods that the planner has yet to choose will keep to the limit.
     if not issues and (instance.limits.rates != "delivered" or instance.limits.periods):
         issues += find_period_issues(view())

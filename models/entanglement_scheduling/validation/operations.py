@@ -39,15 +39,19 @@ def find_slow_operations(instance: Fields) -> Iterator[Issue]:
 
 
 def _slow_links(instance: Fields, graph: Graph) -> Iterator[Issue]:
-    hardware, seen = instance.hardware, set[tuple[object, ...]]()
+    """Yield the capabilities that are too slow, and the links that yield no pairs at all."""
+    hardware = instance.hardware
+    seen = set[tuple[object, ...]]()
     for index, link in enumerate(graph.links):
         length = graph.length if link.length is None else link.length
         written = link.capabilities or hardware.capabilities
+
         # Links with the same settings are reported once, at the first of them.
         key = (written,) if written else (None, length)
         if key in seen:
             continue
         seen.add(key)
+
         settings = settings_of(link.capabilities, length, hardware)
         slow = [number for number, setting in enumerate(settings) if setting.slots > MAX_PERIOD]
         owner = ("topology", "links", index) if link.capabilities else ("hardware",)

@@ -29,7 +29,9 @@ _MAX_PRINTED_SLOTS = 10**15
 
 def find_rate_issues(instance: Fields) -> Iterator[Issue]:
     """Yield `limits.rates` and `limits.periods` where the workload cannot have them."""
-    rates, periods = instance.limits.rates, instance.limits.periods
+    rates = instance.limits.rates
+    periods = instance.limits.periods
+
     if rates == "delivered" and isinstance(instance.workload, Tasks):
         field, message = "rates", "rigid tasks have no success probability"
     elif periods is not None and rates != "delivered":
@@ -44,9 +46,11 @@ def find_rate_issues(instance: Fields) -> Iterator[Issue]:
 
 def find_period_issues(view: View) -> Iterator[Issue]:
     """Yield an error if the hyperperiod exceeds its limit, suggesting periods that fit."""
-    slots, limit = view.hyperperiod, view.instance.limits.hyperperiod
+    slots = view.hyperperiod
+    limit = view.instance.limits.hyperperiod
     if slots <= limit:
         return
+
     length = f"{slots} slots" if slots < _MAX_PRINTED_SLOTS else "more than 10^15 slots"
     longest = int(view.period.max())
     if view.counts_pairs:
@@ -65,6 +69,7 @@ def find_period_issues(view: View) -> Iterator[Issue]:
             f"Raise `limits.hyperperiod`, or shorten periods ({shown} slots), which raises "
             f"their rates; the hyperperiod is then {math.lcm(*rounded)} slots."
         )
+
     yield Issue(
         code="hyperperiod-too-long",
         loc=("limits", "hyperperiod"),

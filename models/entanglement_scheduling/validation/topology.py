@@ -19,13 +19,17 @@ INPUT_ERRORS = {
 
 def find_topology_issues(topology: Graph | Generated) -> Iterator[Issue]:
     """Yield the errors of a topology that do not depend on other fields."""
-    yield from _graph_issues(topology) if isinstance(topology, Graph) else _size_issues(topology)
+    if isinstance(topology, Graph):
+        yield from _graph_issues(topology)
+    else:
+        yield from _size_issues(topology)
 
 
 def find_budget_issues(instance: Fields) -> Iterator[Issue]:
     """Yield why `topology.qubit_budget` cannot be allocated."""
     if (budget := instance.topology.qubit_budget) is None:
         return
+
     graph = instance.topology.graph()
     least = sum(node.communication_qubits or graph.communication_qubits for node in graph.nodes)
     fix = "Leave `qubit_budget` out, and give each node its `communication_qubits`."
@@ -51,6 +55,7 @@ def _graph_issues(graph: Graph) -> Iterator[Issue]:
     if len(counts) < len(graph.nodes):
         # A repeated name may be a typo for a missing one, so errors in links would be spurious.
         return
+
     for index, link in enumerate(graph.links):
         loc = ("topology", "links", index)
         for key in ("a", "b"):

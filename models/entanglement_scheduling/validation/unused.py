@@ -9,20 +9,25 @@ from planner.models.entanglement_scheduling.input.workload import Requests
 
 def unused(instance: Fields) -> Iterator[tuple[str, str]]:
     """Yield the fields that other fields override, each with the reason."""
-    hardware, graph = instance.hardware, instance.topology.graph()
+    hardware = instance.hardware
+    graph = instance.topology.graph()
     if instance.objective != "weight" and instance.workload.kind != "random":
         yield f"workload.{instance.workload.kind}[*].weight", "the `objective` is not `weight`"
+
     if instance.workload.kind == "tasks":
         physics = [f"hardware.{name}" for name in type(hardware).model_fields if name != "slot"]
         for path in (*physics, "topology.length"):
             yield path, "rigid tasks state their own use of qubits"
         return
+
     if all(link.capabilities or hardware.capabilities for link in graph.links):
         paths = ["hardware.links", "hardware.single_click"]
-        if not (instance._allows_reservations or instance._is_fitted):  # Their signals take time.
+
+        # Reservations and fitted timetables still need the lengths, for the delays of signals.
+        if not (instance._allows_reservations or instance._is_fitted):
             paths.insert(0, "topology.length")
-            # Where links form a cycle, their own lengths still select the routes.
-            paths += ["topology.links[*].length"] if len(graph.links) < len(graph.nodes) else []
+            if len(graph.links) < len(graph.nodes):  # With a cycle, the lengths select the routes.
+                paths.append("topology.links[*].length")
         for path in paths:
             yield path, "the links have given rates (`capabilities`), whatever their length"
     else:
@@ -30,6 +35,7 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
         yield f"hardware.{other_model}", f"`hardware.links` is `{hardware.links}`"
         if all(link.length is not None or link.capabilities for link in graph.links):
             yield "topology.length", "every link has its own length or rate"
+
     if all(link.capabilities for link in graph.links):
         yield "hardware.capabilities", "every link has its own"
     if not qubit_counts(graph, "storage_qubits").any():
@@ -42,5 +48,7 @@ def unused_by_requests(workload: Requests) -> Iterator[tuple[str, str]]:
     for path in (*topology, "hardware", "protocols", "limits", "objective"):
         yield path, "a request is granted if its shortest route has free communication qubits"
     for index, group in enumerate(workload.callers):
-        for name in ("lead", "retry") if group.arrival_rate else ():
+        if not group.arrival_rate:
+            continue
+        for name in ("lead", "retry"):
             yield f"workload.callers[{index}].{name}", "requests have an `arrival_rate`"

@@ -97,16 +97,19 @@ Loc = tuple[str | int, ...]
 
 def find_workload_issues(instance: Fields) -> Iterator[Issue]:
     """Yield the errors of listed demands or tasks."""
-    graph, workload = instance.topology.graph(), instance.workload
+    graph = instance.topology.graph()
+    workload = instance.workload
     if not isinstance(workload, Demands | Tasks):
         return
+
     kind, entries = _entries(workload)
     yield from _name_issues(entries, kind)
-    ends = {node.name: node.end_node for node in graph.nodes}
+
+    is_end_node = {node.name: node.end_node for node in graph.nodes}
     qubits = _qubits_of(graph) if isinstance(workload, Tasks) else set[str]()
     for index, entry in enumerate(entries):
         loc: Loc = ("workload", f"{kind}s", index)
-        yield from _end_node_issues(entry, loc, ends)
+        yield from _end_node_issues(entry, loc, is_end_node)
         if entry.weight and not MIN_WEIGHT <= entry.weight <= MAX_WEIGHT:
             yield Issue(
                 code="weight-range",
@@ -118,6 +121,7 @@ def find_workload_issues(instance: Fields) -> Iterator[Issue]:
             yield from _task_issues(entry, loc, qubits, instance.hardware.slot)
         else:
             yield from _rate_issues(entry, loc, instance)
+
     if isinstance(workload, Tasks) and instance.objective == "goodput":
         yield Issue(
             code="goodput-of-tasks",
@@ -172,13 +176,15 @@ def _name_issues(entries: tuple[Demand | Task, ...], kind: str) -> Iterator[Issu
 
 
 def _end_node_issues(entry: Demand | Task, loc: Loc, ends: dict[str, bool]) -> Iterator[Issue]:
+    """Check the two nodes of an entry; `ends` says of each node whether it is an end node."""
     for field, name in (("from", entry.source), ("to", entry.target)):
         if name is None:
             continue
         if name not in ends:
             yield unknown_node((*loc, field), name, list(ends))
         elif not ends[name]:
-            examples = ", ".join(f"`{end}`" for end in [node for node in ends if ends[node]][:8])
+            end_nodes = [node for node in ends if ends[node]]
+            examples = ", ".join(f"`{node}`" for node in end_nodes[:8])
             yield Issue(
                 code="not-end-node",
                 loc=(*loc, field),
@@ -195,7 +201,10 @@ def _end_node_issues(entry: Demand | Task, loc: Loc, ends: dict[str, bool]) -> I
 
 
 def _rate_issues(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
-    slot, counts_pairs = instance.hardware.slot, instance.limits.rates == "delivered"
+    """Check the confidence of a demand, and that its period is a possible number of slots."""
+    slot = instance.hardware.slot
+    counts_pairs = instance.limits.rates == "delivered"
+
     if demand.confidence is not None and demand.window is None:
         yield Issue(
             code="confidence-undefined",
@@ -210,6 +219,8 @@ def _rate_issues(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
             message="a confidence refers to delivered pairs, but these rates count attempts",
             fix="Set `protocols.fidelity: decohered`, or `limits.rates: delivered`.",
         )
+
+    # The period in slots, exactly from the decimal numbers that the user wrote.
     slots = 1 / (Fraction(repr(demand.rate)) * Fraction(repr(slot)))
     slot_text = readable(slot, DURATION)
     if slots < 1 and not counts_pairs:
@@ -250,8 +261,9 @@ def _qubits_of(graph: Graph) -> set[str]:
     qubits = set[str]()
     for node in graph.nodes:
         for key, kind in (("communication_qubits", "C"), ("storage_qubits", "S")):
-            own = getattr(node, key)
-            count = getattr(graph, key) if own is None else own
+            count = getattr(node, key)
+            if count is None:
+                count = getattr(graph, key)
             qubits |= {f"{node.name}-{kind}{index}" for index in range(count)}
     return qubits
 
@@ -285,6 +297,7 @@ def _interval_issues(
                 message=f"[{begin}, {end}) is not within slots 0 to {task.length - 1}",
                 fix=f"Give begin and end with 0 <= begin < end <= {task.length}.",
             )
+
     ordered = sorted(spans)
     for (_, end), (begin, _) in itertools.pairwise(ordered):
         if begin < end:

@@ -31,6 +31,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         },
         "limits": limits,
     }
+
     if is_task:
         data["workload"] = {"kind": "tasks", "tasks": _tasks(rng, data["topology"])}
         data["objective"] = _pick(rng, ("throughput", "throughput", "demands", "weight"))
@@ -61,6 +62,8 @@ def _task(
 ) -> dict[str, Any]:
     period = int(periods[int(rng.integers(len(periods)))])
     length = int(rng.integers(1, min(period, 6) + 1))
+
+    # The task holds a communication qubit at each of two nodes, and sometimes a storage qubit.
     nodes = [str(node) for node in rng.choice(3, 2, replace=False)]
     busy: dict[str, list[list[int]]] = {}
     for node in nodes:
@@ -70,6 +73,8 @@ def _task(
         if rng.random() < 0.4:
             index = int(rng.integers(topology["storage_qubits"]))
             busy[f"{node}-S{index}"] = [[begin, length]]
+
+    # Some tasks release a qubit in between, so that others can interleave with them.
     if length > 2 and rng.random() < 0.3:
         busy[f"{nodes[0]}-C0"] = [[0, 1], [length - 1, length]]
     return {
