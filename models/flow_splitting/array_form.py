@@ -192,7 +192,7 @@ class SpineShares(ArrayForm):
         return _incidence(hop, len(hops)), _incidence(entry.reshape(1, -1), entries.shape[1])
 
     def _flow_names(self, labels: Labels) -> Iterator[str]:
-        """Yield a unique label for each row: its step, and the flow's name or `source -> target`."""
+        """Yield a unique label for each row: its step, and its name or `source -> target`."""
         seen = Counter[str]()
         for step, flow in zip(self.step.tolist(), self.flow.tolist(), strict=True):
             flows = self.steps[step].flows
