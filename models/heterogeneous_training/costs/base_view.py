@@ -1,4 +1,8 @@
-"""The job, the hardware and the network of a pipeline instance: the inputs of its costs."""
+"""The job, the hardware and the network of a pipeline instance: the inputs of its costs.
+
+A *view* is an instance with its defaults resolved, and with clusters referred to by their index.
+`BaseView` holds what the cost formulas read. Its subclass `View` adds the search space.
+"""
 
 import functools
 
@@ -13,31 +17,36 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 
 
 class BaseView:
-    """The part of a `View` that does not depend on the search space."""
+    """The part of a `View` that does not depend on the search space; `given` is the instance."""
 
     def __init__(self, given: Fields) -> None:
-        if excluded := given.excluded_clusters:
-            absent = {"nodes": 0, "hosts": ()}
-            clusters = (x.model_copy(update=absent) if x in excluded else x for x in given.clusters)
-            given = given.model_copy(update={"clusters": tuple(clusters)})
+        given = _without_excluded_nodes(given)
         assert given.training is not None
         self.given = given
-        self.clusters, self.model, self.training = given.clusters, given.model, given.training
+        self.clusters = given.clusters
+        self.model = given.model
+        self.training = given.training
         self.search = given.search
         self.costs = cost_rules(given)
+        """What the cost model of the instance covers."""
+
         self.index = {cluster.name: index for index, cluster in enumerate(self.clusters)}
+        """The index of each cluster, by name."""
         self.alive = tuple(index for index, cluster in enumerate(self.clusters) if cluster.nodes)
         """The clusters that have nodes."""
         self.gpus = sum(cluster.gpus for cluster in self.clusters)
         self.constants = [self._constants(cluster) for cluster in self.clusters]
+        """The calibration constants of each cluster."""
         self.network = SpreadNetwork(given, self.constants)
 
     def _constants(self, cluster: Cluster) -> Calibration:
-        """Return the calibration constants of a cluster."""
+        """Return the calibration constants of a cluster under the cost model of the instance."""
         if self.costs.prices_layouts:
             return cluster.constants(self.training.effective_framework)
-        if cluster.calibration is not None or self.model is None:
-            return cluster.calibration or Calibration()
+        if cluster.calibration is not None:
+            return cluster.calibration
+        if self.model is None:  # The layers are profiled.
+            return Calibration()
         return cluster.default_calibration()
 
     @functools.cached_property
@@ -47,21 +56,28 @@ class BaseView:
         return self.model.transformer()
 
     def places(self, plan: PipelinePlan) -> list[Place]:
-        """Return the GPUs of each stage, with defaults filled in; context ranks are replicas."""
-        next_gpu, places = [0] * len(self.clusters), []
+        """Return the GPUs of each stage of a plan, with defaults filled in.
+
+        Each context-parallel rank counts as a replica, since it holds a copy of the parameters.
+        """
+        next_free_gpu = [0] * len(self.clusters)
+        places = []
         for stage in plan.stages:
             parts = []
             for host in stage.hosts:
                 cluster = self.index[host.cluster]
                 replicas = (host.replicas or plan.data) * plan.context
-                first = (
-                    next_gpu[cluster] + -next_gpu[cluster] % stage.tensor
-                    if host.first_gpu is None
-                    else host.first_gpu
-                )
-                next_gpu[cluster] = max(next_gpu[cluster], first + replicas * stage.tensor)
+                first = host.first_gpu
+                if first is None:
+                    # Round the next free GPU up to a multiple of the tensor degree.
+                    padding = -next_free_gpu[cluster] % stage.tensor
+                    first = next_free_gpu[cluster] + padding
+
+                end = first + replicas * stage.tensor
+                next_free_gpu[cluster] = max(next_free_gpu[cluster], end)
                 parts.append(Part(cluster, first, replicas))
 
+            # A spread stage goes to the nodes round-robin, this many GPUs at a time.
             spread = 0
             if stage.hosts[0].cluster in plan.spread:
                 layout = Degrees.of(plan).layout(self.training, stage.tensor, stage.recompute)
@@ -70,5 +86,22 @@ class BaseView:
         return places
 
     def capacity(self, place: Place) -> float:
-        """Return the memory of the smallest GPU of a stage."""
+        """Return the bytes of memory of the smallest GPU of a stage."""
         return min(self.clusters[part.cluster].gpu.memory for part in place.parts)
+
+
+def _without_excluded_nodes(given: Fields) -> Fields:
+    """Return the instance without nodes in the clusters that no plan may use.
+
+    These clusters stay in the list, so that every cluster keeps its index.
+    """
+    excluded = given.excluded_clusters
+    if not excluded:
+        return given
+
+    clusters = []
+    for cluster in given.clusters:
+        if cluster in excluded:
+            cluster = cluster.model_copy(update={"nodes": 0, "hosts": ()})
+        clusters.append(cluster)
+    return given.model_copy(update={"clusters": tuple(clusters)})

@@ -1,10 +1,19 @@
 """Corrections of the predicted time and of the memory limit from an instance's `measurements`.
 
-Searches see one memory limit per `Kind`, and one time factor per `Kind` and `Scaling`. Plans that
-ran are exceptions: each has its own ratio, and may exceed the limit. They are few, so searches and
-certificate checks evaluate them one by one (`measured_plans`). The factor never prices one of them
-below the fastest, which would leave a gap in the proof.
-Fitted speeds of pools apply first, and the factors cover only what these leave unexplained.
+A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time.
+Plans are of one `Kind` if they have the same TP, PP, EP and use of FSDP. A *pool* is a cluster.
+`Corrections` draws three conclusions from the trials:
+
+1. Speeds. If a speed was fitted to each pool, these speeds apply first, and the ratios cover only
+   the error that remains.
+2. Time. The predicted time of an untried plan is multiplied by the highest ratio of its kind, or by
+   the median ratio if its kind has not run. A `Scaling` holds these factors. There is one for the
+   plans inside each pool, and one for the plans across pools.
+3. Memory. If a plan ran out of memory, the plans of its kind must need less than was predicted for
+   it. Other kinds get a looser limit.
+
+A plan that ran is an exception: it has its own ratio, and may exceed the memory limit. Such plans
+are few, so searches and certificate checks evaluate them one by one (`measured_plans`).
 """
 
 import math
@@ -24,57 +33,71 @@ from planner.models.heterogeneous_training.input.measurement_fields import Measu
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 NOISE = 0.03
-"""The least spread that is assumed between the ratios of runs."""
+"""The smallest relative spread that is assumed between the ratios of runs; a tuning value."""
 LARGEST_NOISE = 2 * NOISE
-"""A run that is further from the others shows an error of the prediction."""
+"""A ratio that is further from the others shows an error of the prediction, and not noise."""
 MEMORY_BACKOFF = 0.95
-"""Plans may need this share of the predicted memory of one that ran out of it."""
+"""After a plan has run out of memory, its kind may use this share of the memory that was predicted
+for it; a tuning value."""
 LEAST_COMMON_SHARE = 0.75
-"""A failure that was predicted to fill less of the GPU is blamed on its kind."""
+"""A failure of one kind never limits the others to less than this share of a GPU; a tuning
+value."""
 SLOW_LINK = 1.25
-"""If the ratio across pools is this many times that within one, the link is suspected."""
+"""If the ratio across pools is this many times that within one, the link between the pools is
+suspected of being slower than described; a tuning value."""
 _ROUNDING = 1e-11
+"""The relative tolerance for rounding errors."""
 
 Timed = tuple[float, PipelinePlan]
+"""The seconds of an iteration, and its plan."""
 
 
 class Trial(NamedTuple):
-    """A measurement that applies to the instance; `seconds` is infinite if it ran out of memory."""
+    """A measurement that applies to the instance."""
 
     plan: PipelinePlan
     seconds: float
+    """The measured step time; infinite if the run ran out of memory."""
     on: MeasuredOn
+    """The system and the job of the run, and the time and memory that were predicted for it."""
     real_routing: bool
+    """Whether a trained router chose the experts, instead of an even distribution."""
     slowdown: float = 1.0
     """The factor that the fitted speeds of the pools put on the predicted time."""
 
     @property
     def ratio(self) -> float:
-        """Measured time over that predicted at the fitted speeds."""
+        """The measured time over the time that is predicted at the fitted speeds."""
         return self.seconds / (self.slowdown * self.on.predicted_time)
 
     def under(self, speeds: Mapping[str, float]) -> "Trial":
-        """Return the trial with the slowdown that the speeds of the pools explain."""
+        """Return the trial with the `slowdown` that follows from these speeds of the pools."""
         if self.on.fitted_time and self.on.speeds == speeds:
             return self._replace(slowdown=self.on.fitted_time / self.on.predicted_time)
+
         # The run was not part of this fit, so its slowest pool is taken to have set the pace.
-        return self._replace(slowdown=1 / min(speeds.get(x, 1) for x in self.plan.clusters))
+        return self._replace(slowdown=1 / min(speeds.get(name, 1) for name in self.plan.clusters))
 
     def is_current(self, predicted: float) -> bool:
-        """Return whether no change of the instance has affected the plan's predicted time."""
+        """Return whether the time now `predicted` for the plan is that predicted when it ran."""
         return math.isclose(predicted, self.on.predicted_time, rel_tol=_ROUNDING)
 
 
 def at_speeds(clusters: Sequence[Cluster], speeds: Mapping[str, float]) -> tuple[Cluster, ...]:
     """Return the clusters with their `speed` multiplied by the factor under their name."""
-    return tuple(
-        x.model_copy(update={"speed": x.speed * speeds[x.name]}) if x.name in speeds else x
-        for x in clusters
-    )
+    scaled = []
+    for cluster in clusters:
+        if cluster.name in speeds:
+            cluster = cluster.model_copy(update={"speed": cluster.speed * speeds[cluster.name]})
+        scaled.append(cluster)
+    return tuple(scaled)
 
 
-def _last_fit(view: BaseView, trials: list[Trial]) -> MeasuredOn | None:
-    """Return the record of the last run that has speeds, and used all the pools that they name."""
+def _last_speed_fit(view: BaseView, trials: list[Trial]) -> MeasuredOn | None:
+    """Return the record of the last run across pools that has fitted speeds, or `None`.
+
+    A fit counts only if the run used every pool that it names, and the instance still has them.
+    """
     for trial in reversed(trials):
         pools = trial.plan.clusters & view.index.keys()
         if len(pools) > 1 and trial.on.speeds and trial.on.speeds.keys() <= pools:
@@ -83,203 +106,320 @@ def _last_fit(view: BaseView, trials: list[Trial]) -> MeasuredOn | None:
 
 
 def system_of(view: BaseView, index: int) -> str:
-    """Return the entry of `MeasuredOn.systems` for a cluster."""
+    """Return the *system* of a cluster, as `MeasuredOn.systems` stores it.
+
+    It has the form `framework-GPU-calibration`, where the last two are digests.
+    """
     gpu = view.clusters[index].gpu
+    gpu_digest = digest([f"{rate or 0:.6g}" for rate in (gpu.peak, gpu.memory_bandwidth)])
+
     # Without the defaults, a constant that a later release adds leaves stored entries valid.
-    constants = view.constants[index].model_dump(exclude_defaults=True, exclude={"name"})
-    rounded = {name: f"{x:.6g}" for name, x in view.constants[index] if name in constants}
-    hardware = digest([f"{x or 0:.6g}" for x in (gpu.peak, gpu.memory_bandwidth)])
-    return f"{view.training.effective_framework}-{hardware[:8]}-{digest(rounded)[:8]}"
+    calibration = view.constants[index]
+    non_defaults = calibration.model_dump(exclude_defaults=True, exclude={"name"})
+    rounded = {name: f"{value:.6g}" for name, value in calibration if name in non_defaults}
+    return f"{view.training.effective_framework}-{gpu_digest[:8]}-{digest(rounded)[:8]}"
 
 
-def _difference(system: str, present: list[str]) -> str | None:
-    """Return the first part of a run's system that no cluster shares."""
-    for count, part in enumerate(("framework", "GPU", "calibration"), start=1):
-        if system.split("-")[:count] not in [each.split("-")[:count] for each in present]:
-            return f"the {part} of the run differs"
+def _system_mismatch(run_systems: Sequence[str], cluster_systems: list[str]) -> str | None:
+    """Return why a system of a run matches no cluster of the instance; `None` if all match."""
+    for system in run_systems:
+        # Longer and longer prefixes are compared, to name the first component that differs.
+        for length, component in enumerate(("framework", "GPU", "calibration"), start=1):
+            prefixes = [other.split("-")[:length] for other in cluster_systems]
+            if system.split("-")[:length] not in prefixes:
+                return f"the {component} of the run differs"
     return None
 
 
-def _key(view: BaseView, plan: PipelinePlan) -> Hashable:
-    """Return what identifies a plan, with its defaults filled in."""
-    if not plan.clusters <= view.index.keys():
+def _plan_key(view: BaseView, plan: PipelinePlan) -> Hashable:
+    """Return a key that is equal for two plans that are the same with their defaults filled in."""
+    if not plan.clusters <= view.index.keys():  # Its GPUs cannot be resolved on this instance.
         return plan.model_dump_json()
+
     stages = [(stage.layers, stage.recompute, stage.extra_warmup) for stage in plan.stages]
     return Degrees.of(plan), *view.places(plan), *stages
 
 
 class Scaling:
-    """The time factors from the successful runs inside one cluster, or across several."""
+    """The factors on predicted times, from the successful runs inside one pool or across pools.
+
+    `is_fitted` says that the speeds of the pools were fitted to the runs.
+
+    Attributes
+    ----------
+    ran
+        The trials of each plan of this model, by `_plan_key`.
+    sample
+        The trials on which `median` rests.
+    conditions
+        The `MeasuredOn.conditions` of the trials in `ran`.
+    median
+        The factor for a kind that has not run; 1 without trials.
+    margin
+        The share by which an untried plan must be faster in order to replace a plan that ran.
+    least_factor
+        The smallest factor of any kind.
+    """
 
     def __init__(self, view: BaseView, trials: list[Trial], *, is_fitted: bool = False) -> None:
         self.view = view
-        by_kind: dict[Kind, list[Trial]] = defaultdict(list)
+        trials_by_kind: dict[Kind, list[Trial]] = defaultdict(list)
         for trial in trials:
-            if trial.on.parameters == view.transformer.parameters:
-                by_kind[Kind.of(view.given, Degrees.of(trial.plan))].append(trial)
+            is_same_model = trial.on.parameters == view.transformer.parameters
+            if is_same_model:
+                trials_by_kind[Kind.of(view.given, Degrees.of(trial.plan))].append(trial)
+
+        # Within a kind, runs at the present number of GPUs take precedence over the others.
         self.ran: dict[Hashable, list[Trial]] = defaultdict(list)
-        self._ratios: dict[Kind, float] = {}
-        for kind, group in by_kind.items():
-            closest = self._at_this_size(group) or group
-            self._ratios[kind] = max(self._plan_ratios(closest))
-            for trial in closest:
-                self.ran[_key(view, trial.plan)].append(trial)
-        own = [trial for group in self.ran.values() for trial in group]
-        rivals = self._at_this_size(own)
-        self.sample, self.conditions = rivals or own or trials, {x.on.conditions for x in own}
+        self._kind_factors: dict[Kind, float] = {}
+        for kind, kind_trials in trials_by_kind.items():
+            relevant = self._at_this_size(kind_trials) or kind_trials
+            self._kind_factors[kind] = max(self._plan_ratios(relevant))
+            for trial in relevant:
+                self.ran[_plan_key(view, trial.plan)].append(trial)
+
+        # The median comes from the runs that are most like the instance.
+        same_model = [trial for repeats in self.ran.values() for trial in repeats]
+        same_model_and_size = self._at_this_size(same_model)
+        self.sample = same_model_and_size or same_model or trials
+        self.conditions = {trial.on.conditions for trial in same_model}
         self.median = median(self._plan_ratios(self.sample) or [1.0])
-        ratios = [trial.ratio for trial in self.sample] or [1.0]
-        spread = max(max(ratios) / min(ratios) - 1, NOISE)
-        self.margin = min(spread, view.search.untried_margin) if rivals else 0.0
-        if is_fitted and rivals:
-            self._remove_noise(rivals)
-        self.least_factor = min([self.median, *self._ratios.values()])
+
+        # The more the ratios scatter, the less an untried plan's prediction can be trusted.
+        self.margin = 0.0
+        if same_model_and_size:
+            ratios = [trial.ratio for trial in self.sample]
+            spread = max(max(ratios) / min(ratios) - 1, NOISE)
+            self.margin = min(spread, view.search.untried_margin)
+            if is_fitted:
+                self._remove_noise(same_model_and_size)
+
+        self.least_factor = min([self.median, *self._kind_factors.values()])
 
     def _remove_noise(self, trials: list[Trial]) -> None:
-        """Give the median to each kind that the speeds explain, or noise would choose among them.
+        """Give the median factor to each kind whose own factor differs from it only by noise.
 
-        The factor stays high enough that no plan that ran is priced below the fastest of them.
+        Otherwise noise would decide between these kinds. A factor still stays so high that no plan
+        that ran is priced below the fastest measured time, which would leave a gap in the proof.
         """
-        fastest = min(median(x.seconds for x in self.trials_of(each.plan)) for each in trials)
-        least: dict[Kind, float] = defaultdict(float)
+        fastest_time = min(
+            median(repeat.seconds for repeat in self.trials_of(trial.plan)) for trial in trials
+        )
+
+        smoothed_factors: dict[Kind, float] = defaultdict(float)
         for trial in trials:
             kind = Kind.of(self.view.given, Degrees.of(trial.plan))
-            least[kind] = max(least[kind], trial.ratio * fastest / trial.seconds, self.median)
-        for kind, factor in least.items():
-            if abs(math.log(self._ratios[kind] / self.median)) < LARGEST_NOISE:
-                self._ratios[kind] = factor
+            # This factor would price the trial's plan at exactly `fastest_time`.
+            lowest_factor = trial.ratio * fastest_time / trial.seconds
+            smoothed_factors[kind] = max(smoothed_factors[kind], lowest_factor, self.median)
+
+        for kind, factor in smoothed_factors.items():
+            if abs(math.log(self._kind_factors[kind] / self.median)) < LARGEST_NOISE:
+                self._kind_factors[kind] = factor
 
     def _at_this_size(self, trials: list[Trial]) -> list[Trial]:
+        """Return the trials that were made on an instance with as many GPUs as this one."""
         return [trial for trial in trials if trial.on.gpus == self.view.gpus]
 
     def _plan_ratios(self, trials: list[Trial]) -> list[float]:
         """Return the median ratio of each set of repeated runs."""
         repeats = defaultdict(list)
         for trial in trials:
-            repeats[_key(self.view, trial.plan), trial.on.predicted_time].append(trial.ratio)
+            repeats[_plan_key(self.view, trial.plan), trial.on.predicted_time].append(trial.ratio)
         return [median(ratios) for ratios in repeats.values()]
 
     def trials_of(self, plan: PipelinePlan) -> list[Trial]:
         """Return the successful trials of a plan."""
-        return self.ran.get(_key(self.view, plan), []) if self.ran else []
+        if not self.ran:
+            return []
+        return self.ran.get(_plan_key(self.view, plan), [])
 
     def has_run(self, degrees: Degrees) -> bool:
         """Return whether a plan of a configuration's kind has run."""
-        return Kind.of(self.view.given, degrees) in self._ratios
+        return Kind.of(self.view.given, degrees) in self._kind_factors
 
     def factor(self, degrees: Degrees) -> float:
         """Return the factor on the predicted time of a configuration's untried plans."""
-        return self._ratios.get(Kind.of(self.view.given, degrees), self.median)
+        return self._kind_factors.get(Kind.of(self.view.given, degrees), self.median)
 
 
 class Corrections:
-    """What the measurements imply for the plans of one view; without any, nothing changes."""
+    """The speeds, time factors and memory limits that follow from the measurements of an instance.
+
+    Without measurements, every factor is 1 and there is no limit.
+
+    Attributes
+    ----------
+    unused
+        For the index of each measurement that does not apply, the reason.
+    speeds
+        The fitted factors on the `speed` of the pools, by name.
+    known_speeds
+        The `speeds` of the pools for which some run waited. The runs only bound the others.
+    failed
+        The last trial of each plan that then ran out of memory, by `_plan_key`.
+    timed
+        The successful trials, except those of the plans in `failed`.
+    ran
+        The successful trials of each plan of this model, by `_plan_key`.
+    least_factor
+        The smallest factor on the predicted time of any untried plan.
+    common_share
+        The share of a GPU's memory that plans of any kind may fill; infinite without failures.
+    """
 
     def __init__(self, view: BaseView) -> None:
         self.view = view
         self.unused: dict[int, str] = {}
-        """Why a measurement does not apply, by its index."""
         trials = self._applicable_trials() if view.given.measurements else []
-        fit = _last_fit(view, trials)
-        self.speeds = fit.speeds if fit else {}
-        """The fitted factors on the `speed` of the pools, by name."""
-        self.known_speeds = {x: self.speeds[x] for x in self.speeds if fit and x not in fit.unknown}
+
+        # The speeds of the pools.
+        self.speeds: Mapping[str, float] = {}
+        self.known_speeds: dict[str, float] = {}
+        if fit := _last_speed_fit(view, trials):
+            self.speeds = fit.speeds
+            self.known_speeds = {
+                name: speed for name, speed in fit.speeds.items() if name not in fit.unknown
+            }
         trials = [trial.under(self.speeds) for trial in trials]
-        own = [x for x in trials if x.on.parameters == view.transformer.parameters]
-        last = {_key(view, trial.plan): trial for trial in own}
-        self.failed = {key: x for key, x in last.items() if math.isinf(x.seconds)}
-        """The plans whose last run ran out of memory."""
-        self._shares: dict[Kind, float] = defaultdict(lambda: math.inf)
+
+        # The last run of a plan decides whether it fits into memory.
+        last_trials = {
+            _plan_key(view, trial.plan): trial
+            for trial in trials
+            if trial.on.parameters == view.transformer.parameters
+        }
+        self.failed = {key: last for key, last in last_trials.items() if math.isinf(last.seconds)}
+        self.timed = [
+            trial
+            for trial in trials
+            if math.isfinite(trial.seconds) and _plan_key(view, trial.plan) not in self.failed
+        ]
+
+        # The time factors. Runs inside a pool scale the plans across pools until one of these runs.
+        inside = [trial for trial in self.timed if len(trial.plan.clusters) == 1]
+        across = [trial for trial in self.timed if len(trial.plan.clusters) > 1]
+        self._across_pools = Scaling(view, across or inside, is_fitted=bool(self.speeds))
+        self._inside_pool = []
+        for index in range(len(view.clusters)):
+            same_system = [trial for trial in inside if system_of(view, index) in trial.on.systems]
+            self._inside_pool.append(Scaling(view, same_system))
+
+        scalings = self._across_pools, *self._inside_pool
+        self.ran = {key: repeats for scaling in scalings for key, repeats in scaling.ran.items()}
+        self.least_factor = min(scaling.least_factor for scaling in scalings)
+
+        # The memory limits, as shares of a GPU: one for each kind that failed, and one for all.
+        self._kind_shares: dict[Kind, float] = defaultdict(lambda: math.inf)
         for trial in self.failed.values():
             kind = Kind.of(view.given, Degrees.of(trial.plan))
-            self._shares[kind] = min(MEMORY_BACKOFF * trial.on.predicted_memory, self._shares[kind])
-        self.timed = [
-            x for x in trials if math.isfinite(x.seconds) and _key(view, x.plan) not in self.failed
+            share = MEMORY_BACKOFF * trial.on.predicted_memory
+            self._kind_shares[kind] = min(share, self._kind_shares[kind])
+
+        tightest_share = min(self._kind_shares.values(), default=math.inf)
+        successful_shares = [
+            trial.on.predicted_memory for repeats in self.ran.values() for trial in repeats
         ]
-        inside = [x for x in self.timed if len(x.plan.clusters) == 1]
-        across = [x for x in self.timed if len(x.plan.clusters) > 1]
-        self._across = Scaling(view, across or inside, is_fitted=bool(self.speeds))
-        self._alone = [
-            Scaling(view, [x for x in inside if system_of(view, index) in x.on.systems])
-            for index in range(len(view.clusters))
-        ]
-        scalings = self._across, *self._alone
-        self.ran = {key: group for each in scalings for key, group in each.ran.items()}
-        """The successful trials of each plan."""
-        self.least_factor = min(each.least_factor for each in scalings)
-        failed = min(self._shares.values(), default=math.inf)
-        fitted = (trial.on.predicted_memory for group in self.ran.values() for trial in group)
-        self.common_share = max(failed, LEAST_COMMON_SHARE, *fitted)
-        """The share of a GPU that plans of any kind may fill."""
+        self.common_share = max(tightest_share, LEAST_COMMON_SHARE, *successful_shares)
 
     def _applicable_trials(self) -> list[Trial]:
-        view, trials = self.view, []
+        """Return the measurements that apply to the instance, and list the others in `unused`."""
+        view = self.view
         systems = [system_of(view, index) for index in range(len(view.clusters))]
+
+        trials = []
         for index, run in enumerate(view.given.measurements):
-            if (on := run.measured_on) is None:
-                continue  # Loading is about to fill it in.
+            if run.measured_on is None:
+                continue  # The instance is still being loaded, which fills this field in.
+
             if len(run.plan.clusters) > 1 and len(systems) == 1:
                 self.unused[index] = "a run across pools does not scale the plans within one"
-            elif causes := [cause for x in on.systems if (cause := _difference(x, systems))]:
-                self.unused[index] = causes[0]
+            elif mismatch := _system_mismatch(run.measured_on.systems, systems):
+                self.unused[index] = mismatch
             else:
-                plan = self._renamed(run.plan)
-                trials.append(Trial(plan, run.step_time or math.inf, on, run.real_routing))
+                plan = self._on_only_cluster(run.plan)
+                seconds = run.step_time or math.inf
+                trials.append(Trial(plan, seconds, run.measured_on, run.real_routing))
         return trials
 
-    def _renamed(self, plan: PipelinePlan) -> PipelinePlan:
-        """Return a plan of one cluster on the instance's only one, whatever that is called."""
+    def _on_only_cluster(self, plan: PipelinePlan) -> PipelinePlan:
+        """Return the plan with its cluster renamed to that of the instance, if it has only one."""
         if len(self.view.clusters) > 1:
             return plan
-        data = plan.model_dump()
-        for stage in data["stages"]:
+
+        fields = plan.model_dump()
+        for stage in fields["stages"]:
             stage["hosts"][0]["cluster"] = self.view.clusters[0].name
-        return PipelinePlan.model_validate(data)
+        return PipelinePlan.model_validate(fields)
 
     def pool_speeds(self) -> list[float | None]:
-        """Return the measured over the predicted speed of each cluster, in plans across pools."""
-        relative = (self.known_speeds.get(cluster.name) for cluster in self.view.clusters)
-        return [speed and speed / self._across.median for speed in relative]
+        """Return each pool's measured over predicted speed in plans across pools, or `None`."""
+        speeds = [self.known_speeds.get(cluster.name) for cluster in self.view.clusters]
+        return [None if speed is None else speed / self._across_pools.median for speed in speeds]
 
     def link_slowdown(self) -> float | None:
         """Return the median ratio across pools over that within one; `None` without both."""
-        across = [x.ratio for x in self.timed if len(x.plan.clusters) > 1]
-        inside = [x.ratio for x in self.timed if len(x.plan.clusters) == 1]
-        return median(across) / median(inside) if across and inside else None
+        across = [trial.ratio for trial in self.timed if len(trial.plan.clusters) > 1]
+        inside = [trial.ratio for trial in self.timed if len(trial.plan.clusters) == 1]
+        if not across or not inside:
+            return None
+        return median(across) / median(inside)
 
     def scaling(self, places: Sequence[Place]) -> Scaling:
-        """Return the factors for the plans on a stage placement."""
-        used = set(clusters_of(places))
-        return self._alone[used.pop()] if len(used) == 1 else self._across
+        """Return the time factors for the plans whose stages have these GPUs."""
+        used_clusters = clusters_of(places)
+        if len(used_clusters) == 1:
+            return self._inside_pool[used_clusters[0]]
+        return self._across_pools
 
     def factor_bound(self, degrees: Degrees) -> float:
-        """Return the least factor of a configuration over all stage placements."""
-        gpus = min(degrees.tensors) * degrees.data * degrees.context * degrees.stages
-        alone = (self._alone[x] for x in self.view.alive if self.view.clusters[x].gpus >= gpus)
-        return min(each.factor(degrees) for each in (self._across, *alone))
+        """Return the smallest time factor of a configuration, over all placements of its stages."""
+        needed_gpus = min(degrees.tensors) * degrees.data * degrees.context * degrees.stages
+        scalings = [self._across_pools]
+        for index in self.view.alive:
+            if self.view.clusters[index].gpus >= needed_gpus:
+                scalings.append(self._inside_pool[index])
+        return min(scaling.factor(degrees) for scaling in scalings)
 
     def preferred(self, found: Timed, measured: Sequence[Timed]) -> Timed:
-        """Return the fastest plan that ran, unless the one found beats it by the margin or ran."""
+        """Choose between the plan that a search has `found` and the `measured` plans, which ran.
+
+        An untried plan is returned only if it beats every measured plan by a margin. Otherwise the
+        fastest measured plan is the safer choice.
+        """
         seconds, plan = found
         scaling = self.scaling(self.view.places(plan))
+        if scaling.trials_of(plan):
+            return found
         if self.speeds and scaling.has_run(Degrees.of(plan)):
-            return found  # The trials were made in order to repartition the layers.
-        factor = 1 + scaling.margin
-        if not scaling.sample and {len(x.plan.clusters) > 1 for x in self.timed} == {True}:
-            # Until some pool has run alone, this one may be as slow as the runs across pools were,
-            # unless they were too slow for any cause but the link.
-            ratio = median(x.seconds / x.on.predicted_time for x in self.timed)
-            factor = ratio if factor < ratio <= SLOW_LINK * SLOWEST_UNTUNED else factor
-        close = [x for x in measured if x[0] <= seconds * factor]
-        return found if scaling.trials_of(plan) else min(close, key=lambda x: x[0], default=found)
+            # The speeds were fitted in order to divide the layers of such a plan differently.
+            return found
+
+        required_speedup = 1 + scaling.margin
+        ran_only_across_pools = bool(self.timed) and all(
+            len(trial.plan.clusters) > 1 for trial in self.timed
+        )
+        if not scaling.sample and ran_only_across_pools:
+            # The plan uses one pool, and no pool has run alone. It may be as slow as the runs
+            # across pools were, unless these were so slow that only the link can be the cause.
+            ratio = median(trial.seconds / trial.on.predicted_time for trial in self.timed)
+            if required_speedup < ratio <= SLOW_LINK * SLOWEST_UNTUNED:
+                required_speedup = ratio
+
+        cutoff = seconds * required_speedup
+        rivals = [(time, rival) for time, rival in measured if time <= cutoff]
+        return min(rivals, key=lambda timed: timed[0], default=found)
 
     def memory_limit(self, degrees: Degrees, place: Place) -> float:
-        """Return the bytes per GPU that the failures of a configuration's kind leave it."""
-        return self._shares[Kind.of(self.view.given, degrees)] * self.view.capacity(place)
+        """Return the bytes per GPU that a configuration may use, given the failures of its kind."""
+        return self._kind_shares[Kind.of(self.view.given, degrees)] * self.view.capacity(place)
 
     def known_fit(self, trials: list[Trial], place: Place) -> float:
-        """Return the predicted bytes per GPU with which a plan has run."""
+        """Return the predicted bytes per GPU that are known to fit, from the trials of one plan."""
         share = max(trial.on.predicted_memory for trial in trials)
-        if (allowed := self.view.given.limits.memory_share) < Limits().memory_share:
-            share = min(share, allowed)  # The user has asked for headroom.
+
+        # A `memory_share` below the default asks for headroom, even in a plan that has run.
+        allowed_share = self.view.given.limits.memory_share
+        if allowed_share < Limits().memory_share:
+            share = min(share, allowed_share)
         return share * self.view.capacity(place) * (1 + _ROUNDING)

@@ -1,4 +1,10 @@
-"""The parallelism configuration of a plan: the degrees that its stages share, and their kind."""
+"""The parallelism configuration of a plan, without its GPUs and its division of the layers.
+
+`Degrees` holds the degrees of tensor, pipeline, data, context and expert parallelism (TP, PP, DP,
+CP, EP), with the sharding and the micro-batch size. `Kind` is a coarser class of configurations:
+measured runs correct the predictions of plans of the same kind. FSDP is fully sharded data
+parallelism, and HSDP its hybrid form, which shards within groups of replicas.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple, Self
@@ -11,7 +17,7 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 
 
 def with_loss_chunks(training: Training, chunks: int | None) -> Training:
-    """Return the recipe of a plan that has chosen the chunks of its loss."""
+    """Return the recipe with the loss computed in `chunks` pieces; `None` leaves it unchanged."""
     return training if chunks is None else training.model_copy(update={"loss_chunks": chunks})
 
 
@@ -24,12 +30,16 @@ class Degrees(NamedTuple):
     context: int
     expert: int
     expert_tensor: int
+    """The TP degree of the routed experts."""
     sharding: Sharding
     shard_group: int | None
+    """The replicas in an HSDP shard group; `None` if the state is sharded over all replicas."""
     micro_batch: int
     interleave: int
+    """The virtual stages (chunks) of each stage."""
     stages: int
     loss_chunks: int | None = None
+    """The number of pieces in which the loss is computed; `None` leaves that to the recipe."""
 
     @classmethod
     def of(cls, plan: PipelinePlan) -> "Degrees":
@@ -51,7 +61,8 @@ class Degrees(NamedTuple):
         )
 
     def layout(self, training: Training, tensor: int, recompute: Recompute) -> Layout:
-        """Return the layout of one stage."""
+        """Return the layout of a stage that has chosen this TP degree and recomputation."""
+        micro_batches = -(-training.global_batch // (self.data * self.micro_batch))  # Rounded up.
         return Layout(
             recipe=with_loss_chunks(training, self.loss_chunks),
             tensor=tensor,
@@ -62,7 +73,7 @@ class Degrees(NamedTuple):
             expert_tensor=self.expert_tensor,
             interleave=self.interleave,
             micro_batch=self.micro_batch,
-            micro_batches=-(-training.global_batch // (self.data * self.micro_batch)),
+            micro_batches=micro_batches,
             sharding=self.sharding,
             shard_group=self.shard_group,
             recompute=recompute,
@@ -93,10 +104,13 @@ class Degrees(NamedTuple):
 
 
 class Kind(NamedTuple):
-    """The choices that make a plan a different strategy, not a retuning of the same."""
+    """The main choices of a strategy: TP, PP, EP and the use of FSDP.
+
+    Plans of one kind differ only in the other settings, such as the micro-batch size.
+    """
 
     tensor: int | None
-    """`None` where each stage chooses its own."""
+    """The TP degree; `None` where each stage chooses its own."""
     stages: int
     expert: int
     is_fsdp: bool
@@ -110,18 +124,25 @@ class Kind(NamedTuple):
     def search_fields(
         self, training: Training, offered: Sequence[Sharding]
     ) -> dict[str, tuple[object, ...]]:
-        """Return the fields of `search` that allow this kind alone, of the `offered` shardings."""
+        """Return the fields of `search` that restrict it to plans of this kind.
+
+        `offered` are the shardings that the search may choose from.
+        """
         fields: dict[str, tuple[object, ...]] = {
             "pipeline": (self.stages,),
             "expert": (self.expert,),
         }
         if self.tensor is not None:
             fields["tensor"] = (self.tensor,)
-        if training.framework == "torchtitan":
+        if training.framework == "torchtitan":  # Its kinds do not differ in FSDP.
             return fields
-        if shardings := tuple(x for x in offered if (x in FSDP) == self.is_fsdp):
+
+        shardings = tuple(sharding for sharding in offered if (sharding in FSDP) == self.is_fsdp)
+        if shardings:
             return fields | {"sharding": shardings}
-        return fields | {"data": (1,), "context": (1,)}  # FSDP shards nothing over one replica.
+
+        # Only FSDP is offered, but the kind does not use it. Over one replica it shards nothing.
+        return fields | {"data": (1,), "context": (1,)}
 
 
 def _adds_fsdp(given: Fields, degrees: Degrees) -> bool:

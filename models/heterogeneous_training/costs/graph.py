@@ -1,7 +1,11 @@
 """Time and memory of a pipelined layer graph in Piper's model (Tarnawski et al., NeurIPS 2021).
 
-The pipeline never drains, so its slowest stage sets the time per micro-batch. Every stage has its
-own data and tensor degree, and every layer its own variant.
+A plan divides a DAG of layers into pipeline stages. Every stage has its own data-parallel and
+tensor-parallel degree, and every layer its own *variant*: one of the listed ways to run it, each
+with its time and memory. The pipeline never drains, so its slowest stage sets the time per
+micro-batch. A stage with d data-parallel replicas takes
+
+    (time of its layers + transfers to other stages + synchronisation of its weights) / d.
 """
 
 import math
@@ -14,56 +18,69 @@ from planner.models.heterogeneous_training.plan import GraphPlan
 
 
 def layer_seconds(graph: LayerGraph, name: str, variant: Variant, stage: Collection[str]) -> float:
-    """Return the time of a micro-batch in a layer, with its edges to other stages both ways."""
-    edges = graph.neighbours[name].items()
-    sent = sum(size + variant.sync.get(other, 0.0) for other, size in edges if other not in stage)
-    return variant.time + 2 * sent / graph.bandwidth
+    """Return the time of a micro-batch in the layer `name`, whose stage has the layers `stage`.
+
+    An edge to another stage counts twice, for the forward and the backward pass.
+    """
+    sent_bytes = sum(
+        edge_bytes + variant.sync.get(neighbour, 0.0)
+        for neighbour, edge_bytes in graph.neighbours[name].items()
+        if neighbour not in stage
+    )
+    return variant.time + 2 * sent_bytes / graph.bandwidth
 
 
 def sync_seconds(graph: LayerGraph, data: int) -> float:
-    """Return what a byte of weights adds to each micro-batch of one of `data` replicas."""
+    """Return the seconds that a byte of weights adds to each micro-batch, with `data` replicas.
+
+    The synchronisation takes 4 (data - 1) / data / bandwidth per byte and optimizer step. That is
+    divided among the micro_batches / data micro-batches of a replica.
+    """
     return 4 * (data - 1) / graph.micro_batches / graph.bandwidth
 
 
 def graph_bound(graph: LayerGraph) -> float:
-    """Return the least device seconds of all layers, spread evenly over the devices."""
-    return (
-        sum(
-            min(variant.time * variant.tensor for variant in each.variants) for each in graph.layers
-        )
-        / graph.devices
-    )
+    """Return a lower bound on the time per micro-batch: the least work, evenly on all devices."""
+    device_seconds = [
+        min(variant.time * variant.tensor for variant in layer.variants) for layer in graph.layers
+    ]
+    return sum(device_seconds) / graph.devices
 
 
 def stage_loads(graph: LayerGraph, plan: GraphPlan) -> tuple[list[float], list[float]]:
     """Return the seconds per micro-batch of each stage, and the bytes on each of its devices."""
-    seconds, memory, replicas = [], [], sum(stage.data for stage in plan.stages)
+    seconds = []
+    memory = []
+    remaining_replicas = sum(stage.data for stage in plan.stages)
     for stage in plan.stages:
         variants = {
-            name: graph.variants[name, stage.tensor][variant]
-            for name, variant in stage.layers.items()
+            name: graph.variants[name, stage.tensor][variant_name]
+            for name, variant_name in stage.layers.items()
         }
-        time = sum(
+
+        layer_time = sum(
             layer_seconds(graph, name, variant, variants) for name, variant in variants.items()
         )
-        time += sync_seconds(graph, stage.data) * sum(
-            variant.weights for variant in variants.values()
-        )
-        in_flight = math.ceil(replicas / stage.data)
-        seconds.append(time / stage.data)
+        weight_bytes = sum(variant.weights for variant in variants.values())
+        sync_time = sync_seconds(graph, stage.data) * weight_bytes
+        seconds.append((layer_time + sync_time) / stage.data)
+
+        # The stage holds a micro-batch for each replica of itself and of the later stages.
+        in_flight = math.ceil(remaining_replicas / stage.data)
         memory.append(
             sum(variant.memory + in_flight * variant.activations for variant in variants.values())
         )
-        replicas -= stage.data
+        remaining_replicas -= stage.data
     return seconds, memory
 
 
-def _malformed(graph: LayerGraph, plan: GraphPlan) -> Iterator[str]:
-    if Counter(name for stage in plan.stages for name in stage.layers) != Counter(
-        iter(graph.neighbours)
-    ):
+def _structure_errors(graph: LayerGraph, plan: GraphPlan) -> Iterator[str]:
+    """Yield the inconsistencies that prevent a plan from being timed."""
+    placed_layers = Counter(name for stage in plan.stages for name in stage.layers)
+    if placed_layers != Counter(graph.neighbours.keys()):
         yield "the stages do not contain every layer exactly once"
         return
+
     stage_of = {name: index for index, stage in enumerate(plan.stages) for name in stage.layers}
     for layer in graph.layers:
         stage = plan.stages[stage_of[layer.name]]
@@ -71,39 +88,47 @@ def _malformed(graph: LayerGraph, plan: GraphPlan) -> Iterator[str]:
             yield f"{layer.name} has no such variant for TP {stage.tensor}"
         if any(stage_of[other] > stage_of[layer.name] for other in layer.inputs):
             yield f"{layer.name} comes before one of its inputs"
+
     if any(graph.micro_batches % stage.data for stage in plan.stages):
         yield "a DP degree does not divide the micro-batches"
     if sum(stage.data for stage in plan.stages) > graph.micro_batches:
         yield "there are more replicas than micro-batches"
 
 
-def evaluate_graph(graph: LayerGraph, plan: GraphPlan) -> Evaluation:
-    """Return the time per micro-batch of the slowest stage."""
-    violations = [
-        Violation(code="stages-malformed", constraint="graph.layers", where=where)
-        for where in _malformed(graph, plan)
-    ]
-    value, metrics = None, dict[str, Metric]()
-    if not violations:
-        seconds, memory = stage_loads(graph, plan)
-        value = max(seconds)
-        used = sum(stage.data * stage.tensor for stage in plan.stages)
-        metrics = {"pipeline": len(seconds), "gpus": used, "peak_memory": max(memory)}
-        violations += [
-            Violation(
+def _capacity_violations(
+    graph: LayerGraph, memory: list[float], used_devices: int
+) -> Iterator[Violation]:
+    """Yield the stages whose `memory` exceeds a device, and any excess of devices."""
+    for index, stage_bytes in enumerate(memory):
+        if stage_bytes > graph.memory_limit:
+            yield Violation(
                 code="memory-over-limit",
                 constraint="graph.memory",
                 where=f"stage {index}",
-                amount=held - graph.memory,
+                amount=stage_bytes - graph.memory,
                 unit="B",
             )
-            for index, held in enumerate(memory)
-            if held > graph.memory_limit
-        ]
-        if used > graph.devices:
-            where = f"{used} of {graph.devices} devices"
-            violations.append(
-                Violation(code="gpus-unavailable", constraint="graph.devices", where=where)
-            )
+
+    if used_devices > graph.devices:
+        where = f"{used_devices} of {graph.devices} devices"
+        yield Violation(code="gpus-unavailable", constraint="graph.devices", where=where)
+
+
+def evaluate_graph(graph: LayerGraph, plan: GraphPlan) -> Evaluation:
+    """Return the time per micro-batch of the slowest stage; a malformed plan has no time."""
+    violations = [
+        Violation(code="stages-malformed", constraint="graph.layers", where=where)
+        for where in _structure_errors(graph, plan)
+    ]
+
+    value = None
+    metrics: dict[str, Metric] = {}
+    if not violations:
+        seconds, memory = stage_loads(graph, plan)
+        value = max(seconds)
+        used_devices = sum(stage.data * stage.tensor for stage in plan.stages)
+        metrics = {"pipeline": len(seconds), "gpus": used_devices, "peak_memory": max(memory)}
+        violations += _capacity_violations(graph, memory, used_devices)
+
     objective = Objective(name="micro_batch_time", value=value, unit="s")
     return Evaluation(objectives=(objective,), metrics=metrics, violations=tuple(violations))

@@ -3,8 +3,10 @@
 The objective is that of DT-FM (Yuan et al. 2022, arXiv 2206.01288, section 3): the slowest gradient
 exchange of any stage, plus the time of all stage boundaries.
 
-A device exchanges a share of the gradients with each other replica of its stage, one after the
-other; a boundary is as slow as its slowest pair, and is crossed twice.
+Each device runs one data-parallel replica of one pipeline stage, and lies in a *region*, which
+determines its latency and bandwidth to the others. A device exchanges a share of the gradients with
+each other replica of its stage, one after the other. A boundary between two stages is as slow as
+its slowest pair of devices, and is crossed twice: by the activations and by their gradients.
 """
 
 from collections import Counter
@@ -18,46 +20,67 @@ from planner.models.heterogeneous_training.plan import GridPlan
 
 
 def pair_costs(scattered: Scattered) -> tuple[FloatArray, FloatArray]:
-    """Return the seconds of gradients and of activations, both ways, as `[region, region]`."""
+    """Return the seconds in which two devices exchange gradients, and activations.
+
+    Both arrays have shape (regions, regions), and count a transfer in each direction.
+    """
     latency = np.array([region.latency for region in scattered.regions])
-    rate = np.array([[x or np.inf for x in region.bandwidth] for region in scattered.regions])
-    latency, rate = np.maximum(latency, latency.T), np.minimum(rate, rate.T)
+    # A region of one device may give no bandwidth to itself.
+    rate = np.array(
+        [[bandwidth or np.inf for bandwidth in region.bandwidth] for region in scattered.regions]
+    )
+
+    # The slower direction counts.
+    latency = np.maximum(latency, latency.T)
+    rate = np.minimum(rate, rate.T)
+
     gradient_time = 2 * (latency + scattered.gradients / scattered.replicas / rate)
     activation_time = 2 * (latency + scattered.activations / rate)
     return gradient_time, activation_time
 
 
 def stage_seconds(scattered: Scattered, plan: GridPlan) -> tuple[FloatArray, FloatArray]:
-    """Return the seconds of each stage's gradients, and of each boundary."""
-    index = {region.name: at for at, region in enumerate(scattered.regions)}
-    grid = np.array([[index[name] for name in row] for row in plan.regions])
-    sync, send = pair_costs(scattered)
-    others = sync[grid[:, :, None], grid[:, None, :]] * (1 - np.eye(scattered.replicas))
-    return others.sum(axis=2).max(axis=1), send[grid[:-1], grid[1:]].max(axis=1)
+    """Return the seconds of each stage's gradient exchange, and of each boundary."""
+    region_index = {region.name: index for index, region in enumerate(scattered.regions)}
+    # Shape (stages, replicas): the region of each device.
+    grid = np.array([[region_index[name] for name in stage] for stage in plan.regions])
+    gradient_time, activation_time = pair_costs(scattered)
+
+    # Shape (stages, replicas, replicas). A device exchanges nothing with itself.
+    off_diagonal = 1 - np.eye(scattered.replicas)
+    exchange_times = gradient_time[grid[:, :, None], grid[:, None, :]] * off_diagonal
+    sync_times = exchange_times.sum(axis=2).max(axis=1)
+
+    # Each replica sends to the same replica of the next stage.
+    boundary_times = activation_time[grid[:-1], grid[1:]].max(axis=1)
+    return sync_times, boundary_times
 
 
 def evaluate_grid(scattered: Scattered, plan: GridPlan) -> Evaluation:
     """Return the slowest stage's gradient time plus the time of all boundaries."""
-    used = Counter(name for row in plan.regions for name in row)
-    over = used - Counter({region.name: region.devices for region in scattered.regions})
+    used = Counter(name for stage in plan.regions for name in stage)
+    available = Counter({region.name: region.devices for region in scattered.regions})
     violations = [
         Violation(code="gpus-unavailable", constraint="scattered.regions", where=name, amount=count)
-        for name, count in over.items()
+        for name, count in (used - available).items()
     ]
-    if [len(row) for row in plan.regions] != [scattered.replicas] * scattered.stages:
+    if [len(stage) for stage in plan.regions] != [scattered.replicas] * scattered.stages:
         where = f"the grid is not {scattered.stages} by {scattered.replicas}"
         violations.append(Violation(code="plan-shape", constraint="scattered.stages", where=where))
-    value, metrics = None, dict[str, Metric]()
+
+    value = None
+    metrics: dict[str, Metric] = {}
     if not violations:
-        sync, send = stage_seconds(scattered, plan)
-        value = float(sync.max() + send.sum())
-        metrics = {"sync_time": float(sync.max()), "boundary_time": float(send.sum())}
+        sync_times, boundary_times = stage_seconds(scattered, plan)
+        value = float(sync_times.max() + boundary_times.sum())
+        metrics["sync_time"] = float(sync_times.max())
+        metrics["boundary_time"] = float(boundary_times.sum())
+
     objective = Objective(name="communication_time", value=value, unit="s")
     return Evaluation(objectives=(objective,), metrics=metrics, violations=tuple(violations))
 
 
 def device_regions(scattered: Scattered) -> IntArray:
-    """Return the region of each device."""
-    return np.repeat(
-        np.arange(len(scattered.regions)), [region.devices for region in scattered.regions]
-    )
+    """Return the index of each device's region."""
+    device_counts = [region.devices for region in scattered.regions]
+    return np.repeat(np.arange(len(scattered.regions)), device_counts)

@@ -1,4 +1,9 @@
-"""Per-layer time and memory for one micro-batch on one GPU, measured or from cost model 1."""
+"""Per-layer time and memory for one micro-batch on one GPU, measured or from cost model 1.
+
+`measured_costs` reads them from a user's profile. `predicted_costs` computes them by cost model 1,
+the analytical model of a dense transformer under tensor parallelism (TP). Both give arrays with one
+entry per layer, which a pipeline stage adds up over its own layers.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -20,26 +25,30 @@ from planner.models.heterogeneous_training.input.fields import Model, Profile, R
 
 
 class LayerCosts(NamedTuple):
-    """One entry per layer; the embedding counts to the first, the loss to the last."""
+    """The costs of each layer; the embedding counts to the first layer, the loss to the last."""
 
     forward: FloatArray
+    """Seconds of the forward pass."""
     backward: FloatArray
-    """With recomputation."""
+    """Seconds of the backward pass, with any recomputation."""
     window: FloatArray
-    """The backward pass without recomputation, with which gradient reduction can overlap."""
+    """Seconds of the backward pass without recomputation, which gradient reduction can overlap."""
     collectives: FloatArray
-    """The part of forward and backward that the tensor group communicates."""
+    """The seconds of `forward` and `backward` in which the TP group communicates."""
     update: FloatArray
+    """Seconds of the optimizer step, without sharding."""
     parameters: FloatArray
+    """The number of parameters on the GPU."""
     kept: FloatArray
-    """Activation bytes per micro-batch in flight."""
+    """Bytes of activations that are kept for the backward pass, per micro-batch in flight."""
     logits: FloatArray
-    """Bytes that are held once."""
+    """Bytes of the logits, which are held once, however many micro-batches are in flight."""
     output: FloatArray
+    """Bytes that the TP group passes to the next layer."""
     workspace: float
-    """Bytes of every stage: buffers, and the layer that is being recomputed."""
+    """Bytes that every stage needs for buffers, and for the layer that is being recomputed."""
     tied: float
-    """Parameters that a stage saves if it has both ends of the model."""
+    """The parameters of a tied embedding, which a stage with both ends of the model holds once."""
 
     def at_speed(self, speed: float) -> "LayerCosts":
         """Return the costs on a GPU that is `speed` times as fast."""
@@ -55,7 +64,11 @@ def worst_case(members: Sequence[LayerCosts]) -> LayerCosts:
 
 
 def model_flops(model: Model) -> float:
-    """Return the FLOP of a sample without recomputation, as MFU counts them."""
+    """Return the FLOP of a sample, as model FLOP utilisation (MFU) counts them.
+
+    That is three times the forward pass: the backward pass counts twice, and recomputation not at
+    all.
+    """
     shape = shape_of(model)
     flop = layer_flop(shape, model.sequence)
     layer = flop.products + 2 * flop.core  # MFU also counts the masked half of the scores.
@@ -66,45 +79,56 @@ def model_flops(model: Model) -> float:
 def predicted_costs(
     model: Model, layout: Layout, device: Device, ring: tuple[float, float]
 ) -> LayerCosts:
-    """Return the costs under cost model 1; `ring` is s and s/B of a TP all-gather."""
+    """Return the costs under cost model 1.
+
+    `ring` is the latency and the seconds per byte of an all-gather within the TP group.
+    """
     shape = shape_of(model)
     sequence = model.sequence
     output = output_bytes(shape, layout, sequence)
+
+    # An all-reduce of a layer's output is two passes round the ring.
     latency, per_byte = ring
     all_reduce = 0.0
     if layout.tensor > 1:
         all_reduce = device.fit.collective_time + 2 * (latency + per_byte * output)
+
+    # A layer has two all-reduces in each pass, and full recomputation repeats the forward pass.
+    # The embedding adds one to the forward pass, and the loss one to the backward pass.
+    all_reduces_per_layer = 6 if layout.recompute == "full" else 4
     layer = layer_seconds(shape, layout, sequence, device, all_reduce)
     loss = loss_seconds(shape, layout, sequence, device)
     embedding = shape.embedding_parameters / layout.tensor
 
-    def row(per_layer: float, first: float = 0.0, last: float = 0.0) -> FloatArray:
-        values = np.full(model.layers, per_layer)
+    def per_layer(value: float, first: float = 0.0, last: float = 0.0) -> FloatArray:
+        """Return `value` for every layer, plus `first` and `last` at the ends of the model."""
+        values = np.full(model.layers, value)
         values[0] += first
         values[-1] += last
         return values
 
-    parameters = row(shape.layer_parameters / layout.tensor, embedding, embedding)
+    parameters = per_layer(shape.layer_parameters / layout.tensor, first=embedding, last=embedding)
     return LayerCosts(
-        forward=row(layer.forward, all_reduce, loss.forward),
-        backward=row(layer.backward + layer.recomputation, last=loss.backward + all_reduce),
-        window=row(layer.backward, last=loss.backward + all_reduce),
-        collectives=row(
-            (6 if layout.recompute == "full" else 4) * all_reduce, all_reduce, all_reduce
+        forward=per_layer(layer.forward, first=all_reduce, last=loss.forward),
+        backward=per_layer(layer.backward + layer.recomputation, last=loss.backward + all_reduce),
+        window=per_layer(layer.backward, last=loss.backward + all_reduce),
+        collectives=per_layer(
+            all_reduces_per_layer * all_reduce, first=all_reduce, last=all_reduce
         ),
         update=update_seconds(parameters, device),
         parameters=parameters,
-        kept=row(activation_bytes(shape, layout, sequence)),
-        logits=row(0.0, last=logit_bytes(shape, layout, sequence)),
-        output=row(output),
+        kept=per_layer(activation_bytes(shape, layout, sequence)),
+        logits=per_layer(0.0, last=logit_bytes(shape, layout, sequence)),
+        output=per_layer(output),
         workspace=workspace_bytes(shape, layout, sequence),
         tied=embedding if model.tied else 0.0,
     )
 
 
 def measured_costs(profile: Profile, recompute: Recompute) -> LayerCosts:
-    """Return the costs of profiled layers; a recomputed one keeps no more than its output."""
-    rows = [
+    """Return the costs of profiled layers; their TP communication is part of the passes."""
+    # An entry of the profile stands for `count` identical layers.
+    entries = [
         (
             layer.forward,
             layer.backward,
@@ -116,10 +140,28 @@ def measured_costs(profile: Profile, recompute: Recompute) -> LayerCosts:
         for layer in profile.layers
     ]
     counts = [layer.count for layer in profile.layers]
-    forward, backward, update, parameters, activations, output = np.repeat(rows, counts, axis=0).T
-    kept = activations if recompute == "none" else np.minimum(activations, output)
-    total = backward if recompute == "none" else backward + forward
-    zero, workspace = np.zeros_like(forward), float((activations - kept).max())
+    layers = np.repeat(entries, counts, axis=0)
+    forward, backward, update, parameters, activations, output = layers.T
+
+    if recompute == "none":
+        kept_activations = activations
+        whole_backward = backward
+    else:
+        # A recomputed layer keeps no more than its output, and repeats its forward pass.
+        kept_activations = np.minimum(activations, output)
+        whole_backward = backward + forward
+
+    zeros = np.zeros_like(forward)
     return LayerCosts(
-        forward, total, backward, zero, update, parameters, kept, zero, output, workspace, 0.0
+        forward=forward,
+        backward=whole_backward,
+        window=backward,
+        collectives=zeros,
+        update=update,
+        parameters=parameters,
+        kept=kept_activations,
+        logits=zeros,
+        output=output,
+        workspace=float((activations - kept_activations).max()),
+        tied=0.0,
     )

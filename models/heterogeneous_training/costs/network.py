@@ -1,17 +1,26 @@
 """Latency-bandwidth model of ring collectives and pipeline sends, within and between clusters.
 
-A group of GPUs uses the fastest fabric that all its clusters share. A trunk is the link between two
-clusters, whose bandwidth all transfers across it share.
+`Network.rings` prices the gradient reduction of a pipeline stage, and `Network.sends` the transfers
+between stages. Rates are in bytes per second (B/s), and most costs in seconds per byte (s/B).
 
-A ring enters and leaves each node once, so the rings of a node's tensor ranks share its NICs, and
-runs at its slowest hop. One pass (reduce-scatter or all-gather) of S bytes round n members takes
-(n - 1) (latency + S / (n rate)) (Thakur et al. 2005).
+A stage has several data-parallel *replicas*, each a tensor-parallel group of `tensor` GPUs. The
+GPUs of an NVLink *domain* (usually one node) communicate directly. All other traffic uses NICs, on
+the fastest *fabric* (a network, such as InfiniBand) that all the clusters involved share. A *trunk*
+is the link between two clusters, and all transfers across it share its bandwidth.
 
-Oversubscribed uplinks slow only what crosses them. Groups within a stage are priced as if equal
-groups filled the cluster and waited for the slowest. Their cost is then the same wherever the stage
-lies, so the bounds have it exactly. Pipeline sends are counted on the plan's own GPUs;
-`shared_nics` adds the contention between their two directions, and `shared_rings` finds the stages
-whose rings share a node. `spreading` extends the model to stages that are not on consecutive GPUs.
+Each tensor rank has its own ring through the replicas. A ring enters and leaves each node once, so
+the rings of a node's tensor ranks share its NICs. A ring runs at the rate of its slowest hop. One
+pass (reduce-scatter or all-gather) of S bytes round n members takes (Thakur et al. 2005)
+
+    (n - 1) (latency + S / (n rate)).
+
+The oversubscribed *uplinks* of a switch slow only the traffic that crosses them. For the groups
+within a stage, we assume that equal groups fill the cluster and wait for the slowest. Their cost is
+then the same wherever the stage lies, so the lower bounds can use the exact cost. Pipeline sends
+are counted on the plan's own GPUs.
+
+`shared_nics` adds the contention between different sends, and `shared_rings` finds the stages whose
+rings share a node. `spreading` extends the model to stages that are not on consecutive GPUs.
 """
 
 import functools
@@ -34,14 +43,16 @@ from planner.models.heterogeneous_training.input.machines import Calibration
 OVERLAP_SLOWDOWN = 0.1256
 """Share of hidden communication by which computing slows down (Galvatron's value for A100)."""
 INSIDE = "(node)"
-"""What stands for a fabric where a group does not leave its node."""
+"""The name given as the fabric of traffic that stays inside an NVLink domain."""
 
 
 class Part(NamedTuple):
     """Replicas of a stage with consecutive GPU numbers in one cluster."""
 
     cluster: int
+    """The index of the cluster."""
     first: int
+    """The number of the first GPU, within the cluster."""
     replicas: int
 
 
@@ -49,17 +60,21 @@ class Place(NamedTuple):
     """The GPUs of a stage, in the order of its replicas."""
 
     tensor: int
+    """The tensor-parallel degree, which is the number of GPUs of one replica."""
     parts: tuple[Part, ...]
     spread: int = 0
-    """The GPUs of a block if the stage is spread over the nodes of its one cluster; otherwise 0."""
+    """If the stage is placed round-robin on the nodes of its one cluster, the number of GPUs that
+    go to a node at a time. It is 0 for a stage on consecutive GPUs."""
 
 
 class Hop(NamedTuple):
-    """An inter-node path: the B/s of a node's NICs in each cluster, of the trunk, and latency."""
+    """The path between nodes of one or more clusters, on one fabric."""
 
     fabric: str
     cards: tuple[float, ...]
+    """For each of the clusters, the B/s of all NICs of one node."""
     trunk: float
+    """The B/s of the slowest trunk between the clusters; infinite if there is none."""
     latency: float
 
     @property
@@ -69,28 +84,36 @@ class Hop(NamedTuple):
 
 
 class Ring(NamedTuple):
-    """A reduce-scatter or all-gather among a stage's replicas: latency, and s per byte of a GPU."""
+    """The cost of one reduce-scatter or all-gather among the replicas of a stage."""
 
     latency: float
+    """Seconds, of all hops together."""
     per_byte: float
+    """Seconds per byte of one GPU's buffer."""
     fabric: str
     is_hierarchical: bool = False
+    """Whether the reduction runs within each cluster first, and then between the clusters."""
 
 
 class Sharing(NamedTuple):
     """How many stages, itself included, use the trunks and NICs that the rings of a stage use."""
 
     trunks: int = 1
-    """The stages that cross between the same clusters."""
+    """The number of stages whose rings cross between the same clusters."""
     nics: tuple[tuple[int, str, int], ...] = ()
     """Cluster, fabric and number of stages, for each node that the stage shares."""
 
     def on_a_node(self, cluster: int, fabric: str) -> int:
-        """Return the most stages that use the same NICs in a cluster."""
-        return max((n for at, on, n in self.nics if (at, on) == (cluster, fabric)), default=1)
+        """Return the largest number of stages that share a node's NICs on a fabric of a cluster."""
+        most_stages = 1
+        for node_cluster, node_fabric, stages in self.nics:
+            if node_cluster == cluster and node_fabric == fabric:
+                most_stages = max(most_stages, stages)
+        return most_stages
 
 
 ALONE = Sharing()
+"""The sharing of a stage that has its trunks and NICs to itself."""
 
 
 class Send(NamedTuple):
@@ -116,55 +139,72 @@ def stage_pairs(places: Sequence[Place], *, is_interleaved: bool) -> list[tuple[
 
 
 def facing(sender: Place, receiver: Place) -> Iterator[tuple[Part, Part]]:
-    """Yield equally long runs of replicas that send to each other: replica j to replica j."""
-    start = 0
-    for a in sender.parts:
-        begin = 0
-        for b in receiver.parts:
-            low, high = max(start, begin), min(start + a.replicas, begin + b.replicas)
-            if low < high:
+    """Yield the pairs of parts, with equally many replicas, that send to each other.
+
+    Replica j of one stage sends to replica j of the next. The two stages may be divided into parts
+    at different replicas, so each pair is the overlap of a sending and a receiving part.
+    """
+    # The starts and the ends of the overlap are replica numbers within the stage.
+    source_start = 0
+    for source in sender.parts:
+        target_start = 0
+        for target in receiver.parts:
+            start = max(source_start, target_start)
+            end = min(source_start + source.replicas, target_start + target.replicas)
+            if start < end:
+                source_gpu = source.first + (start - source_start) * sender.tensor
+                target_gpu = target.first + (start - target_start) * receiver.tensor
                 yield (
-                    Part(a.cluster, a.first + (low - start) * sender.tensor, high - low),
-                    Part(b.cluster, b.first + (low - begin) * receiver.tensor, high - low),
+                    Part(source.cluster, source_gpu, end - start),
+                    Part(target.cluster, target_gpu, end - start),
                 )
-            begin += b.replicas
-        start += a.replicas
+            target_start += target.replicas
+        source_start += source.replicas
 
 
 class Network:
-    """The NICs and links of an instance, with clusters by number."""
+    """The NICs and links of an instance, and the costs of rings and sends on them.
+
+    Clusters are referred to by their index. `constants` has the calibration of each cluster.
+    """
 
     def __init__(self, given: Fields, constants: Sequence[Calibration]) -> None:
-        self._names = [cluster.name for cluster in given.clusters]
-        self._links = {(frozenset((link.a, link.b)), link.fabric): link for link in given.links}
+        clusters = given.clusters
         self._is_flat = given.training is not None and given.training.collectives == "flat"
         self._is_uneven = given.training is not None and given.training.uneven_domains
-        self._handling = [fit.send_time / 1e9 for fit in constants]
-        self._hops: dict[tuple[int, ...], Hop | None] = {}
-        self._cached_send = functools.lru_cache(maxsize=65_536)(self.send)
-        self._cached_hop_on = functools.cache(self._hop_on)
-        self.nics = [{nic.fabric: nic for nic in each.nics if nic.count} for each in given.clusters]
-        self.width = [cluster.gpus_per_domain for cluster in given.clusters]
-        """GPUs of an NVLink domain, which counts as one node but for the NICs within reach."""
-        self._gpus = [cluster.gpus for cluster in given.clusters]
-        self._nodes = [max(cluster.nodes, 1) for cluster in given.clusters]
-        self._per_node = [cluster.gpus_per_node for cluster in given.clusters]
+
+        self._names = [cluster.name for cluster in clusters]
+        self._gpu_types = [cluster.gpu for cluster in clusters]
+        self._gpu_counts = [cluster.gpus for cluster in clusters]
+        self._node_counts = [max(cluster.nodes, 1) for cluster in clusters]
+        self._gpus_per_node = [cluster.gpus_per_node for cluster in clusters]
+        self._handling = [fit.send_time / 1e9 for fit in constants]  # From s/GB to s/B.
+        self.width = [cluster.gpus_per_domain for cluster in clusters]
+        """For each cluster, the number of GPUs in an NVLink domain."""
         self.inside = [
-            each.gpu.link_bandwidth * fit.link_efficiency
-            for each, fit in zip(given.clusters, constants, strict=True)
+            cluster.gpu.link_bandwidth * fit.link_efficiency
+            for cluster, fit in zip(clusters, constants, strict=True)
         ]
-        self._gpu = [cluster.gpu for cluster in given.clusters]
-        self._uplinks = {
-            fabric: Uplinks(
-                [
-                    WiredPool(each.switches.get(fabric, ()), each.gpus, each.gpus_per_domain)
-                    for each in given.clusters
-                ],
-                min((nics[fabric].efficiency for nics in self.nics if fabric in nics), default=1.0),
-            )
-            for fabric in {fabric for each in given.clusters for fabric in each.switches}
-        }
+        """For each cluster, the B/s that a GPU achieves inside its NVLink domain."""
+        self.nics = [{nic.fabric: nic for nic in cluster.nics if nic.count} for cluster in clusters]
+        """For each cluster, the NICs of a node by their fabric."""
+
+        self._links = {(frozenset((link.a, link.b)), link.fabric): link for link in given.links}
+        self._uplinks: dict[str, Uplinks] = {}
+        for fabric in {fabric for cluster in clusters for fabric in cluster.switches}:
+            pools = [
+                WiredPool(cluster.switches.get(fabric, ()), cluster.gpus, cluster.gpus_per_domain)
+                for cluster in clusters
+            ]
+            efficiencies = (nics[fabric].efficiency for nics in self.nics if fabric in nics)
+            self._uplinks[fabric] = Uplinks(pools, min(efficiencies, default=1.0))
+
+        self._hops: dict[tuple[int, ...], Hop | None] = {}
+        self._cached_hop_on = functools.cache(self._hop_on)
+        self._cached_send = functools.lru_cache(maxsize=65_536)(self.send)
         self._cached_uplink_times = functools.lru_cache(maxsize=4_096)(self._uplink_times)
+
+    # The GPUs of a stage
 
     def gpus(self, place: Place, part: Part) -> IntArray:
         """Return the GPUs of some replicas of a stage in rank order, counted node by node."""
@@ -172,93 +212,43 @@ class Network:
 
     def nodes(self, place: Place, part: Part) -> list[int]:
         """Return the node of each GPU of some replicas of a stage, in rank order."""
-        return list((self.gpus(place, part) // self._per_node[part.cluster]).tolist())
+        return list((self.gpus(place, part) // self._gpus_per_node[part.cluster]).tolist())
 
     def remote_replicas(
-        self, sender: Place, a: Part, receiver: Place, b: Part
+        self, sender: Place, source: Part, receiver: Place, target: Part
     ) -> tuple[IntArray, IntArray]:
-        """Return both ends of the facing replicas that need NICs, as `[replica, tensor rank]`."""
-        sources = self.gpus(sender, a).reshape(a.replicas, -1)
-        targets = self.gpus(receiver, b).reshape(b.replicas, -1)
-        if a.cluster != b.cluster:
-            return sources, targets
+        """Return the sending and the receiving GPUs of the replicas whose sends need NICs.
 
-        domains = np.hstack([sources, targets]) // self.width[a.cluster]
-        leaves = domains.min(axis=1) < domains.max(axis=1)
-        return sources[leaves], targets[leaves]
+        `source` and `target` are a pair from `facing`. Both arrays are `[replica, tensor rank]`.
+        """
+        source_gpus = self.gpus(sender, source).reshape(source.replicas, -1)
+        target_gpus = self.gpus(receiver, target).reshape(target.replicas, -1)
+        if source.cluster != target.cluster:
+            return source_gpus, target_gpus
 
-    def group_uplinks(self, cluster: int, pattern: Pattern, members: Any, stride: Any) -> Any:
-        """Return the s/B that the uplinks take for groups that fill a cluster; arrays broadcast."""
-        if (hop := self.hop((cluster,))) is None or hop.fabric not in self._uplinks:
-            return 0.0
-        return self._uplinks[hop.fabric].filled(cluster, pattern, members, stride)
+        domains = np.hstack([source_gpus, target_gpus]) // self.width[source.cluster]
+        leaves_domain = domains.min(axis=1) < domains.max(axis=1)
+        return source_gpus[leaves_domain], target_gpus[leaves_domain]
 
-    def uplink_cuts(self, cluster: int) -> list[tuple[int, float]]:
-        """Return `Uplinks.cuts` of the fabric that a cluster uses."""
-        if (hop := self.hop((cluster,))) is None or hop.fabric not in self._uplinks:
-            return []
-        return list(self._uplinks[hop.fabric].cuts())
+    def _global_gpus(self, place: Place, part: Part) -> IntArray:
+        """Return the GPUs of a part, numbered through all clusters as `Uplinks` expects.
 
-    def _ring_uplinks(self, tensor: int, parts: tuple[Part, ...], hop: Hop, stages: int) -> float:
-        """Return the s/B that the uplinks take for the rings of a stage."""
-        if hop.fabric not in self._uplinks:
-            return 0.0
-        if len(parts) == 1:
-            return float(self.group_uplinks(parts[0].cluster, "ring", parts[0].replicas, tensor))
-        # Several stages with the same clusters are taken to fill them side by side.
-        runs = [Part(x.cluster, 0, x.replicas * stages) if stages > 1 else x for x in parts]
-        place = Place(tensor, tuple(runs))
-        groups = [self._numbers(place, run).reshape(stages, -1, tensor) for run in runs]
-        return self._uplinks[hop.fabric].rings(np.concatenate(groups, axis=1))
+        A part that exceeds its cluster wraps round to the cluster's first GPU.
+        """
+        earlier_gpus = sum(self._gpu_counts[: part.cluster])
+        return earlier_gpus + self.gpus(place, part) % self._gpu_counts[part.cluster]
 
-    def _numbers(self, place: Place, part: Part) -> IntArray:
-        """Return the GPUs of a part as `Uplinks` numbers them, wrapping round its cluster."""
-        return sum(self._gpus[: part.cluster]) + self.gpus(place, part) % self._gpus[part.cluster]
+    def _in_one_domain(self, cluster: int, first: int, end: int) -> bool:
+        """Return whether the GPUs from `first` to `end - 1` lie in the same NVLink domain."""
+        return first // self.width[cluster] == (end - 1) // self.width[cluster]
 
-    def _flows(self, fabric: str, pairs: Sequence[tuple[Place, Place]], slices: int) -> IntArray:
-        """Return boundary, source and target as rows, for `slices` flows of each replica."""
-        flows = [np.zeros((3, 0), np.int64)]
-        for boundary, (sender, receiver) in enumerate(pairs):
-            for a, b in facing(sender, receiver):
-                if (hop := self.hop((a.cluster, b.cluster))) and hop.fabric == fabric:
-                    source = self._numbers(sender, a).repeat(slices // sender.tensor)
-                    target = self._numbers(receiver, b).repeat(slices // receiver.tensor)
-                    flows.append(np.array([np.full_like(source, boundary), source, target]))
-        return np.hstack(flows)
-
-    def _uplink_times(self, *pairs: tuple[Place, Place]) -> FloatArray:
-        """Return the s/B that the uplinks take for each of some concurrent stage boundaries."""
-        slices = math.lcm(*(place.tensor for pair in pairs for place in pair))
-        seconds = np.zeros(len(pairs))
-        for fabric, uplinks in self._uplinks.items():
-            boundaries, source, target = self._flows(fabric, pairs, slices)
-            np.maximum.at(seconds, boundaries, uplinks.sends(source, target) / slices)
-        return seconds
-
-    def uplink_loads(self, sender: Place, receiver: Place) -> Iterator[FloatArray]:
-        """Yield for each fabric the s/B that both directions of a boundary put on each switch."""
-        slices = math.lcm(sender.tensor, receiver.tensor)
-        for fabric, uplinks in self._uplinks.items():
-            _, source, target = self._flows(fabric, [(sender, receiver)], slices)
-            yield uplinks.exchanges(source, target) / slices
-
-    def with_uplinks(
-        self, sends: list[Send | None], pairs: Sequence[tuple[Place, Place]], chunks: int = 1
-    ) -> list[Send | None]:
-        """Return the concurrent sends between pairs of stages, slowed by the uplinks."""
-        if not self._uplinks:
-            return sends
-        times = self._cached_uplink_times(*pairs)
-        if chunks > 1:  # In one of the turns, the last stage sends nothing to the first.
-            last_turn = np.append(self._cached_uplink_times(*pairs[:-1]), times[-1])
-            times = ((chunks - 1) * times + last_turn) / chunks
-        return [
-            send and send._replace(busy=max(send.busy, float(seconds)))
-            for send, seconds in zip(sends, times, strict=True)
-        ]
+    # Paths between nodes
 
     def hop(self, members: tuple[int, ...]) -> Hop | None:
-        """Return the fastest fabric that all these clusters have, or `None`."""
+        """Return the path on the fastest fabric that joins the clusters `members`, or `None`.
+
+        For a single cluster, this is the path between two of its nodes.
+        """
         if members not in self._hops:
             hops = (self._hop_on(members, fabric) for fabric in sorted(self.nics[members[0]]))
             self._hops[members] = max(
@@ -270,147 +260,220 @@ class Network:
         """Return the path between some clusters on one fabric; `None` if it does not join them."""
         if any(fabric not in self.nics[cluster] for cluster in members):
             return None
-        nics = [self.nics[cluster][fabric] for cluster in members]
-        pairs = map(frozenset, combinations((self._names[cluster] for cluster in members), 2))
-        links = [
-            link for pair in pairs for on in (fabric, None) if (link := self._links.get((pair, on)))
-        ]
+
+        links = []
+        for pair in combinations((self._names[cluster] for cluster in members), 2):
+            for link_fabric in (fabric, None):  # A link without a fabric applies to all fabrics.
+                if link := self._links.get((frozenset(pair), link_fabric)):
+                    links.append(link)
         if any(link.down for link in links):
             return None
+
+        nics = [self.nics[cluster][fabric] for cluster in members]
         latency = max(LATENCY[nic.protocol] if nic.latency is None else nic.latency for nic in nics)
         return Hop(
             fabric,
-            tuple(nic.count * nic.bandwidth * nic.efficiency for nic in nics),
-            min((link.trunk for link in links if link.trunk), default=math.inf),
-            latency + max((link.latency for link in links), default=0.0),
+            cards=tuple(nic.count * nic.bandwidth * nic.efficiency for nic in nics),
+            trunk=min((link.trunk for link in links if link.trunk), default=math.inf),
+            latency=latency + max((link.latency for link in links), default=0.0),
         )
 
-    def mixed_rate(self, cluster: int, tensor: Any, stages: int = 1) -> Any:
-        """Return the most B/s of each of `tensor` rings through a cluster and any others, or 0.
+    # Ring collectives
 
-        `stages` is the number of stages with the same clusters that share an NVLink domain of this
-        one.
+    def rings(self, place: Place, sharing: Sharing = ALONE) -> tuple[Ring, ...]:
+        """Return the ways to reduce the gradients of a stage; none without a common fabric.
+
+        The first is a flat ring through all replicas. The second, if any, is a hierarchical
+        reduction. It is offered where the path between the clusters is slower than one inside.
         """
-        best = 0.0 * tensor
-        for other in range(len(self.nics)):
-            for fabric in self.nics[cluster] if other != cluster else ():
-                if hop := self._cached_hop_on((cluster, other), fabric):
-                    rate = hop.trunk / tensor / stages
-                    for member, nic_rate in zip((cluster, other), hop.cards, strict=True):
-                        # A hierarchical reduction uses the NICs of all nodes at once.
-                        reach = self.width[member] if self._is_flat else self._gpus[member]
-                        nodes = reach // self._per_node[member]
-                        sharing = stages if member == cluster and self._is_flat else 1
-                        rings = np.minimum(tensor, self.width[member]) * sharing
-                        rate = np.minimum(rate, nic_rate * nodes / rings)
-                    best = np.maximum(best, rate)
-        return best
+        flat = self._flat_ring(place.tensor, place.parts, sharing)
+        if flat is None:
+            return ()
 
-    def tensor_ring(self, cluster: int, tensor: int) -> tuple[float, float]:
-        """Return s and s/B of one pass round a tensor group."""
-        ring = self._flat_ring(1, (Part(cluster, 0, tensor),))
-        assert ring is not None
-        return ring.latency, ring.per_byte
+        members = tuple(part.cluster for part in place.parts)
+        if self._is_flat or len(members) == 1:
+            return (flat,)
+        hop = self.hop(members)
+        if hop is None:
+            return (flat,)
 
-    def inside_rate(self, cluster: int, tensor: int, size: int) -> float:
-        """Return the B/s inside a node of a ring of `size` GPUs that lie `tensor` apart."""
-        gpu = self._gpu[cluster]
-        if gpu.package is None:
-            return self.inside[cluster]  # Also on a mesh, as in stored results.
-        node = Links(
-            gpu.link_bandwidth, gpu.link == "mesh", self.width[cluster], package=gpu.package
+        internal_hops = filter(None, (self.hop((cluster,)) for cluster in members))
+        is_as_fast_as_inside = all(
+            hop.rate >= internal.rate and hop.latency <= internal.latency
+            for internal in internal_hops
         )
-        return self.inside[cluster] * float(link_share(node, size, size * tensor))
-
-    def ring_fabrics(self, place: Place, part: Part) -> set[str]:
-        """Return the fabrics on which the rings of a consecutive stage may leave a part's nodes."""
-        cluster, first, replicas = part
-        is_mixed = len(place.parts) > 1
-        hops = [self.hop(tuple(x.cluster for x in place.parts))] if is_mixed else []
-
-        # A flat ring through several clusters uses their common fabric within each of them too.
-        leaves_node = not self._in_node(cluster, first, first + replicas * place.tensor)
-        if replicas > 1 and leaves_node and not (is_mixed and self._is_flat):
-            hops.append(self.hop((cluster,)))
-        return {hop.fabric for hop in hops if hop}
-
-    def _in_node(self, cluster: int, first: int, end: int) -> bool:
-        return first // self.width[cluster] == (end - 1) // self.width[cluster]
-
-    def _inter_node_rate(
-        self, tensor: int, parts: tuple[Part, ...], hop: Hop, sharing: Sharing
-    ) -> float:
-        """Return the B/s that each of the rings of a tensor group gets between nodes."""
-        stages = sharing.trunks
-        rates = [hop.trunk / tensor / stages]
-        for (cluster, _, replicas), nic_rate in zip(parts, hop.cards, strict=True):
-            on_node = min(stages, math.ceil(self.width[cluster] / (replicas * tensor)))
-            nodes = math.ceil(min(replicas * tensor, self.width[cluster]) / self._per_node[cluster])
-            rings = min(tensor, self.width[cluster])
-            rates.append(nic_rate * nodes / rings / on_node)
-
-            # The other stages on a node take equal shares of its NICs.
-            taken = 1 - 1 / sharing.on_a_node(cluster, hop.fabric)
-            rates.append(nic_rate * (nodes - taken) / rings)
-            if self._is_uneven and len(parts) == 1 and nodes > 1:
-                # A ring passes through its smallest piece of a domain, which has the fewest NICs.
-                piece = smallest_piece(replicas * tensor, self.width[cluster], self._gpus[cluster])
-                nodes = math.ceil(piece / self._per_node[cluster])
-                rates.append(nic_rate * (nodes - taken) / min(tensor, piece))
-        if uplinks := self._ring_uplinks(tensor, parts, hop, stages):
-            rates.append(1 / uplinks)
-        return min(rates)
+        if is_as_fast_as_inside:
+            return (flat,)
+        return flat, self._hierarchical_ring(place, hop, sharing)
 
     def _flat_ring(
         self, tensor: int, parts: tuple[Part, ...], sharing: Sharing = ALONE
     ) -> Ring | None:
         """Return a single ring through all replicas; `None` without a common fabric."""
-        size, (cluster, first, _) = sum(part.replicas for part in parts), parts[0]
-        if size == 1 or (len(parts) == 1 and self._in_node(cluster, first, first + size * tensor)):
+        size = sum(part.replicas for part in parts)
+        cluster, first, _ = parts[0]
+        is_local = size == 1 or (
+            len(parts) == 1 and self._in_one_domain(cluster, first, first + size * tensor)
+        )
+        if is_local:
             return Ring(0.0, (1 - 1 / size) / self.inside_rate(cluster, tensor, size), INSIDE)
+
         members = tuple(part.cluster for part in parts)
-        if (hop := self.hop(members)) is None:
+        hop = self.hop(members)
+        if hop is None:
             return None
-        inner = [
+
+        # Where a domain holds several replicas, the ring also has hops inside the domain.
+        inside_rates = [
             self.inside_rate(cluster, tensor, size)
             for cluster in members
             if tensor < self.width[cluster]
         ]
-        rate = min([self._inter_node_rate(tensor, parts, hop, sharing), *inner])
+        rate = min([self._inter_node_rate(tensor, parts, hop, sharing), *inside_rates])
         return Ring((size - 1) * hop.latency, (1 - 1 / size) / rate, hop.fabric)
 
-    def rings(self, place: Place, sharing: Sharing = ALONE) -> tuple[Ring, ...]:
-        """Return the ways to reduce the gradients of a stage; none without a common fabric.
+    def _hierarchical_ring(self, place: Place, hop: Hop, sharing: Sharing) -> Ring:
+        """Return the cost of a ring within each part, followed by a ring between the parts."""
+        inner_rings = []
+        for part in place.parts:
+            if ring := self._flat_ring(place.tensor, (part,), sharing):
+                inner_rings.append(ring)
 
-        If the path between clusters is slower than one inside, a hierarchical reduction follows the
-        flat ring.
+        # Every domain of a part carries its share of the scattered gradients to the other parts.
+        part_rates = []
+        for part, nic_rate in zip(place.parts, hop.cards, strict=True):
+            domains = part.replicas * place.tensor / max(self.width[part.cluster], place.tensor)
+            part_rates.append(nic_rate * max(1.0, domains))
+        outer_hop = hop._replace(cards=tuple(part_rates))
+        outer_rate = self._inter_node_rate(place.tensor, place.parts, outer_hop, sharing)
+
+        outer_size = len(place.parts)
+        latency = max(ring.latency for ring in inner_rings) + (outer_size - 1) * hop.latency
+        per_byte = max(ring.per_byte for ring in inner_rings) + (1 - 1 / outer_size) / outer_rate
+        return Ring(latency, per_byte, hop.fabric, is_hierarchical=True)
+
+    def _inter_node_rate(
+        self, tensor: int, parts: tuple[Part, ...], hop: Hop, sharing: Sharing
+    ) -> float:
+        """Return the B/s that each of the `tensor` rings of a stage gets between nodes.
+
+        This is the smallest of its shares of the trunk, of the NICs of each part, and of the
+        uplinks.
         """
-        flat = self._flat_ring(place.tensor, place.parts, sharing)
-        members = tuple(part.cluster for part in place.parts)
-        if flat is None or self._is_flat or len(members) == 1 or (hop := self.hop(members)) is None:
-            return (flat,) if flat else ()
-        internal_hops = filter(None, (self.hop((cluster,)) for cluster in members))
-        if all(
-            hop.rate >= internal.rate and hop.latency <= internal.latency
-            for internal in internal_hops
-        ):
-            return (flat,)
-        inner = [
-            ring
-            for part in place.parts
-            if (ring := self._flat_ring(place.tensor, (part,), sharing))
-        ]
-        # Every node of a cluster carries its share of the scattered gradients across.
-        nodes = [
-            max(1.0, part.replicas * place.tensor / max(self.width[part.cluster], place.tensor))
-            for part in place.parts
-        ]
-        wide = hop._replace(cards=tuple(x * y for x, y in zip(hop.cards, nodes, strict=True)))
-        across = (1 - 1 / len(members)) / self._inter_node_rate(
-            place.tensor, place.parts, wide, sharing
+        stages = sharing.trunks
+        rates = [hop.trunk / tensor / stages]
+
+        for (cluster, _, replicas), nic_rate in zip(parts, hop.cards, strict=True):
+            domain_gpus = self.width[cluster]
+            part_gpus = replicas * tensor
+
+            # The rings through a domain share the NICs of those nodes that the part has there.
+            # Stages that cross between the same clusters may lie in the same domain.
+            nodes = math.ceil(min(part_gpus, domain_gpus) / self._gpus_per_node[cluster])
+            rings = min(tensor, domain_gpus)
+            stages_in_domain = min(stages, math.ceil(domain_gpus / part_gpus))
+            rates.append(nic_rate * nodes / rings / stages_in_domain)
+
+            # The other stages on a node take equal shares of its NICs.
+            lost_share = 1 - 1 / sharing.on_a_node(cluster, hop.fabric)
+            rates.append(nic_rate * (nodes - lost_share) / rings)
+
+            if self._is_uneven and len(parts) == 1 and nodes > 1:
+                # Domain boundaries cut a stage into pieces, and the smallest has the fewest NICs.
+                piece_gpus = smallest_piece(part_gpus, domain_gpus, self._gpu_counts[cluster])
+                piece_nodes = math.ceil(piece_gpus / self._gpus_per_node[cluster])
+                rates.append(nic_rate * (piece_nodes - lost_share) / min(tensor, piece_gpus))
+
+        if uplink_time := self._ring_uplinks(tensor, parts, hop, stages):
+            rates.append(1 / uplink_time)
+        return min(rates)
+
+    def inside_rate(self, cluster: int, tensor: int, size: int) -> float:
+        """Return the B/s inside a node of a ring of `size` GPUs that lie `tensor` apart."""
+        gpu = self._gpu_types[cluster]
+        if gpu.package is None:
+            # The full rate applies to a mesh too, because stored results depend on that.
+            return self.inside[cluster]
+
+        links = Links(
+            gpu.link_bandwidth, gpu.link == "mesh", self.width[cluster], package=gpu.package
         )
-        latency = max(ring.latency for ring in inner) + (len(members) - 1) * hop.latency
-        return flat, Ring(latency, max(ring.per_byte for ring in inner) + across, hop.fabric, True)
+        return self.inside[cluster] * float(link_share(links, size, size * tensor))
+
+    def tensor_ring(self, cluster: int, tensor: int) -> tuple[float, float]:
+        """Return the latency and the s/B of one pass round a tensor-parallel group."""
+        ring = self._flat_ring(1, (Part(cluster, 0, tensor),))
+        assert ring is not None
+        return ring.latency, ring.per_byte
+
+    def ring_fabrics(self, place: Place, part: Part) -> set[str]:
+        """Return the fabrics on which the rings of a consecutive stage may leave a part's nodes."""
+        cluster, first, replicas = part
+        has_several_parts = len(place.parts) > 1
+        hops = []
+        if has_several_parts:
+            hops.append(self.hop(tuple(member.cluster for member in place.parts)))
+
+        # A flat ring through several clusters uses their common fabric within each of them too.
+        uses_only_common_fabric = has_several_parts and self._is_flat
+        leaves_domain = not self._in_one_domain(cluster, first, first + replicas * place.tensor)
+        if replicas > 1 and leaves_domain and not uses_only_common_fabric:
+            hops.append(self.hop((cluster,)))
+        return {hop.fabric for hop in hops if hop}
+
+    def mixed_rate(self, cluster: int, tensor: Any, stages: int = 1) -> Any:
+        """Return an upper bound on the B/s of any ring through this cluster and other clusters.
+
+        `tensor`, which may be an array, is the number of rings of a stage. `stages` is the number
+        of stages with the same clusters that share an NVLink domain of this cluster. The result is
+        0 if no fabric leads to another cluster.
+        """
+        best_rate = 0.0 * tensor  # It has the shape of `tensor`.
+        for other in range(len(self.nics)):
+            if other == cluster:
+                continue
+            for fabric in self.nics[cluster]:
+                hop = self._cached_hop_on((cluster, other), fabric)
+                if hop is None:
+                    continue
+
+                rate = hop.trunk / tensor / stages
+                for member, nic_rate in zip((cluster, other), hop.cards, strict=True):
+                    # A flat ring leaves through the NICs of one domain, whereas a hierarchical
+                    # reduction uses those of all nodes at once.
+                    gpus = self.width[member] if self._is_flat else self._gpu_counts[member]
+                    nodes = gpus // self._gpus_per_node[member]
+                    sharing_stages = stages if member == cluster and self._is_flat else 1
+                    rings = np.minimum(tensor, self.width[member]) * sharing_stages
+                    rate = np.minimum(rate, nic_rate * nodes / rings)
+                best_rate = np.maximum(best_rate, rate)
+        return best_rate
+
+    # Pipeline sends
+
+    def sends(self, places: Sequence[Place], chunks: int) -> list[Send | None]:
+        """Return the cost of the boundary after each stage; `None` where no fabric crosses it.
+
+        `chunks` is the number of virtual stages per stage. Above 1 the pipeline is interleaved,
+        and a further boundary leads from the last stage to the first.
+        """
+        pairs = stage_pairs(places, is_interleaved=chunks > 1)
+        boundary_crossings = [_trunk_crossings(*pair) for pair in pairs]
+        total_crossings = Counter[frozenset[int]]()
+        for crossings in filter(None, boundary_crossings):
+            total_crossings.update(crossings)
+
+        # A trunk is taken to carry at least one transfer per replica. An interleaved pipeline is a
+        # cycle, so every replica that leaves a cluster also comes back.
+        min_crossings = sum(part.replicas for part in places[0].parts)
+        if chunks > 1:
+            min_crossings *= 2
+
+        sends = []
+        for pair, trunks in zip(pairs, boundary_crossings, strict=True):
+            busiest = max([min_crossings, *(total_crossings[trunk] for trunk in trunks)])
+            sends.append(self._cached_send(*pair, busiest))
+        return self.with_uplinks(sends, pairs, chunks)
 
     def send(self, sender: Place, receiver: Place, crossings: int) -> Send | None:
         """Return the boundary between two stages, by its slowest replicas; `None` without a fabric.
@@ -419,51 +482,138 @@ class Network:
         `crossings` transfers share a trunk. Uplinks are left out, so bounds may use any GPUs.
         """
         ranks = min(sender.tensor, receiver.tensor)
-        rates, latency, handling = [], 0.0, 0.0
-        for a, b in facing(sender, receiver):
-            handling = max(handling, self._handling[a.cluster], self._handling[b.cluster])
-            end = max(a.first + a.replicas * sender.tensor, b.first + b.replicas * receiver.tensor)
-            if a.cluster == b.cluster and self._in_node(a.cluster, min(a.first, b.first), end):
-                rates.append((self.inside[a.cluster] * ranks, INSIDE))
-                continue
-            if (hop := self.hop((a.cluster, b.cluster))) is None:
+        rates = []  # The B/s of one replica, and its fabric, for each pair of parts.
+        latency = handling = 0.0
+
+        for source, target in facing(sender, receiver):
+            handling = max(handling, self._handling[source.cluster], self._handling[target.cluster])
+            if source.cluster == target.cluster:
+                source_end = source.first + source.replicas * sender.tensor
+                target_end = target.first + target.replicas * receiver.tensor
+                first = min(source.first, target.first)
+                if self._in_one_domain(source.cluster, first, max(source_end, target_end)):
+                    rates.append((self.inside[source.cluster] * ranks, INSIDE))
+                    continue
+
+            hop = self.hop((source.cluster, target.cluster))
+            if hop is None:
                 return None
-            out = hop.cards[0] / self.sharing_replicas(sender, a.cluster, hop.fabric)
-            into = hop.cards[1] / self.sharing_replicas(receiver, b.cluster, hop.fabric)
-            rates.append((min(out, into, hop.trunk / crossings), hop.fabric))
+            source_nics, target_nics = hop.cards
+            egress = source_nics / self.sharing_replicas(sender, source.cluster, hop.fabric)
+            ingress = target_nics / self.sharing_replicas(receiver, target.cluster, hop.fabric)
+            rates.append((min(egress, ingress, hop.trunk / crossings), hop.fabric))
             latency = max(latency, hop.latency)
+
         rate, fabric = min(rates)
         return Send(1 / rate, latency, handling / ranks, fabric)
 
     def sharing_replicas(self, place: Place, cluster: int, fabric: str) -> float:
         """Return among how many replicas of a stage the NICs of its fullest node are divided."""
         replicas = sum(part.replicas for part in place.parts)
-        return min(replicas, self._per_node[cluster] / place.tensor)
+        return min(replicas, self._gpus_per_node[cluster] / place.tensor)
 
-    def sends(self, places: Sequence[Place], chunks: int) -> list[Send | None]:
-        """Return the boundary after each stage; with interleaving the last leads to the first."""
-        pairs = stage_pairs(places, is_interleaved=chunks > 1)
-        trunks = [_trunks(*pair) for pair in pairs]
-        load = Counter[frozenset[int]]()
-        for crossed in filter(None, trunks):
-            load.update(crossed)
-        # An interleaved pipeline is a ring: what leaves a cluster comes back.
-        least = sum(part.replicas for part in places[0].parts) * (2 if chunks > 1 else 1)
-        sends = [
-            self._cached_send(*pair, max([least, *(load[trunk] for trunk in crossed)]))
-            for pair, crossed in zip(pairs, trunks, strict=True)
+    # Oversubscribed uplinks
+
+    def group_uplinks(self, cluster: int, pattern: Pattern, members: Any, stride: Any) -> Any:
+        """Return the s/B that the uplinks take for a collective in groups that fill a cluster.
+
+        Each group has `members` GPUs whose ranks are `stride` apart; both may be arrays.
+        """
+        hop = self.hop((cluster,))
+        if hop is None or hop.fabric not in self._uplinks:
+            return 0.0
+        return self._uplinks[hop.fabric].filled(cluster, pattern, members, stride)
+
+    def uplink_cuts(self, cluster: int) -> list[tuple[int, float]]:
+        """Return `Uplinks.cuts` of the fabric that a cluster uses.
+
+        That is, for each tier of switches, the most GPUs below a switch and the B/s of all uplinks.
+        """
+        hop = self.hop((cluster,))
+        if hop is None or hop.fabric not in self._uplinks:
+            return []
+        return list(self._uplinks[hop.fabric].cuts())
+
+    def _ring_uplinks(self, tensor: int, parts: tuple[Part, ...], hop: Hop, stages: int) -> float:
+        """Return the s/B that the uplinks take for the rings of `stages` stages like this one."""
+        if hop.fabric not in self._uplinks:
+            return 0.0
+        if len(parts) == 1:
+            return float(self.group_uplinks(parts[0].cluster, "ring", parts[0].replicas, tensor))
+
+        # Several stages with the same clusters are taken to fill them side by side.
+        if stages > 1:
+            parts = tuple(Part(part.cluster, 0, part.replicas * stages) for part in parts)
+        place = Place(tensor, parts)
+
+        # Shape (stages, replicas, tensor): each ring runs along the replicas of all parts.
+        groups = [self._global_gpus(place, part).reshape(stages, -1, tensor) for part in parts]
+        return self._uplinks[hop.fabric].rings(np.concatenate(groups, axis=1))
+
+    def with_uplinks(
+        self, sends: list[Send | None], pairs: Sequence[tuple[Place, Place]], chunks: int = 1
+    ) -> list[Send | None]:
+        """Return the concurrent sends between pairs of stages, slowed by the uplinks."""
+        if not self._uplinks:
+            return sends
+
+        times = self._cached_uplink_times(*pairs)
+        if chunks > 1:
+            # Average over the chunks: after its last one, the last stage sends nothing to the
+            # first, and so does not slow the other boundaries.
+            last_chunk_times = np.append(self._cached_uplink_times(*pairs[:-1]), times[-1])
+            times = ((chunks - 1) * times + last_chunk_times) / chunks
+
+        return [
+            None if send is None else send._replace(busy=max(send.busy, float(seconds)))
+            for send, seconds in zip(sends, times, strict=True)
         ]
-        return self.with_uplinks(sends, pairs, chunks)
+
+    def uplink_loads(self, sender: Place, receiver: Place) -> Iterator[FloatArray]:
+        """Yield for each fabric the s/B that both directions of a boundary put on each switch."""
+        slices = math.lcm(sender.tensor, receiver.tensor)
+        for fabric, uplinks in self._uplinks.items():
+            _, source, target = self._flows(fabric, [(sender, receiver)], slices)
+            yield uplinks.exchanges(source, target) / slices
+
+    def _uplink_times(self, *pairs: tuple[Place, Place]) -> FloatArray:
+        """Return the s/B that the uplinks take for each of some concurrent stage boundaries."""
+        slices = math.lcm(*(place.tensor for pair in pairs for place in pair))
+        seconds = np.zeros(len(pairs))
+        for fabric, uplinks in self._uplinks.items():
+            boundaries, source, target = self._flows(fabric, pairs, slices)
+            # A boundary is as slow as its slowest flow.
+            np.maximum.at(seconds, boundaries, uplinks.sends(source, target) / slices)
+        return seconds
+
+    def _flows(self, fabric: str, pairs: Sequence[tuple[Place, Place]], slices: int) -> IntArray:
+        """Return the GPU-to-GPU flows of some stage boundaries on one fabric.
+
+        The transfer of each replica is split into `slices` equal flows; `slices` must be a multiple
+        of every tensor degree. The result has shape (3, flows). Its rows are the index of the
+        boundary in `pairs`, the source GPU and the target GPU.
+        """
+        flows = [np.zeros((3, 0), np.int64)]
+        for boundary, (sender, receiver) in enumerate(pairs):
+            for source, target in facing(sender, receiver):
+                hop = self.hop((source.cluster, target.cluster))
+                if hop is None or hop.fabric != fabric:
+                    continue
+                source_gpus = self._global_gpus(sender, source).repeat(slices // sender.tensor)
+                target_gpus = self._global_gpus(receiver, target).repeat(slices // receiver.tensor)
+                boundaries = np.full_like(source_gpus, boundary)
+                flows.append(np.array([boundaries, source_gpus, target_gpus]))
+        return np.hstack(flows)
 
 
 @functools.lru_cache(maxsize=4_096)
-def _trunks(sender: Place, receiver: Place) -> Mapping[frozenset[int], int]:
-    """Return how many replicas send between each two clusters."""
-    crossed = Counter[frozenset[int]]()
-    for a, b in facing(sender, receiver):
-        if a.cluster != b.cluster:
-            crossed[frozenset((a.cluster, b.cluster))] += a.replicas
-    return crossed
+def _trunk_crossings(sender: Place, receiver: Place) -> Mapping[frozenset[int], int]:
+    """Return for each pair of different clusters how many replicas send between them."""
+    crossings = Counter[frozenset[int]]()
+    for source, target in facing(sender, receiver):
+        if source.cluster != target.cluster:
+            crossings[frozenset((source.cluster, target.cluster))] += source.replicas
+    return crossings
 
 
 def exposed_sync(
@@ -475,20 +625,40 @@ def exposed_sync(
     forward: Any,
     window: Any,
 ) -> FloatArray:
-    """Return the seconds that a stage synchronises after its last backward pass; arrays broadcast.
+    """Return the seconds of a stage's gradient synchronisation that computation does not hide.
 
-    Gradients are reduce-scattered; then they, or the parameters of a sharded optimizer, are
-    gathered. With overlap all but one layer's bucket may hide in the last backward pass (`window`),
-    and the gathering of parameters in the next `forward` pass.
+    The gradients are reduce-scattered, and then all-gathered. With a sharded optimizer, the updated
+    parameters are gathered instead. With `overlap_gradients`, the traffic of all layers but one can
+    run during a pass. All numbers may be arrays that broadcast.
+
+    Parameters
+    ----------
+    training
+        The recipe, with the bytes per gradient and per parameter.
+    sharded
+        Whether the optimizer state is sharded over the replicas (ZeRO-1).
+    ring
+        The latency and the s/B of the ring, as the first two entries.
+    parameters
+        The number of parameters on one GPU of the stage.
+    layers
+        The number of layers of the stage.
+    forward
+        Seconds of the next forward pass, which can hide the gathering of parameters.
+    window
+        Seconds of the last backward pass, which can hide the traffic of gradients.
     """
 
-    def exposed(seconds: Any, cover: Any) -> FloatArray:
-        hidden = np.minimum(seconds * (1 - 1 / layers), cover) if training.overlap_gradients else 0
+    def exposed(seconds: Any, pass_seconds: Any) -> FloatArray:
+        hidden: Any = 0
+        if training.overlap_gradients:
+            hidden = np.minimum(seconds * (1 - 1 / layers), pass_seconds)
         return np.asarray(seconds - hidden * (1 - OVERLAP_SLOWDOWN))
 
     latency, per_byte, *_ = ring
     scatter = latency + per_byte * parameters * training.gradient_bytes
     if not sharded:
         return exposed(2 * scatter, window)
+
     gather = latency + per_byte * parameters * training.parameter_bytes
     return exposed(scatter, window) + exposed(gather, forward)

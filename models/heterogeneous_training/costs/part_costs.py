@@ -2,6 +2,11 @@
 
 The formulas are in `models/costs`. This module supplies their inputs: the device and links of a
 cluster, and the latency and bandwidth of the ring collectives over a stage's data-parallel groups.
+A caller gets the `rings` of a stage first, and passes them to `costs` for each of its clusters.
+
+A `Layout` holds the parallel degrees of a stage. A `Place` holds its GPUs, as ranges of
+data-parallel replicas within clusters; such a range is a `Part`, not to be confused with a part of
+the model. A domain is a set of GPUs that NVLink joins, usually one node.
 """
 
 import functools
@@ -21,25 +26,33 @@ from planner.models.heterogeneous_training.costs.degrees import block_gpus
 from planner.models.heterogeneous_training.costs.network import ALONE, INSIDE, Part, Place, Sharing
 
 EMBEDDING, OUTPUT = -2, -1
-"""Their indices in an array of parts, after the kinds of layers."""
+"""The indices of the embedding and the output in an array of parts, after the kinds of layers."""
 
 
 class Rings(NamedTuple):
-    """Ring-collective costs of the data-parallel groups of a stage; see `Links`."""
+    """The costs of a ring collective in each data-parallel group of a stage."""
 
     shard: Ring
+    """Among the GPUs that divide the dense state; all replicas without FSDP."""
     expert_shard: Ring
+    """Among the GPUs that divide the state of a routed expert."""
     copies: Ring
+    """Under hybrid sharding, among the GPUs that hold the same shard of the dense state."""
     expert_copies: Ring
+    """Under hybrid sharding, among the GPUs that hold the same shard of a routed expert."""
 
 
 NO_RINGS = Rings(Ring(), Ring(), Ring(), Ring())
+"""Rings that take no time."""
 Sends = Callable[[Sequence[Place], int], list[network.Send | None]]
 """The boundary after each stage, given their places and the interleaving; see `View.sends`."""
 
 
 class PartCostModel:
-    """The cost formulas bound to an instance; layouts may hold arrays unless a `Place` is given."""
+    """The cost formulas, bound to the model and the clusters of an instance.
+
+    The degrees of a layout may be arrays, except in the methods that also take a `Place`.
+    """
 
     def __init__(self, view: BaseView, sends: Sends) -> None:
         assert view.model is not None
@@ -53,22 +66,32 @@ class PartCostModel:
             for cluster, fit in zip(view.clusters, view.constants, strict=True)
         ]
         self.scalar_costs = functools.lru_cache(maxsize=256)(self.costs)
-        """`costs` of a layout without arrays; most stages of a plan have the same."""
+        """A cached `costs` for layouts without arrays; most stages of a plan cost the same."""
 
     def links(self, cluster_index: int, rings: Rings) -> Links:
         """Return how the GPUs of a stage in a cluster reach each other."""
         cluster = self.view.clusters[cluster_index]
-        hop, nics = self.view.network.hop((cluster_index,)), self.view.network.nics[cluster_index]
-        nodes = cluster.gpus_per_domain // cluster.gpus_per_node
+        hop = self.view.network.hop((cluster_index,))
+        if hop is None:
+            # Without NICs no group leaves a domain (see `can_run`), so these values are not used.
+            outside_rate = cluster.gpu.link_bandwidth
+            latency = 0.0
+            fsdp_latency_factor = 1.0
+        else:
+            (node_rate,) = hop.cards
+            outside_rate = node_rate * (cluster.gpus_per_domain // cluster.gpus_per_node)
+            latency = hop.latency
+            nic = self.view.network.nics[cluster_index][hop.fabric]
+            fsdp_latency_factor = nic.fsdp_latency_factor
+
         return Links(
             inside=cluster.gpu.link_bandwidth,
             is_mesh=cluster.gpu.link == "mesh",
             domain=cluster.gpus_per_domain,
             is_one_domain=cluster.gpus <= cluster.gpus_per_domain,
-            # Without NICs no group leaves a domain (`can_run`), and the rate is not used.
-            outside=hop.cards[0] * nodes if hop else cluster.gpu.link_bandwidth,
-            latency=hop.latency if hop else 0.0,
-            fsdp_latency_factor=nics[hop.fabric].fsdp_latency_factor if hop else 1.0,
+            outside=outside_rate,
+            latency=latency,
+            fsdp_latency_factor=fsdp_latency_factor,
             package=cluster.gpu.package,
             uplinks=functools.partial(self.view.network.group_uplinks, cluster_index),
             gpus=cluster.gpus if self.view.training.uneven_domains else 0,
@@ -76,13 +99,14 @@ class PartCostModel:
         )
 
     def costs(self, cluster_index: int, layout: Layout, rings: Rings) -> ModelCosts:
-        """Return the costs on a GPU of a cluster."""
+        """Return the time and memory that each part of the model costs one GPU of a cluster."""
         cluster = self.view.clusters[cluster_index]
         links = self.links(cluster_index, rings)
         device = self._devices[cluster_index]
         costs = model_costs(self.view.transformer, self.sequence, layout, device, links)
         if cluster.speed == 1:
             return costs
+
         return costs._replace(
             layers=tuple(_at_speed(part, cluster.speed) for part in costs.layers),
             embedding=_at_speed(costs.embedding, cluster.speed),
@@ -93,10 +117,14 @@ class PartCostModel:
         """Return whether the tensor, context and expert groups suit the nodes of a cluster."""
         cluster = self.view.clusters[cluster_index]
         domain = cluster.gpus_per_domain
-        if self.view.network.hop((cluster_index,)) is not None:
+        has_nics = self.view.network.hop((cluster_index,)) is not None
+        if has_nics:
+            # A domain holds whole tensor groups, or a tensor group consists of whole domains.
             return (domain % layout.tensor == 0) | (layout.tensor % domain == 0)
         if cluster.gpus <= domain:
             return domain % layout.tensor == 0
+
+        # No NICs join the domains, so no group may lie in two of them.
         return domain % block_gpus(layout) == 0
 
     def gradient_ring(self, place: Place, sharing: Sharing = ALONE) -> network.Ring | None:
@@ -105,32 +133,66 @@ class PartCostModel:
         return min(rings, key=lambda ring: (ring.per_byte, ring.latency), default=None)
 
     def rings(self, layout: Layout, place: Place, sharing: Sharing = ALONE) -> Rings | None:
-        """Return the rings of a stage that consists of complete blocks; `None` without a fabric."""
+        """Return the rings of a stage; `None` if the GPUs of any ring share no fabric.
 
-        def strided_ring(stride: int, group: Place = place) -> Ring | None:
-            """Return the ring of every `stride`-th GPU."""
-            members = (
-                x._replace(replicas=x.replicas * place.tensor // stride) for x in group.parts
-            )
-            ring = self.gradient_ring(Place(stride, tuple(members), group.spread), sharing)
-            return ring and Ring(ring.latency, ring.per_byte, ring.fabric != INSIDE)
-
-        strides = layout.tensor, layout.expert_gpus
+        Each part of `place` must hold whole tensor, context, expert and shard groups. `sharing`
+        says how many stages compete for the same links.
+        """
+        shard: Ring | None
+        expert_shard: Ring | None
+        copies: Ring | None
         if layout.shard_group is None:
-            rings = [*(strided_ring(stride) for stride in strides), Ring(), Ring()]
+            shard = self._strided_ring(place, layout.tensor, sharing)
+            expert_shard = self._strided_ring(place, layout.expert_gpus, sharing)
+            copies = Ring()
         else:
-            groups = [Place(place.tensor, (self._slowest_group(layout, x),)) for x in place.parts]
-            rings = [_slowest([strided_ring(stride, x) for x in groups]) for stride in strides]
-            rings += [strided_ring(layout.tensor * layout.shard_group)] * 2
-        reachable = [ring for ring in rings if ring is not None]
-        return Rings(*reachable) if len(reachable) == len(rings) else None
+            # Hybrid sharding: the slowest shard group of any part sets the pace.
+            groups = [
+                Place(place.tensor, (self._slowest_shard_group(layout, part),))
+                for part in place.parts
+            ]
+            shard = _slowest(
+                [self._strided_ring(group, layout.tensor, sharing) for group in groups]
+            )
+            expert_shard = _slowest(
+                [self._strided_ring(group, layout.expert_gpus, sharing) for group in groups]
+            )
+            copies = self._strided_ring(place, layout.tensor * layout.shard_group, sharing)
+
+        if shard is None or expert_shard is None or copies is None:
+            return None
+        return Rings(shard, expert_shard, copies, expert_copies=copies)
+
+    def _strided_ring(self, place: Place, stride: int, sharing: Sharing) -> Ring | None:
+        """Return the ring through every `stride`-th GPU of a place; `None` without a fabric."""
+        # That is the gradient ring of a stage on the same GPUs whose tensor degree is `stride`.
+        parts = tuple(
+            part._replace(replicas=part.replicas * place.tensor // stride) for part in place.parts
+        )
+        ring = self.gradient_ring(Place(stride, parts, place.spread), sharing)
+        if ring is None:
+            return None
+        return Ring(ring.latency, ring.per_byte, uses_nics=ring.fabric != INSIDE)
+
+    def _slowest_shard_group(self, layout: Layout, part: Part) -> Part:
+        """Return a shard group of a part that lies in two NVLink domains, or else its first."""
+        group_gpus = layout.tensor * layout.shards
+        domain = self.view.network.width[part.cluster]
+        starts = range(part.first, part.first + part.replicas * layout.tensor, group_gpus)
+
+        # The offsets of the groups within a domain repeat after at most `domain` groups.
+        for start in starts[:domain]:
+            if start % domain + group_gpus > domain:
+                return Part(part.cluster, start, layout.shards)
+        return Part(part.cluster, part.first, layout.shards)
 
     @functools.cached_property
     def exchanged_bytes(self) -> float:
-        """The gradient of the embedding, if the first and the last stage both train a copy."""
-        model, training = self.view.transformer, self.view.training
-        has_copy = model.tied or model.prediction_layers
-        if not has_copy or training.adapter or not training.embedding_exchange:
+        """Bytes of the embedding's gradient if the first and last stage both train it; else 0."""
+        model = self.view.transformer
+        training = self.view.training
+        last_stage_has_copy = model.tied or model.prediction_layers
+        if not last_stage_has_copy or training.adapter or not training.embedding_exchange:
             return 0.0
         return model.vocabulary * model.hidden * training.gradient_bytes
 
@@ -138,27 +200,30 @@ class PartCostModel:
         """Return the seconds to all-reduce a tied embedding between the first and last stage."""
         if len(places) == 1 or not self.exchanged_bytes:
             return 0.0
-        view, ends = self.view, (places[0], places[-1])
-        is_in_one_cluster = all(a.cluster == b.cluster for a, b in network.facing(*ends))
-        if is_in_one_cluster and not view.training.shared_nics:
-            return 0.0
-        # Every replica exchanges its whole gradient, half in each of two steps, without overlap.
-        send = view.network.send(*ends, sum(part.replicas for part in places[0].parts))
-        [send] = view.network.with_uplinks([send], [ends])
-        if ends[0].spread:
-            # Both ends may share nodes, whose NICs then carry both directions.
-            [send] = self._sends(ends, 1)
-        return self.exchanged_bytes * send.busy + 2 * send.latency if send else 0.0
 
-    def _slowest_group(self, layout: Layout, part: Part) -> Part:
-        """Return a shard group of a part: one that lies in two NVLink domains, if there is one."""
-        gpus, domain = layout.tensor * layout.shards, self.view.network.width[part.cluster]
-        starts = range(part.first, part.first + part.replicas * layout.tensor, gpus)
-        first = next((x for x in starts[:domain] if x % domain + gpus > domain), part.first)
-        return Part(part.cluster, first, layout.shards)
+        # Without `shared_nics`, only an exchange between clusters is priced.
+        first, last = places[0], places[-1]
+        is_in_one_cluster = all(
+            source.cluster == target.cluster for source, target in network.facing(first, last)
+        )
+        if is_in_one_cluster and not self.view.training.shared_nics:
+            return 0.0
+
+        replicas = sum(part.replicas for part in first.parts)
+        send = self.view.network.send(first, last, replicas)
+        [send] = self.view.network.with_uplinks([send], [(first, last)])
+        if first.spread:
+            # The two stages may share nodes, whose NICs then carry both directions.
+            [send] = self._sends((first, last), 1)
+        if send is None:
+            return 0.0
+
+        # Every replica exchanges its whole gradient, half in each of two steps, without overlap.
+        return self.exchanged_bytes * send.busy + 2 * send.latency
 
 
 def _slowest(rings: list[Ring | None]) -> Ring | None:
+    """Return the field-wise maximum of some rings; `None` if any of them has no fabric."""
     reachable = [ring for ring in rings if ring is not None]
     if len(reachable) < len(rings):
         return None
@@ -166,6 +231,7 @@ def _slowest(rings: list[Ring | None]) -> Ring | None:
 
 
 def _at_speed(part: PartCosts, speed: float) -> PartCosts:
+    """Return the costs of a part of the model on a GPU that is `speed` times as fast."""
     return part._replace(
         forward=part.forward / speed,
         backward=part.backward / speed,

@@ -1,10 +1,18 @@
 """Vectorised simulation of the 1F1B pipeline schedule, as a longest-path (max-plus) recurrence.
 
-A pass starts when its stage is free and its input has arrived. A boundary carries one transfer at a
-time in each direction. The order of passes is that of Narayanan et al. 2021, section 2.2.
+`finish_times` gives the time at which each stage ends its last pass, for many plans at once. In
+1F1B (Narayanan et al. 2021, section 2.2), a stage first makes a number of forward passes, its
+*depth*, and then alternates one backward and one forward pass. A pass starts when its stage is free
+and its input has arrived:
 
-With c chunks in all, a micro-batch takes 2 c steps: the forward passes of the chunks, then their
-backward passes in reverse. Each time is an array with one entry per plan.
+    end of a pass = max(end of the stage's previous pass, arrival of its input) + its duration.
+
+The model is divided into *chunks*, and with p stages chunk c is on stage c mod p. Plain 1F1B has
+one chunk per stage, and interleaved 1F1B has several. With C chunks in all, a micro-batch takes 2 C
+*steps*: the forward passes of chunks 0 to C - 1, then their backward passes in reverse.
+
+A transfer occupies the link between two stages for its *busy* time, and arrives after a further
+*delay*. A link carries one transfer at a time in each direction.
 """
 
 import functools
@@ -18,45 +26,24 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 
 _MAX_SCALAR_PLANS = 4
-"""Up to this many plans are simulated one by one, on Python floats."""
-_PASSES_PER_TICK, _TURNS_PER_TICK = 8_192, 256
+"""Up to this many plans are simulated one by one, on Python floats; a tuning value."""
+_PASSES_PER_TICK = 8_192
+_TURNS_PER_TICK = 256
+"""The work between two calls of `tick`, with overlapping and with blocking sends; tuning values."""
 _TURNS_PER_CHECK = 8
+"""The turns between two tests for a steady state; a tuning value."""
 _SAME_PERIOD = 1e-13
 """Relative difference between the periods of two stages that is only rounding."""
 
 
 def usual_depth(stage: Any, stages: int, interleave: int) -> Any:
-    """Return the forward passes (of chunks) that a stage makes before its first backward pass."""
+    """Return how many forward passes a stage makes before its first backward pass.
+
+    `stage` is an index or an array of indices, and `interleave` the number of chunks per stage.
+    """
     if interleave == 1:
         return stages - stage
     return 2 * (stages - stage - 1) + (interleave - 1) * stages + 1
-
-
-@functools.lru_cache(maxsize=16)
-def pass_order(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
-    """Return the step of every pass, in a topological order of the schedule."""
-    stages, total = len(depths), batches * chunks
-    steps = 2 * stages * chunks
-    waiting = [batches] + [0] * steps
-    forwards_done, backwards_done, order = [0] * stages, [0] * stages, list[int]()
-    while len(order) < steps * batches:
-        before = len(order)
-        for stage in (*range(stages), *reversed(range(stages))):
-            while backwards_done[stage] < total:
-                is_forward = forwards_done[stage] < min(
-                    total, backwards_done[stage] + depths[stage]
-                )
-                done = forwards_done if is_forward else backwards_done
-                step = done[stage] // stages % chunks * stages
-                step += stage if is_forward else steps // 2 + stages - 1 - stage
-                if not waiting[step]:
-                    break
-                waiting[step] -= 1
-                waiting[step + 1] += 1
-                done[stage] += 1
-                order.append(step)
-        assert len(order) > before, "depths never rise along a pipeline"
-    return order
 
 
 def finish_times(
@@ -70,78 +57,87 @@ def finish_times(
     *,
     blocking: bool = False,
 ) -> FloatArray:
-    """Return when each stage ends its last backward pass, as `[stage, plan]`, in seconds.
+    """Return when each stage ends its last backward pass, in seconds, with shape (stages, plans).
 
-    `forward` and `backward` are `[chunk, plan]` in the model's order, chunk c on stage c mod p;
-    `busy` and `delay` have a row for each boundary between them. `tick` is called now and then.
-    With `blocking`, for plain 1F1B alone, both neighbours wait for every transfer.
+    Parameters
+    ----------
+    forward, backward
+        Seconds of the passes of each chunk, in the model's order; shape (chunks, plans).
+    busy, delay
+        Seconds of the transfer after each chunk but the last; shape (chunks - 1, plans).
+    depths
+        For each stage, the number of forward passes before its first backward pass.
+    batches
+        The number of micro-batches.
+    tick
+        Called at intervals, so that the caller can count work or enforce a time limit.
+    blocking
+        Whether both neighbours wait for every transfer to end. This is for plain 1F1B alone.
     """
     if blocking:
         return _simulate_blocking(forward, backward, busy + delay, batches, tick)
-    stages, (chunks, plans) = len(depths), forward.shape
-    zero = np.zeros((1, plans))
-    tables = [np.vstack([forward, backward[::-1]])]
-    tables += [np.vstack([table, zero, table[::-1], zero]) for table in (busy, delay)]
+
+    stages = len(depths)
+    chunks, plans = forward.shape
     order = pass_order(depths, chunks // stages, batches)
+
+    # Shape (steps, plans). No transfer follows the last forward or the last backward step.
+    no_transfer = np.zeros((1, plans))
+    tables = [
+        np.vstack([forward, backward[::-1]]),
+        np.vstack([busy, no_transfer, busy[::-1], no_transfer]),
+        np.vstack([delay, no_transfer, delay[::-1], no_transfer]),
+    ]
+
     if plans > _MAX_SCALAR_PLANS:
-        return np.array(
-            simulate_passes(
-                [list(np.ascontiguousarray(table)) for table in tables],
-                order,
-                stages,
-                np.maximum,
-                tick,
-            )
-        )
-    columns = ([table[:, plan].tolist() for table in tables] for plan in range(plans))
-    finish = [simulate_passes(table, order, stages, max, tick, operator.gt) for table in columns]
+        array_tables = [list(np.ascontiguousarray(table)) for table in tables]
+        return np.array(simulate_passes(array_tables, order, stages, np.maximum, tick))
+
+    finish = []
+    for plan in range(plans):
+        scalar_tables = [table[:, plan].tolist() for table in tables]
+        finish.append(simulate_passes(scalar_tables, order, stages, max, tick, operator.gt))
     return np.array(finish).T
 
 
-def _simulate_blocking(
-    forward: FloatArray,
-    backward: FloatArray,
-    exchange: FloatArray,
-    batches: int,
-    tick: Callable[[], None],
-) -> FloatArray:
-    """Return `finish_times` where each stage exchanges with its two neighbours in turn.
+@functools.lru_cache(maxsize=16)
+def pass_order(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
+    """Return the step of every pass, in a topological order of the schedule.
 
-    In turn k a stage makes forward pass k, exchanges with the next stage, and makes backward pass
-    k minus the stages behind it. The exchanges of a turn follow each other down the pipeline, so
-    their ends are a running maximum. Once a turn advances all clocks equally, so does every turn
-    until the pipeline drains, and those are skipped.
+    Here `chunks` is the number per stage. Each step occurs `batches` times, once per micro-batch.
     """
-    stages = len(forward)
-    is_disconnected = ~np.isfinite(exchange).all(axis=0)
-    exchange = np.vstack([np.where(is_disconnected, 0.0, exchange), np.zeros_like(forward[:1])])
-    later_stages = np.arange(stages)[::-1, None]
-    next_stage = np.minimum(np.arange(1, stages + 1), stages - 1)
-    clock, finish = np.zeros((2, *forward.shape))
-    turn = 0
-    while turn < batches + stages - 1:
-        if turn % _TURNS_PER_TICK == 0:
-            tick()
-        if turn < stages or turn >= batches:
-            has_backward = (later_stages <= turn) & (turn < later_stages + batches)
-            sending = exchange * (has_backward | (turn < batches))
-            reached = (forward * (turn < batches) + sending).cumsum(axis=0)
-            lead, returning = sending - reached, backward * has_backward
-        ready = clock.take(next_stage, axis=0) + lead
-        ready[0] = np.maximum(ready[0], clock[0])
-        exchanged = np.maximum.accumulate(ready, axis=0) + reached
-        before, clock = clock, exchanged + returning
-        if stages <= turn < batches - 2 and turn % _TURNS_PER_CHECK == 0:
-            period = clock - before
-            if (np.abs(period - period[0]) <= _SAME_PERIOD * period[0]).all():
-                clock += (batches - 2 - turn) * period
-                turn = batches - 2
-        if (done := stages - 1 - (turn - batches + 1)) < stages:
-            finish[done] = clock[done]
-            if done < stages - 1:
-                finish[done + 1] = exchanged[done]  # It has waited for its last send.
-        turn += 1
-    return np.where(is_disconnected, np.inf, finish)
+    stages = len(depths)
+    passes_per_direction = batches * chunks  # On one stage.
+    steps = 2 * stages * chunks
+    waiting = [batches] + [0] * steps  # The micro-batches that are ready for each step.
+    forwards_done = [0] * stages
+    backwards_done = [0] * stages
+
+    # Sweep down and up the pipeline. Each stage makes passes until it lacks an input.
+    order: list[int] = []
+    while len(order) < steps * batches:
+        length_before_sweep = len(order)
+        for stage in (*range(stages), *reversed(range(stages))):
+            while backwards_done[stage] < passes_per_direction:
+                forwards_due = min(passes_per_direction, backwards_done[stage] + depths[stage])
+                if forwards_done[stage] < forwards_due:
+                    done = forwards_done
+                    first_step = stage
+                else:
+                    done = backwards_done
+                    first_step = steps // 2 + stages - 1 - stage
+
+                # A stage moves on to its next chunk after every `stages` micro-batches.
+                step = first_step + done[stage] // stages % chunks * stages
+                if not waiting[step]:
+                    break
+
+                waiting[step] -= 1
+                waiting[step + 1] += 1
+                done[stage] += 1
+                order.append(step)
+        assert len(order) > length_before_sweep, "depths never rise along a pipeline"
+    return order
 
 
 def simulate_passes(
@@ -152,35 +148,128 @@ def simulate_passes(
     tick: Callable[[], None] = lambda: None,
     may_outlast: Callable[[Any, Any], Any] = lambda transfer, work: np.any(transfer > work),
 ) -> list[Any]:
-    """Return when each stage ends its passes; times are numbers, arrays or a solver's variables.
+    """Return when each stage ends its passes, if transfers overlap with computation.
 
-    `tables` has the work, busy time and delay of each step of `pass_order`. `maximum` returns the
-    later of two times, and `may_outlast` whether a transfer can take longer than a pass.
+    The times may be numbers, arrays with one entry per plan, or a solver's variables.
+
+    Parameters
+    ----------
+    tables
+        Three lists with one time per step: the pass, and the busy time and delay of its transfer.
+    order
+        The result of `pass_order`.
+    stages
+        The number of stages.
+    maximum
+        Returns the later of two times.
+    tick
+        Called at intervals, as in `finish_times`.
+    may_outlast
+        Returns whether a transfer's busy time can exceed the time of a pass.
     """
     work, busy, delay = tables
     steps = len(work)
+    chunks = steps // 2
     stage_of = [min(step, steps - 1 - step) % stages for step in range(steps)]
-    wire_of = [stage + stages * (step >= steps // 2) for step, stage in enumerate(stage_of)]
-    # Transfers queue only where one may last longer than the pass that makes the next.
-    queues = {
-        wire_of[x]
-        for x in range(steps)
-        for y in range(x % stages, steps, stages)
-        if wire_of[x] == wire_of[y] and may_outlast(busy[x], work[y])
-    }
-    is_queued = [wire in queues and (step + 1) % (steps // 2) for step, wire in enumerate(wire_of)]
-    transfer_time = [x + y for x, y in zip(busy, delay, strict=True)]
-    arrived: list[deque[Any]] = [deque() for _ in range(steps)] + [deque(maxlen=0)]
-    clock, wire = [0.0] * stages, [0.0] * (2 * stages)
+    # Each stage sends on two links: number `stage` forwards, and `stages + stage` backwards.
+    link_of = stage_of[:chunks] + [stages + stage for stage in stage_of[chunks:]]
+
+    # Transfers queue on a link only if one may last longer than the pass that produces the next.
+    queued_links = set()
+    for step in range(steps):
+        for other_step in range(step % stages, steps, stages):
+            if link_of[step] == link_of[other_step] and may_outlast(busy[step], work[other_step]):
+                queued_links.add(link_of[step])
+    is_queued = [link in queued_links for link in link_of]
+    is_queued[chunks - 1] = is_queued[-1] = False  # These two steps send nothing.
+    transfer_time = [busy[step] + delay[step] for step in range(steps)]
+
+    # The arrival times of the inputs of each step. A last queue discards finished micro-batches.
+    arrivals: list[deque[Any]] = [deque() for _ in range(steps)] + [deque(maxlen=0)]
+    clock = [0.0] * stages
+    link_free = [0.0] * (2 * stages)
     for first in range(0, len(order), _PASSES_PER_TICK):
         tick()
         for step in order[first : first + _PASSES_PER_TICK]:
             stage = stage_of[step]
-            start = maximum(clock[stage], arrived[step].popleft()) if step else clock[stage]
+            # Step 0 needs no input from another stage.
+            start = maximum(clock[stage], arrivals[step].popleft()) if step else clock[stage]
             end = clock[stage] = start + work[step]
+
             if is_queued[step]:
-                sent = wire[wire_of[step]] = maximum(end, wire[wire_of[step]]) + busy[step]
-                arrived[step + 1].append(sent + delay[step])
+                link = link_of[step]
+                sent = link_free[link] = maximum(end, link_free[link]) + busy[step]
+                arrivals[step + 1].append(sent + delay[step])
             else:
-                arrived[step + 1].append(end + transfer_time[step])
+                arrivals[step + 1].append(end + transfer_time[step])
     return clock
+
+
+def _simulate_blocking(
+    forward: FloatArray,
+    backward: FloatArray,
+    exchange: FloatArray,
+    batches: int,
+    tick: Callable[[], None],
+) -> FloatArray:
+    """Return `finish_times` for plain 1F1B in which both neighbours wait for every transfer.
+
+    The schedule proceeds in turns. In turn k, stage s makes forward pass k, exchanges with stage
+    s + 1, and makes backward pass k - (number of later stages), as far as these passes exist. An
+    exchange needs both stages, so it ends at
+
+        E[s] = max(E[s - 1] + forward[s], clock[s + 1]) + exchange[s],
+
+    where `clock` is the end of each stage's previous turn, and E[-1] = clock[0]. With the prefix
+    sums P = cumsum(forward + exchange), this becomes a running maximum, which numpy vectorises:
+
+        E[s] = P[s] + max(clock[0], max over j <= s of (clock[j + 1] + exchange[j] - P[j])).
+
+    `exchange` has the seconds of each boundary, and is infinite where stages are not connected.
+    """
+    stages = len(forward)
+    is_disconnected = ~np.isfinite(exchange).all(axis=0)
+
+    # The last stage exchanges with itself in no time. All times then have shape (stages, plans).
+    exchange = np.vstack([np.where(is_disconnected, 0.0, exchange), np.zeros_like(forward[:1])])
+    next_stage = np.minimum(np.arange(1, stages + 1), stages - 1)
+    later_stages = np.arange(stages)[::-1, None]
+    clock, finish = np.zeros((2, *forward.shape))
+
+    turn = 0
+    while turn < batches + stages - 1:
+        if turn % _TURNS_PER_TICK == 0:
+            tick()
+
+        # The durations of a turn change only while the pipeline fills or drains. The masks set the
+        # time of a pass or an exchange that does not take place to 0.
+        if turn < stages or turn >= batches:
+            has_forward = turn < batches
+            has_backward = (later_stages <= turn) & (turn < later_stages + batches)
+            exchange_time = exchange * (has_backward | has_forward)
+            backward_time = backward * has_backward
+            prefix_sums = (forward * has_forward + exchange_time).cumsum(axis=0)
+            offsets = exchange_time - prefix_sums
+
+        candidates = clock.take(next_stage, axis=0) + offsets
+        candidates[0] = np.maximum(candidates[0], clock[0])
+        exchange_end = np.maximum.accumulate(candidates, axis=0) + prefix_sums
+        previous_clock = clock
+        clock = exchange_end + backward_time
+
+        # Once a turn advances all clocks equally, so does every turn until the pipeline drains.
+        if stages <= turn < batches - 2 and turn % _TURNS_PER_CHECK == 0:
+            period = clock - previous_clock
+            if (np.abs(period - period[0]) <= _SAME_PERIOD * period[0]).all():
+                clock += (batches - 2 - turn) * period
+                turn = batches - 2
+
+        # From turn `batches - 1` on, one stage per turn makes its last pass, the last stage first.
+        if turn >= batches - 1:
+            finished_stage = stages - 1 - (turn - batches + 1)
+            finish[finished_stage] = clock[finished_stage]
+            if finished_stage < stages - 1:
+                # The stage after it had to wait until this turn to send its last gradient.
+                finish[finished_stage + 1] = exchange_end[finished_stage]
+        turn += 1
+    return np.where(is_disconnected, np.inf, finish)

@@ -1,7 +1,11 @@
 """The rules in which the two cost models of a pipeline differ.
 
-Cost model 2 prices whole layouts of a `model`. The per-layer cost model serves `profiles` and cost
-model 1. Their formulas for a stage are in `simulation/layout_model.py` and `per_layer_model.py`.
+Cost model 2 predicts the costs of a `model` under a whole *layout*: all parallel degrees, the
+sharding and the framework. The per-layer cost model adds up the costs of single layers, which are
+either measured (`profiles`) or predicted by cost model 1. Other modules ask `CostRules` instead of
+testing which cost model applies.
+
+The formulas for a stage are in `simulation/layout_model.py` and `simulation/per_layer_model.py`.
 """
 
 from typing import NamedTuple
@@ -13,11 +17,12 @@ class CostRules(NamedTuple):
     """What the cost model of an instance covers, and what it assumes of the framework."""
 
     prices_layouts: bool
-    """Whether it prices whole layouts, with CP, EP, FSDP and the kernels of a framework."""
+    """Whether this is cost model 2, which covers CP, EP, FSDP and the kernels of a framework."""
     max_families: int
-    """The most combinations of degrees that are accepted as input."""
+    """The largest search space that is accepted, in combinations of all degrees but the number of
+    stages. The limits are tuning values."""
     collectives_label: str
-    """What `StageCosts.collectives` covers."""
+    """The name that reports give to the communication time within a stage's passes."""
     may_repeat_cluster: bool
     """Whether a stage may have several ranges of GPUs in one cluster."""
     limits_reserved_memory: bool
@@ -28,7 +33,7 @@ class CostRules(NamedTuple):
     """Whether the schedule rejects fewer micro-batches than stages."""
 
     def least_layers(self, interleave: int) -> int:
-        """Return the fewest layers of the first and the last stage."""
+        """Return the fewest layers that the first or last stage needs for `interleave` chunks."""
         if self.prices_layouts:
             return max(interleave - 1, 1)  # The embedding or the loss may be a chunk alone.
         return interleave
@@ -43,6 +48,7 @@ def cost_rules(given: Fields) -> CostRules:
     """Return the rules of the cost model of a pipeline instance."""
     assert given.training is not None
     framework = given.training.framework
+
     if prices_layouts(given):
         return CostRules(
             prices_layouts=True,

@@ -1,8 +1,12 @@
 """Contention of a pipeline's sends for ports: the NICs of a node, or the uplinks of a switch.
 
-A stage boundary loads the ports at both its ends equally, since activations go one way and their
+`Network.sends` prices each boundary between two pipeline stages as if it had its NICs to itself.
+This module adds up the loads of all boundaries on each port, and slows every boundary to the time
+of its busiest port. Loads are in seconds per byte (s/B) that one data-parallel replica sends.
+
+A boundary loads the ports at both its ends equally, since activations go one way and their
 gradients the other. Boundaries that use the same port are assumed to send at the same time, so each
-takes as long as all of them together. That is cautious where they happen to take turns.
+takes as long as all of them together. That is pessimistic where they happen to take turns.
 """
 
 import functools
@@ -23,74 +27,102 @@ from planner.models.heterogeneous_training.input.machines import Cluster
 
 
 class _Load(NamedTuple):
-    """The ports that a boundary uses; a node has one on each of its fabrics."""
+    """The load of one stage boundary, as a sparse vector over all ports."""
 
     ports: IntArray
+    """The numbers of the ports in use."""
     per_byte: FloatArray
-    """Seconds of each port per byte that a replica sends."""
+    """The s/B on each of these ports."""
 
 
 class SharedNics:
     """The loads that stage placements put on the ports of an instance."""
 
     def __init__(self, network: Network, clusters: Sequence[Cluster]) -> None:
-        self._network, self._clusters = network, clusters
+        self._network = network
+        self._clusters = clusters
+
+        # A node has one port on each of its fabrics. The ports are numbered by cluster, fabric and
+        # node, and those of the switches follow.
         self._first_port: dict[tuple[int, str], int] = {}
-        self._port_count = 0
+        self._node_port_count = 0
         for index, cluster in enumerate(clusters):
             for fabric in network.nics[index]:
-                self._first_port[index, fabric] = self._port_count
-                self._port_count += max(cluster.nodes, 1)
+                self._first_port[index, fabric] = self._node_port_count
+                self._node_port_count += max(cluster.nodes, 1)
+
         self._cached_load = functools.lru_cache(maxsize=16_384)(self._load)
-        self._cached_times = functools.lru_cache(maxsize=4_096)(self._times)
+        self._cached_port_times = functools.lru_cache(maxsize=4_096)(self._busiest_port_times)
 
     def sends(
         self, places: Sequence[Place], chunks: int, *, is_blocking: bool
     ) -> list[Send | None]:
-        """Return `Network.sends`, each slowed to the pace of its busiest port."""
+        """Return `Network.sends`, each slowed to the pace of its busiest port.
+
+        `places` has the GPUs of each stage, and `chunks` is the number of virtual stages per stage.
+        With `is_blocking`, a stage waits for each of its transfers to end.
+        """
         sends = self._network.sends(places, chunks)
-        if sends:
-            for boundary, busy in enumerate(self._cached_times(tuple(places), chunks, is_blocking)):
-                send = sends[boundary]
-                if send and busy > send.busy:
-                    sends[boundary] = send._replace(busy=busy)
+        if not sends:
+            return sends
+
+        port_times = self._cached_port_times(tuple(places), chunks, is_blocking)
+        for boundary, port_time in enumerate(port_times):
+            send = sends[boundary]
+            if send and port_time > send.busy:
+                sends[boundary] = send._replace(busy=port_time)
         return sends
 
-    def _times(self, places: tuple[Place, ...], chunks: int, is_blocking: bool) -> list[float]:
+    def _busiest_port_times(
+        self, places: tuple[Place, ...], chunks: int, is_blocking: bool
+    ) -> list[float]:
         """Return for each boundary the s/B of its busiest port."""
         pairs = stage_pairs(places, is_interleaved=chunks > 1)
         loads = [self._cached_load(*pair) for pair in pairs]
+
+        # These arrays have one entry for each use of a port by a boundary.
         boundary = np.repeat(np.arange(len(loads)), [len(load.ports) for load in loads])
         port = np.concatenate([load.ports for load in loads])
-        own = np.concatenate([load.per_byte for load in loads])
-        if chunks > 1:  # In one of the turns, the last stage sends nothing to the first.
-            own[boundary == len(loads) - 1] *= 1 - 1 / chunks
-        total = np.bincount(port, own)[port].astype(float)
+        per_byte = np.concatenate([load.per_byte for load in loads])
+        if chunks > 1:
+            # The last stage sends to the first after each of its chunks but the last.
+            per_byte[boundary == len(loads) - 1] *= 1 - 1 / chunks
+
+        # For each entry, the sum of all loads on its port.
+        port_total = np.bincount(port, weights=per_byte)[port].astype(float)
         if is_blocking:
-            # A stage exchanges with its two neighbours in turn, so these never compete.
+            # A stage exchanges with its two neighbours in turn, so consecutive boundaries never
+            # compete. Sorting by port, then by boundary, puts such pairs of entries side by side.
             order = np.lexsort((boundary, port))
             is_adjacent = (np.diff(port[order]) == 0) & (np.diff(boundary[order]) == 1)
-            before, after = order[:-1][is_adjacent], order[1:][is_adjacent]
-            total[before] -= own[after]
-            total[after] -= own[before]
+            earlier = order[:-1][is_adjacent]
+            later = order[1:][is_adjacent]
+            port_total[earlier] -= per_byte[later]
+            port_total[later] -= per_byte[earlier]
+
         busiest = np.zeros(len(loads))
-        np.maximum.at(busiest, boundary, total)
+        np.maximum.at(busiest, boundary, port_total)
         return list(busiest.tolist())
 
     def _load(self, sender: Place, receiver: Place) -> _Load:
-        """Return the load of the replicas whose two stages lie in different NVLink domains."""
-        per_byte = np.zeros(self._port_count)
-        for a, b in facing(sender, receiver):
-            hop = self._network.hop((a.cluster, b.cluster))
+        """Return the load of a boundary; replicas that stay in one NVLink domain add nothing."""
+        per_byte = np.zeros(self._node_port_count)
+        for source, target in facing(sender, receiver):
+            hop = self._network.hop((source.cluster, target.cluster))
             if hop is None:
                 continue
-            ends = self._network.remote_replicas(sender, a, receiver, b)
-            for part, gpus, rate in zip((a, b), ends, hop.cards, strict=True):
+
+            end_gpus = self._network.remote_replicas(sender, source, receiver, target)
+            for part, gpus, nic_rate in zip((source, target), end_gpus, hop.cards, strict=True):
                 cluster = self._clusters[part.cluster]
-                # A plan that exceeds its cluster is timed too, beside its violation.
+                # The nodes wrap round, since even a plan that exceeds its cluster is given a time.
                 nodes = gpus.ravel() // cluster.gpus_per_node % max(cluster.nodes, 1)
                 ports = self._first_port[part.cluster, hop.fabric] + nodes
-                np.add.at(per_byte, ports, 1 / (gpus.shape[1] * rate))
+
+                # Each GPU of a replica carries an equal slice of the replica's bytes.
+                _, tensor = gpus.shape
+                np.add.at(per_byte, ports, 1 / (tensor * nic_rate))
+
         per_byte = np.concatenate([per_byte, *self._network.uplink_loads(sender, receiver)])
-        used = np.flatnonzero(per_byte)
-        return _Load(used, per_byte[used])
+        used_ports = np.flatnonzero(per_byte)
+        return _Load(used_ports, per_byte[used_ports])

@@ -1,8 +1,13 @@
 """Contention between the gradient rings of different stages, for trunks and for a node's NICs.
 
-Rings that use the same trunk or NICs are assumed to run at the same time, each at an equal share of
-the rate. A stage's time then depends on its own layers alone, as the bounds require. That is
-cautious where the rings take turns, or where one has far fewer bytes than the other.
+Each pipeline stage reduces its gradients on rings through its data-parallel replicas. A `Place`
+gives the GPUs of a stage, as one or more ranges (`Part`) within clusters. The rings of two stages
+compete if they cross the same trunk (the link between two clusters), or if both leave a node that
+the stages share. This module counts the competitors, and `Network.rings` divides the rates.
+
+Competing rings are assumed to run at the same time, each at an equal share of the rate. A stage's
+time then depends on its own layers alone, as the lower bounds require. That is pessimistic where
+the rings take turns, or where one has far fewer bytes than the other.
 """
 
 import functools
@@ -29,26 +34,35 @@ class Port(NamedTuple):
 
 
 class SharedRings:
-    """Finds the stages whose rings compete; for the NICs of a node only if `counts_nics`."""
+    """Finds the stages whose rings compete.
+
+    Contention for trunks always counts, and contention for a node's NICs only with `counts_nics`.
+    """
 
     def __init__(self, network: Network, clusters: Sequence[Cluster], *, counts_nics: bool) -> None:
-        self._network, self._clusters, self._counts_nics = network, clusters, counts_nics
+        self._network = network
+        self._clusters = clusters
+        self._counts_nics = counts_nics
         self._cached_ring_ports = functools.lru_cache(maxsize=16_384)(self._ring_ports)
 
     def sharing(self, places: Sequence[Place]) -> list[Sharing]:
-        """Return for each stage with how many it shares its trunks and NICs."""
-        nics: list[list[tuple[int, str, int]]] = [[] for _ in places]
+        """Return for each stage how many stages use its trunks and NICs, itself included."""
+        shared_nics: list[list[tuple[int, str, int]]] = [[] for _ in places]
         for port, stages in self.shared_ports(places).items():
             for stage in stages:
-                nics[stage].append((port.cluster, port.fabric, len(stages)))
+                shared_nics[stage].append((port.cluster, port.fabric, len(stages)))
 
-        members = [{part.cluster for part in place.parts} for place in places]
-        mixed = [clusters for clusters in members if len(clusters) > 1]
-        trunks = [max(1, sum(len(own & other) > 1 for other in mixed)) for own in members]
-        return [Sharing(count, tuple(own)) for count, own in zip(trunks, nics, strict=True)]
+        # Two stages use the same trunk if they have at least two clusters in common.
+        stage_clusters = [{part.cluster for part in place.parts} for place in places]
+        mixed_stages = [clusters for clusters in stage_clusters if len(clusters) > 1]
+        sharing = []
+        for clusters, nics in zip(stage_clusters, shared_nics, strict=True):
+            trunk_users = sum(1 for other in mixed_stages if len(clusters & other) > 1)
+            sharing.append(Sharing(max(1, trunk_users), tuple(nics)))
+        return sharing
 
     def shared_ports(self, places: Sequence[Place]) -> dict[Port, list[int]]:
-        """Return the ports that carry the rings of several consecutive stages, and these stages."""
+        """Return the ports that carry the rings of several stages, each with these stages."""
         if not self._counts_nics:
             return {}
 
@@ -59,19 +73,23 @@ class SharedRings:
         return {port: stages for port, stages in users.items() if len(stages) > 1}
 
     def waiting_for_exchange(self, places: Sequence[Place]) -> list[int]:
-        """Return the stages whose gradient reduction precedes the exchange of a tied embedding.
+        """Return the stages whose synchronisation is prolonged by the exchange of a tied embedding.
 
-        The first stage is the last to have its gradient. The ring of another stage delays the
-        exchange too if it passes through the same NICs, as that of a spread stage is taken to do.
+        The first and the last stage all-reduce the gradient of an embedding that both hold. This
+        exchange follows the gradient reduction of the first stage, which is the last to have its
+        gradient. It also follows the reduction of any stage whose rings use the same NICs.
         """
-        network = self._network
-        exchange = network.hop((places[0].parts[0].cluster, places[-1].parts[0].cluster))
+        first_cluster = places[0].parts[0].cluster
+        last_cluster = places[-1].parts[0].cluster
+        exchange_hop = self._network.hop((first_cluster, last_cluster))
         waiting = {0}
+
+        # A stage that is spread over all nodes is taken to use the same NICs if it uses the fabric.
         for index, place in enumerate(places):
             if not place.spread:
                 continue
-            own = network.hop((place.parts[0].cluster,))
-            if own and exchange and own.fabric == exchange.fabric:
+            ring_hop = self._network.hop((place.parts[0].cluster,))
+            if ring_hop and exchange_hop and ring_hop.fabric == exchange_hop.fabric:
                 waiting.add(index)
 
         if self._counts_nics:
@@ -79,32 +97,37 @@ class SharedRings:
         return sorted(waiting)
 
     def _on_nics_of_exchange(self, places: Sequence[Place]) -> Iterator[int]:
-        """Yield the consecutive stages whose rings use NICs that join the first and last stage."""
+        """Yield the stages whose rings use the NICs that join the first and the last stage."""
         first, last = places[0], places[-1]
-        hops = (self._network.hop((a.cluster, b.cluster)) for a, b in facing(first, last))
-        fabrics = {hop.fabric for hop in hops if hop}
+        fabrics = set()
+        for source, target in facing(first, last):
+            if hop := self._network.hop((source.cluster, target.cluster)):
+                fabrics.add(hop.fabric)
+
+        # The last stage's own rings may use a fabric of the exchange.
         for part in last.parts:
             if fabrics & self._network.ring_fabrics(last, part):
                 yield len(places) - 1
 
-        ports = set[Port]()
+        # So may the rings of a stage that shares a node with the first or the last stage.
+        exchange_ports = set[Port]()
         for place in (first, last):
             for part in place.parts:
-                ports.update(self._end_ports(place, part, fabrics))
+                exchange_ports.update(self._partial_node_ports(place, part, fabrics))
         for index, place in enumerate(places):
-            if ports.intersection(self._cached_ring_ports(place)):
+            if exchange_ports.intersection(self._cached_ring_ports(place)):
                 yield index
 
     def _ring_ports(self, place: Place) -> list[Port]:
         """Return the ports of a stage's rings that other stages may use too."""
         ports = []
         for part in place.parts:
-            ports += self._end_ports(place, part, self._network.ring_fabrics(place, part))
+            ports += self._partial_node_ports(place, part, self._network.ring_fabrics(place, part))
         return sorted(set(ports))
 
-    def _end_ports(self, place: Place, part: Part, fabrics: set[str]) -> list[Port]:
-        """Return the ports of the first and last node of a part, unless it fills them."""
-        if place.spread:  # Its rings already have only their GPUs' share of the NICs.
+    def _partial_node_ports(self, place: Place, part: Part, fabrics: set[str]) -> list[Port]:
+        """Return the ports of the nodes in whose middle the GPUs of a part begin or end."""
+        if place.spread:  # The rings of a spread stage already have only their share of the NICs.
             return []
 
         node_gpus = self._clusters[part.cluster].gpus_per_node

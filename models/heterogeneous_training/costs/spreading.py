@@ -1,11 +1,16 @@
 """Round-robin placement of a cluster's stages on its nodes, so that each stage uses many NICs.
 
+A pipeline stage normally takes consecutive GPUs, and so has the NICs of only a few nodes for its
+sends to another cluster. A *spread* stage has GPUs on as many nodes as possible instead.
+
 A *block* is the smallest set of a stage's GPUs that splits no TP, CP, EP or HSDP shard group. In a
 spread cluster of N nodes, the stages still take consecutive GPU numbers, but block k of these
-numbers lies on node k mod N.
+numbers lies on node k mod N. `Place.spread` is the number of GPUs in a block, or 0 if the stage is
+not spread. A spread stage lies in one cluster, so its `Place` has a single part.
 
-Spread stages share their nodes with other stages, whose rings run at the same time. Each GPU of
-such a ring has its share of the node's NICs.
+Spread stages share their nodes with other stages, whose gradient rings run at the same time. Each
+GPU of such a ring therefore gets only its own share of the node's NICs. Costs are in seconds per
+byte (s/B), as in `network`.
 """
 
 import math
@@ -26,31 +31,33 @@ from planner.models.heterogeneous_training.costs.network import (
 
 
 def spread_gpus(first: int, count: int, block: int, nodes: int, node_gpus: int) -> IntArray:
-    """Return where the `count` GPUs of a stage from number `first` lie, in the order of its ranks.
+    """Return the physical GPU of each rank of a spread stage, counted node by node.
 
-    The result counts the GPUs of the cluster node by node.
+    The stage has `count` GPU numbers from `first` on, in blocks of `block` GPUs. The cluster has
+    `nodes` nodes of `node_gpus` GPUs.
     """
-    first_block, blocks = first // block, count // block
-    position = np.arange(blocks)
+    first_block = first // block
+    blocks = count // block
+    position = np.arange(blocks)  # Of each block in the rank order of the stage.
 
-    # Each complete round over the nodes is ranked from node 0. Its replicas then have all their
-    # stages on one node, and send over NVLink.
+    # A round is one block on every node. Each complete round is rotated so that it starts on node
+    # 0. Its replicas then have all their stages on one node, and send over NVLink.
     round_start = position - position % nodes
     is_complete = round_start + nodes <= blocks
     rotated = round_start + (position - first_block) % nodes
-    number = first_block + np.where(is_complete, rotated, position)
+    block_number = first_block + np.where(is_complete, rotated, position)
 
-    slot, node = np.divmod(number, nodes)
-    starts = node * node_gpus + slot * block
-    return np.asarray((starts[:, None] + np.arange(block)).ravel())
+    slot_in_node, node = np.divmod(block_number, nodes)
+    block_starts = node * node_gpus + slot_in_node * block
+    return np.asarray((block_starts[:, None] + np.arange(block)).ravel())
 
 
-def most_on_a_node(count: int, block: int, nodes: int) -> int:
+def _most_gpus_on_a_node(count: int, block: int, nodes: int) -> int:
     """Return the most GPUs that a spread stage of `count` GPUs has on one node."""
     return block * math.ceil(count / block / nodes)
 
 
-def fewest_on_a_node(count: int, block: int, nodes: int) -> int:
+def _fewest_gpus_on_a_node(count: int, block: int, nodes: int) -> int:
     """Return the fewest GPUs that a spread stage of `count` GPUs has on one of its nodes."""
     return block * max(count // block // nodes, 1)
 
@@ -64,10 +71,12 @@ class SpreadNetwork(Network):
             return super().gpus(place, part)
 
         cluster, first, replicas = place.parts[0]
-        nodes, node_gpus = self._nodes[cluster], self._per_node[cluster]
-        stage = spread_gpus(first, replicas * place.tensor, place.spread, nodes, node_gpus)
-        skipped = part.first - first
-        return stage[skipped : skipped + part.replicas * place.tensor]
+        nodes = self._node_counts[cluster]
+        node_gpus = self._gpus_per_node[cluster]
+        stage_gpus = spread_gpus(first, replicas * place.tensor, place.spread, nodes, node_gpus)
+
+        offset = part.first - first
+        return stage_gpus[offset : offset + part.replicas * place.tensor]
 
     def rings(self, place: Place, sharing: Sharing = ALONE) -> tuple[Ring, ...]:
         """Return the ways to reduce the gradients of a stage; a spread stage has at most one."""
@@ -78,33 +87,41 @@ class SpreadNetwork(Network):
 
     def _spread_ring(self, place: Place) -> Ring | None:
         """Return the ring through the replicas of a spread stage; `None` without a fabric."""
-        cluster, _, size = place.parts[0]
-        # It is never faster than on consecutive GPUs, so the lower bounds hold for it too.
-        consecutive = self._flat_ring(place.tensor, (Part(cluster, 0, size),))
+        cluster, _, replicas = place.parts[0]
+        consecutive_ring = self._flat_ring(place.tensor, (Part(cluster, 0, replicas),))
         gpus = self.gpus(place, place.parts[0])
-        if self._in_node(cluster, int(gpus.min()), int(gpus.max()) + 1):
-            return consecutive
+        if self._in_one_domain(cluster, int(gpus.min()), int(gpus.max()) + 1):
+            return consecutive_ring
+
         hop = self.hop((cluster,))
-        if hop is None or consecutive is None:
+        if hop is None or consecutive_ring is None:
             return None
 
         # The node with the fewest members gives the ring the smallest share of its NICs.
-        members = fewest_on_a_node(len(gpus), place.spread, self._nodes[cluster]) // place.tensor
-        per_byte = self._per_node[cluster] / (members * hop.cards[0])
+        fewest_gpus = _fewest_gpus_on_a_node(len(gpus), place.spread, self._node_counts[cluster])
+        members = fewest_gpus // place.tensor
+        (nic_rate,) = hop.cards
+        per_byte = self._gpus_per_node[cluster] / (members * nic_rate)
         if hop.fabric in self._uplinks:
             per_byte = max(per_byte, self._spread_ring_uplinks(place, hop.fabric))
-        per_byte = max((1 - 1 / size) * per_byte, consecutive.per_byte)
-        return Ring((size - 1) * hop.latency, per_byte, hop.fabric)
+
+        # The ring is never priced below one on consecutive GPUs, so the lower bounds hold for it.
+        per_byte = max((1 - 1 / replicas) * per_byte, consecutive_ring.per_byte)
+        return Ring((replicas - 1) * hop.latency, per_byte, hop.fabric)
 
     def _spread_ring_uplinks(self, place: Place, fabric: str) -> float:
-        """Return the s/B that the uplinks take for the rings of such stages that fill a cluster."""
-        cluster, _, size = place.parts[0]
-        count = size * place.tensor
-        firsts = range(0, max(self._gpus[cluster] // count, 1) * count, count)
-        stages = [place._replace(parts=(Part(cluster, first, size),)) for first in firsts]
+        """Return the s/B that the uplinks take for the rings, if equal stages fill the cluster."""
+        cluster, _, replicas = place.parts[0]
+        stage_gpus = replicas * place.tensor
+        stage_count = max(self._gpu_counts[cluster] // stage_gpus, 1)
+        stages = [
+            place._replace(parts=(Part(cluster, index * stage_gpus, replicas),))
+            for index in range(stage_count)
+        ]
+
         # NCCL orders a ring by node, whatever the order of the ranks.
-        groups = np.sort([self._numbers(stage, stage.parts[0]) for stage in stages])
-        return self._uplinks[fabric].rings(groups.reshape(len(stages), size, place.tensor))
+        groups = np.sort([self._global_gpus(stage, stage.parts[0]) for stage in stages])
+        return self._uplinks[fabric].rings(groups.reshape(stage_count, replicas, place.tensor))
 
     def send(self, sender: Place, receiver: Place, crossings: int) -> Send | None:
         """Return the boundary between two stages, which may be spread over the same nodes."""
@@ -118,24 +135,35 @@ class SpreadNetwork(Network):
         if not place.spread:
             return super().sharing_replicas(place, cluster, fabric)
         replicas = sum(part.replicas for part in place.parts)
-        gpus = most_on_a_node(replicas * place.tensor, place.spread, self._nodes[cluster])
-        return self._sharing_gpus(gpus, cluster, fabric) / place.tensor
+        nodes = self._node_counts[cluster]
+        senders = _most_gpus_on_a_node(replicas * place.tensor, place.spread, nodes)
+        return self._nic_shares(senders, cluster, fabric) / place.tensor
 
-    def _sharing_gpus(self, senders: int, cluster: int, fabric: str) -> int:
-        """Return the divisor of a node's NIC rate: a GPU cannot use the NICs of idle neighbours."""
-        return max(senders, min(self.nics[cluster][fabric].count, self._per_node[cluster]))
+    def _nic_shares(self, senders: int, cluster: int, fabric: str) -> int:
+        """Return into how many shares the NIC rate of a node with `senders` sending GPUs is split.
+
+        There may be more shares than senders, since a GPU cannot use the NICs of idle neighbours.
+        """
+        return max(senders, min(self.nics[cluster][fabric].count, self._gpus_per_node[cluster]))
 
     def _send_within_spread(self, sender: Place, receiver: Place) -> Send | None:
-        """Return the boundary between two stages of one spread cluster."""
-        a, b, tensor = sender.parts[0], receiver.parts[0], sender.tensor
-        handling = self._handling[a.cluster] / tensor
-        inside = 1 / (self.inside[a.cluster] * tensor)
-        sources, _ = self.remote_replicas(sender, a, receiver, b)
-        if not sources.size:
-            return Send(inside, 0.0, handling, INSIDE)
-        if (hop := self.hop((a.cluster,))) is None:
+        """Return the boundary between two stages of one spread cluster; `None` without a fabric."""
+        cluster = sender.parts[0].cluster
+        tensor = sender.tensor
+        handling = self._handling[cluster] / tensor
+        inside_per_byte = 1 / (self.inside[cluster] * tensor)
+
+        remote_gpus, _ = self.remote_replicas(sender, sender.parts[0], receiver, receiver.parts[0])
+        if not remote_gpus.size:
+            return Send(inside_per_byte, 0.0, handling, INSIDE)
+
+        hop = self.hop((cluster,))
+        if hop is None:
             return None
 
-        senders = int(np.bincount(sources.ravel() // self._per_node[a.cluster]).max())
-        outside = self._sharing_gpus(senders, a.cluster, hop.fabric) / (tensor * hop.cards[0])
-        return Send(max(inside, outside), hop.latency, handling, hop.fabric)
+        # The node with the most GPUs that send through its NICs is the slowest.
+        senders_per_node = np.bincount(remote_gpus.ravel() // self._gpus_per_node[cluster])
+        shares = self._nic_shares(int(senders_per_node.max()), cluster, hop.fabric)
+        (nic_rate,) = hop.cards
+        nic_per_byte = shares / (tensor * nic_rate)
+        return Send(max(inside_per_byte, nic_per_byte), hop.latency, handling, hop.fabric)
