@@ -1,7 +1,15 @@
 """Expected error and likely range of a predicted iteration time.
 
-The constants of cost model 2 are fitted to measured runs. A plan gets the held-out error of its
-kind of run (dense, FSDP or MoE). Its range has a slow end for untuned jobs until a trial has run.
+The *expected error* is the mean relative error of such predictions. The *likely range* is an
+interval for the ratio of the real to the predicted time. Both rest on one of two sources:
+
+- The user's *trials*, which are measured runs, if one of them ran under the same conditions as the
+  plan. The error is then the scatter of their ratios.
+- Otherwise the *constants* (calibration) of the cost model, which are fitted to measured runs, and
+  state their held-out error for dense, FSDP and MoE runs. The constants that are *shipped* with the
+  planner come from tuned benchmarks, so with them the range is widened towards slower times.
+
+`accuracy_warnings` tells the user what makes the time of a plan less certain than usual.
 """
 
 import math
@@ -63,12 +71,12 @@ KINDS = {"dense": "dense_error", "fsdp": "fsdp_error", "moe": "moe_error"}
 """The field of a calibration with the expected error of each kind of run."""
 
 POOR_FIT = 0.25
-"""Expected error above which a user's own constants are reported."""
+"""Expected error above which a warning names the user's own constants; a tuning value."""
 UNFITTED_ERROR = 0.25
 """Expected error with a fine-tuning option to which no shipped constant is fitted: about that of a
 GPU without runs. Stored results depend on it."""
 HOST_ERROR = 0.6
-"""Expected error of the part of a step that waits for PCIe or the host's CPUs."""
+"""Expected error of the part of a step that waits for PCIe or the host's CPUs; a tuning value."""
 ROUTING_SLOWDOWN = 1.25
 """Time with real over time with balanced routing, where that costs 20 % of the throughput."""
 
@@ -88,17 +96,92 @@ def kind_of(model: Transformer, plan: PipelinePlan) -> str:
 
 
 def _gpus(iteration: Iteration) -> int:
+    """Return the number of GPUs that a plan uses."""
     return sum(layout.stage_gpus for layout in iteration.layouts)
 
 
 def _used_clusters(iteration: Iteration) -> list[int]:
+    """Return the indices of the clusters that a plan uses."""
     return sorted(clusters_of(iteration.places))
+
+
+def _clusters_with_shipped_constants(iteration: Iteration) -> list[int]:
+    """Return the clusters of a plan that the user has not calibrated."""
+    constants = iteration.view.constants
+    return [index for index in _used_clusters(iteration) if constants[index].name == SHIPPED]
+
+
+def conditions_of(iteration: Iteration) -> str:
+    """Return a digest of the precision, hardware and use of context parallelism of a plan.
+
+    Trials store it as `MeasuredOn.conditions`, and narrow the range of plans with the same digest.
+    """
+    view = iteration.view
+    used = _used_clusters(iteration)
+    conditions = {system_of(view, index) for index in used}
+
+    # The network matters only to a plan that leaves an NVLink domain.
+    for index in used:
+        if len(used) > 1 or _gpus(iteration) > view.network.width[index]:
+            cluster = view.clusters[index]
+            for nic in cluster.nics:
+                conditions.add(f"{nic.protocol} {nic.count * nic.bandwidth:.3g}")
+            for switches in cluster.switches.values():
+                conditions |= {f"{switch.tier} {switch.uplinks:.3g}" for switch in switches}
+
+    if iteration.plan.context > 1:
+        conditions.add("context parallelism")
+    return f"{view.training.precision}-{digest(sorted(conditions))[:8]}"
+
+
+def _has_similar_trial(iteration: Iteration) -> bool:
+    """Return whether the plan itself has run, or another plan under the same conditions."""
+    if iteration.is_measured:
+        return True
+    trial_conditions = iteration.scaling.conditions
+    return bool(trial_conditions) and conditions_of(iteration) in trial_conditions
+
+
+def expected_error(iteration: Iteration) -> float | None:
+    """Return the mean relative error that is expected of the predicted time of a plan.
+
+    It is `None` if there is no similar trial, and the constants of a cluster state no error.
+    """
+    if not _has_similar_trial(iteration):
+        return _error_of_constants(iteration)
+
+    if iteration.is_measured:
+        typical_ratio = iteration.ratio
+        min_error = MEASURED_ERROR
+    else:
+        typical_ratio = iteration.scaling.median
+        min_error = SCALED_ERROR
+
+    # `evidence` has the trials on which the time rests, each with its measured over predicted time.
+    scatter = fmean(abs(math.log(trial.ratio / typical_ratio)) for trial in iteration.evidence)
+    return max(scatter, min_error)
+
+
+def _error_of_constants(iteration: Iteration) -> float | None:
+    """Return the largest error that the constants of a plan's clusters state for its kind."""
+    view = iteration.view
+    kind = kind_of(view.transformer, iteration.plan)
+    if kind == "dense" and iteration.layouts[0].follows_torchtitan:
+        kind = "fsdp"  # TorchTitan uses FSDP under every `sharding`.
+    errors = [getattr(view.constants[index], KINDS[kind]) for index in _used_clusters(iteration)]
+
+    # The shipped errors do not cover waiting for the host, or options that no fitted run had.
+    host_share = _host_share(iteration) if view.training.uses_trainer else 0.0
+    is_outside_fit = host_share or _unfitted_options(view)
+    if is_outside_fit and _clusters_with_shipped_constants(iteration):
+        errors.append(host_share * HOST_ERROR + (1 - host_share) * UNFITTED_ERROR)
+    return None if None in errors else float(max(errors))
 
 
 def _unfitted_options(view: View) -> list[str]:
     """Return the fine-tuning options of a job that no run behind the shipped constants had."""
     job = view.training
-    present = {
+    options = {
         "`offload: optimizer`, which depends on the host's CPUs and PCIe": job.offload != "none",
         "`offload_weights`, which depends on PCIe": job.offload_weights,
         "`int8` weights, which are priced as if dequantised": job.frozen_precision == "int8",
@@ -107,130 +190,84 @@ def _unfitted_options(view: View) -> list[str]:
         "`optimizer: muon`": job.optimizer == "muon",
         f"adapters with `framework: {job.framework}`": job.adapter and not job.uses_trainer,
     }
-    return [name for name, is_present in present.items() if is_present]
+    return [name for name, is_used in options.items() if is_used]
 
 
 def _host_share(iteration: Iteration) -> float:
-    """Return the share of a step of Trainer that waits for PCIe or an offloaded optimizer."""
-    view, stage = iteration.view, iteration.stages[0]
-    seconds = (
-        stage.update if view.training.offload != "none" or view.training.offload_weights else 0.0
-    )
-    if any(view.clusters[index].gpu.link == "pcie" for index in _used_clusters(iteration)):
-        seconds += iteration.batches * stage.collectives + stage.sync
-    return seconds / (iteration.batches * stage.work + stage.sync + stage.update)
+    """Return the share of a step that waits for PCIe or an offloaded optimizer.
 
-
-def conditions_of(iteration: Iteration) -> str:
-    """Return `MeasuredOn.conditions` for a plan."""
-    view, used = iteration.view, _used_clusters(iteration)
-    parts = {system_of(view, index) for index in used}
-    for index in used:
-        if len(used) > 1 or _gpus(iteration) > view.network.width[index]:
-            parts |= {
-                f"{x.protocol} {x.count * x.bandwidth:.3g}" for x in view.clusters[index].nics
-            }
-            for switches in view.clusters[index].switches.values():
-                parts |= {f"{x.tier} {x.uplinks:.3g}" for x in switches}
-    if iteration.plan.context > 1:
-        parts.add("context parallelism")
-    return f"{view.training.precision}-{digest(sorted(parts))[:8]}"
-
-
-def _has_similar_trial(iteration: Iteration) -> bool:
-    known = iteration.scaling.conditions
-    return iteration.is_measured or (bool(known) and conditions_of(iteration) in known)
-
-
-def expected_error(iteration: Iteration) -> float | None:
-    """Return the mean relative error of the time of such plans, of the least certain cluster.
-
-    It is `None` if the constants of a cluster come without one.
+    This is for Hugging Face's Trainer, whose plans have a single stage.
     """
-    if _has_similar_trial(iteration):
-        centre = iteration.ratio if iteration.is_measured else iteration.scaling.median
-        scatter = fmean(abs(math.log(run.ratio / centre)) for run in iteration.evidence)
-        return max(scatter, MEASURED_ERROR if iteration.is_measured else SCALED_ERROR)
-    return _error_of_constants(iteration)
+    view = iteration.view
+    stage = iteration.stages[0]
 
+    host_seconds = 0.0
+    if view.training.offload != "none" or view.training.offload_weights:
+        host_seconds = stage.update
+    if any(view.clusters[index].gpu.link == "pcie" for index in _used_clusters(iteration)):
+        host_seconds += iteration.batches * stage.collectives + stage.sync
 
-def _error_of_constants(iteration: Iteration) -> float | None:
-    kind = kind_of(iteration.view.transformer, iteration.plan)
-    field = KINDS["fsdp" if kind == "dense" and iteration.layouts[0].follows_torchtitan else kind]
-    constants = [iteration.view.constants[cluster] for cluster in _used_clusters(iteration)]
-    errors = [getattr(each, field) for each in constants]
-    on_host = _host_share(iteration) if iteration.view.training.uses_trainer else 0.0
-    if (on_host or _unfitted_options(iteration.view)) and any(x.name == SHIPPED for x in constants):
-        errors.append(on_host * HOST_ERROR + (1 - on_host) * UNFITTED_ERROR)
-    return None if None in errors else float(max(errors))
+    step_seconds = iteration.batches * stage.work + stage.sync + stage.update
+    return host_seconds / step_seconds
 
 
 def time_range(iteration: Iteration) -> TimeRange | None:
-    """Return the likely range of the real time; `None` if the expected error is unknown."""
-    if (error := expected_error(iteration)) is None:
+    """Return the likely range of real over predicted time; `None` if the error is unknown."""
+    error = expected_error(iteration)
+    if error is None:
         return None
-    if _has_similar_trial(iteration) or not _with_shipped_constants(iteration):
+
+    if _has_similar_trial(iteration) or not _clusters_with_shipped_constants(iteration):
         likely = TimeRange.of(error)
     else:
         likely = _untried_range(iteration, error)
+
+    # No run is faster than the line rate of its network allows.
     likely = likely.at_least(line_rate_seconds(iteration) / iteration.time)
+
+    # The predicted time has been multiplied by `iteration.ratio`, from the trials. The range must
+    # hold every run of a measured plan, and the unscaled prediction if that ratio is doubtful.
     if iteration.is_measured:
-        likely = likely.including(*(run.ratio / iteration.ratio for run in iteration.evidence))
+        likely = likely.including(*(trial.ratio / iteration.ratio for trial in iteration.evidence))
     elif _rests_on_an_outlier(iteration):
         likely = likely.including(1 / iteration.ratio)
-    if iteration.view.transformer.moe_layers and any(
-        not run.real_routing for run in iteration.evidence
-    ):
+
+    has_evenly_routed_trial = any(not trial.real_routing for trial in iteration.evidence)
+    if iteration.view.transformer.moe_layers and has_evenly_routed_trial:
         likely = likely.including(ROUTING_SLOWDOWN)
     return likely
 
 
 def _untried_range(iteration: Iteration, error: float) -> TimeRange:
+    """Return the range of a prediction from the shipped constants, without a similar trial."""
     return TimeRange.untried(error, on_slow_hardware=any(_slow_hardware(iteration)))
 
 
 def _rests_on_an_outlier(iteration: Iteration) -> bool:
-    """Return whether a time is scaled by one other kind of layout, which ran outside its range.
+    """Return whether a time is scaled by trials of one other strategy that ran outside the range.
 
     The cause, such as a slow link under tensor parallelism, may not affect this plan at all.
     """
-    view = iteration.view
-    kinds = {Kind.of(view.given, Degrees.of(run.plan)) for run in iteration.evidence}
-    if len(kinds) != 1 or Kind.of(view.given, Degrees.of(iteration.plan)) in kinds:
+    given = iteration.view.given
+    tried_kinds = {Kind.of(given, Degrees.of(trial.plan)) for trial in iteration.evidence}
+    if len(tried_kinds) != 1 or Kind.of(given, Degrees.of(iteration.plan)) in tried_kinds:
         return False
-    usual = _untried_range(iteration, _error_of_constants(iteration) or 0.0)
-    return not usual.low <= iteration.ratio <= usual.high
 
-
-def _causes_of_larger_errors(iteration: Iteration) -> Iterator[str]:
-    """Yield the conditions of a plan under which predictions miss by more than usual."""
-    yield from _poor_fit(iteration)
-    if _with_shipped_constants(iteration) and not _has_similar_trial(iteration):
-        yield from _unfitted_options(iteration.view)
-        yield from _slow_hardware(iteration)
+    usual_range = _untried_range(iteration, _error_of_constants(iteration) or 0.0)
+    return not usual_range.low <= iteration.ratio <= usual_range.high
 
 
 def _slow_hardware(iteration: Iteration) -> list[str]:
+    """Return phrases for the GPUs and links of a plan on which published runs were slowest."""
     gpus = [iteration.view.clusters[index].gpu for index in _used_clusters(iteration)]
-    named = [(gpu.name, gpu.link) for gpu in gpus]
-    return slow_hardware(named, _gpus(iteration), uses_tcp=_uses_tcp(iteration))
-
-
-def _poor_fit(iteration: Iteration) -> Iterator[str]:
-    view, error = iteration.view, _error_of_constants(iteration) or 0.0
-    if error > POOR_FIT and any(
-        view.constants[x].name != SHIPPED for x in _used_clusters(iteration)
-    ):
-        yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
-
-
-def _with_shipped_constants(iteration: Iteration) -> list[int]:
-    return [x for x in _used_clusters(iteration) if iteration.view.constants[x].name == SHIPPED]
+    names_and_links = [(gpu.name, gpu.link) for gpu in gpus]
+    return slow_hardware(names_and_links, _gpus(iteration), uses_tcp=_uses_tcp(iteration))
 
 
 def _uses_tcp(iteration: Iteration) -> bool:
-    """Return whether sockets carry more than the pipeline's sends between clusters."""
-    network, transports = iteration.view.network, iteration.transports
+    """Return whether TCP carries traffic within a cluster, or gradients between clusters."""
+    network = iteration.view.network
+    transports = iteration.transports
     for cluster in _used_clusters(iteration):
         hop = network.hop((cluster,))
         is_tcp = hop is not None and network.nics[cluster][hop.fabric].protocol == "tcp"
@@ -240,34 +277,35 @@ def _uses_tcp(iteration: Iteration) -> bool:
 
 
 def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
-    """Yield what makes the time of a plan under cost model 2 less certain."""
+    """Yield a warning for each thing that makes the predicted time of a plan less certain."""
     view = iteration.view
-    with_shipped_constants = _with_shipped_constants(iteration)
-    if cases := ", and with ".join(_causes_of_larger_errors(iteration)):
-        yield PlanWarning(
-            code="outside-validated-range",
-            field=f"clusters[{with_shipped_constants[0]}].calibration"
-            if with_shipped_constants
-            else "model",
-            message=f"The time is less certain with {cases}.",
-        )
-    notes = {
-        note: cluster
-        for cluster in with_shipped_constants
-        for note in validation_notes(view.clusters[cluster].gpu)
-    }
-    for note, cluster in notes.items():
+    uncalibrated = _clusters_with_shipped_constants(iteration)
+
+    if causes := ", and with ".join(_causes_of_larger_errors(iteration)):
+        field = f"clusters[{uncalibrated[0]}].calibration" if uncalibrated else "model"
+        message = f"The time is less certain with {causes}."
+        yield PlanWarning(code="outside-validated-range", field=field, message=message)
+
+    # Clusters with the same GPU have the same notes, and each note is given once.
+    cluster_of_note = {}
+    for cluster in uncalibrated:
+        for note in validation_notes(view.clusters[cluster].gpu):
+            cluster_of_note[note] = cluster
+    for note, cluster in cluster_of_note.items():
         field = f"clusters[{cluster}].calibration"
         yield PlanWarning(code="gpu-partly-validated", field=field, message=note)
+
     for cluster in _used_clusters(iteration):
-        if lacks_bf16(name := view.clusters[cluster].gpu.name):
+        gpu_name = view.clusters[cluster].gpu.name
+        if lacks_bf16(gpu_name):
             yield PlanWarning(
                 code="gpu-lacks-bf16",
                 field=f"clusters[{cluster}].gpu",
-                message=f"`{name}` has no bf16 tensor cores{_fp16_advice(iteration)}.",
+                message=f"`{gpu_name}` has no bf16 tensor cores{_fp16_advice(iteration)}.",
             )
             break
-    if any(_shares_nics(iteration, cluster) for cluster in with_shipped_constants):
+
+    if any(_pipelines_share_nics(iteration, cluster) for cluster in uncalibrated):
         yield PlanWarning(
             code="pipelines-share-nics",
             field="search.tensor",
@@ -275,30 +313,48 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
             "NICs of a node. In 9 of 22 such published runs (vTrain), it took 10 to 65 % longer. "
             "Where a TP group filled the node, the prediction was within 7 %.",
         )
+
     if view.transformer.moe_layers:
-        yield from routing_warnings(iteration, is_calibrated=not with_shipped_constants)
+        yield from routing_warnings(iteration, is_calibrated=not uncalibrated)
+
+
+def _causes_of_larger_errors(iteration: Iteration) -> Iterator[str]:
+    """Yield the conditions of a plan under which predictions miss by more than usual."""
+    view = iteration.view
+    error = _error_of_constants(iteration) or 0.0
+    has_own_constants = any(
+        view.constants[index].name != SHIPPED for index in _used_clusters(iteration)
+    )
+    if error > POOR_FIT and has_own_constants:
+        yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
+
+    if _clusters_with_shipped_constants(iteration) and not _has_similar_trial(iteration):
+        yield from _unfitted_options(view)
+        yield from _slow_hardware(iteration)
 
 
 def _fp16_advice(iteration: Iteration) -> str:
     """Return the rest of the warning on a GPU without bf16."""
-    advice = ", so edit the launch file to train the whole job in fp16"
     if trains_in_fp16(iteration.view, iteration):
         advice = ", so the launch file trains in fp16, in which some models (Gemma 3) overflow"
+    else:
+        advice = ", so edit the launch file to train the whole job in fp16"
+
     if iteration.view.training.flash_attention:
         advice += ". It cannot run FlashAttention 2 either, on which time and memory rest"
     return advice
 
 
-def _shares_nics(iteration: Iteration, cluster: int) -> bool:
-    """Return whether several tensor groups send between stages over fewer NICs than GPUs."""
-    view = iteration.view
-    width = view.clusters[cluster].gpus_per_node
-    crosses_nodes = any(boundary.fabric != INSIDE for boundary in iteration.boundaries)
-    has_neighbours = any(
-        1 < layout.tensor < width and layout.replicas > 1 for layout in iteration.layouts
+def _pipelines_share_nics(iteration: Iteration, index: int) -> bool:
+    """Return whether several TP groups of a node send between stages over fewer NICs than GPUs."""
+    cluster = iteration.view.clusters[index]
+    if cluster.gpu.package:  # Such runs on MI250X, whose dies share a NIC, were predicted well.
+        return False
+
+    sends_use_nics = any(boundary.fabric != INSIDE for boundary in iteration.boundaries)
+    groups_share_node = any(
+        1 < layout.tensor < cluster.gpus_per_node and layout.replicas > 1
+        for layout in iteration.layouts
     )
-    nics = max((nic.count for nic in view.clusters[cluster].nics), default=0)
-    # Such runs on MI250X, whose dies share a NIC, were predicted well.
-    return (
-        crosses_nodes and has_neighbours and nics < width and not view.clusters[cluster].gpu.package
-    )
+    nics = max((nic.count for nic in cluster.nics), default=0)
+    return sends_use_nics and groups_share_node and nics < cluster.gpus_per_node

@@ -1,4 +1,9 @@
-"""How much routing imbalance the memory of a mixture-of-experts plan tolerates."""
+"""How much routing imbalance the memory of a mixture-of-experts plan tolerates.
+
+The *load* of a GPU is the number of tokens routed to its experts, as a multiple of the mean. Time
+and memory are predicted for even routing, at a load of 1. Memory grows nearly linearly with the
+load, so one further evaluation at a higher load gives the load at which a stage runs out of memory.
+"""
 
 import math
 from collections.abc import Iterator
@@ -10,6 +15,7 @@ from planner.models.heterogeneous_training.input.fields import Limits
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 USUAL_LOAD = EXPERT_LOADS[0]
+"""The load for which a search leaves memory by default, if it can."""
 
 
 def tolerated_imbalance(iteration: Iteration) -> float:
@@ -18,40 +24,51 @@ def tolerated_imbalance(iteration: Iteration) -> float:
     The GPU has that load in all its layers at once. The result is infinite if even the worst
     routing fits.
     """
-    view, plan, model = iteration.view, iteration.plan, iteration.view.transformer
-    worst = float(worst_expert_load(plan.expert, model.experts or 1, model.experts_per_token or 1))
-    if worst <= 1:
+    view = iteration.view
+    plan = iteration.plan
+    model = view.transformer
+    worst_load = float(
+        worst_expert_load(plan.expert, model.experts or 1, model.experts_per_token or 1)
+    )
+    if worst_load <= 1:
         return math.inf
 
-    # Memory is nearly linear in the load. The secant is exact at the load that the plan must bear.
-    planned = view.training.effective_expert_load
-    load = min(planned if planned > 1 else USUAL_LOAD, worst)
-    training = view.training.model_copy(update={"expert_load": load})
-    # A lower `memory_share` is headroom that the user has set aside for this.
-    share = max(view.given.limits.memory_share, Limits().memory_share)
-    limits = view.given.limits.model_copy(update={"memory_share": share})
-    loaded = Iteration(view.with_fields(training=training, limits=limits), plan, simulate=False)
+    # Probe at the load that the plan must bear, so that the linear estimate is exact there.
+    planned_load = view.training.effective_expert_load
+    probe_load = min(planned_load if planned_load > 1 else USUAL_LOAD, worst_load)
+    training = view.training.model_copy(update={"expert_load": probe_load})
 
+    # A `memory_share` below the default is headroom that the user has set aside for imbalance.
+    memory_share = max(view.given.limits.memory_share, Limits().memory_share)
+    limits = view.given.limits.model_copy(update={"memory_share": memory_share})
+    probe = Iteration(view.with_fields(training=training, limits=limits), plan, simulate=False)
+
+    # A stage needs `memory` bytes at a load of 1, and `headroom` more at the probed load.
     tolerated = math.inf
-    for stage in loaded.stages:
+    for stage in probe.stages:
         if stage.headroom > 0:
-            free = stage.whole_limit - stage.memory
-            tolerated = min(tolerated, 1 + (load - 1) * free / stage.headroom)
-    return tolerated if tolerated < worst else math.inf
+            spare_bytes = stage.whole_limit - stage.memory
+            tolerated = min(tolerated, 1 + (probe_load - 1) * spare_bytes / stage.headroom)
+    return tolerated if tolerated < worst_load else math.inf
 
 
 def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[PlanWarning]:
-    """Yield what uneven routing does to the time, and which load the memory tolerates."""
+    """Yield warnings on what uneven routing does to the memory and the time of a plan.
+
+    `is_calibrated` says that the cost constants are the user's own, in which case the general
+    warning on even routing is left out.
+    """
     tolerated = tolerated_imbalance(iteration)
-    is_tight = iteration.view.training.chooses_expert_load and 1 <= tolerated < USUAL_LOAD
-    if is_tight:
+    lacks_headroom = iteration.view.training.chooses_expert_load and 1 <= tolerated < USUAL_LOAD
+    if lacks_headroom:
         recomputes_all = all(stage.recompute == "full" for stage in iteration.plan.stages)
-        more = "GPUs" if recomputes_all else "GPUs or recomputation"
+        remedy = "GPUs" if recomputes_all else "GPUs or recomputation"
         message = (
-            f"{_memory_words(tolerated)} Real routing often reaches {USUAL_LOAD:g}. Add {more}, "
-            "or state the load that you expect."
+            f"{_tolerance_sentence(tolerated)} Real routing often reaches {USUAL_LOAD:g}. "
+            f"Add {remedy}, or state the load that you expect."
         )
         yield PlanWarning(code="expert-headroom-low", field="job.expert_load", message=message)
+
     if is_calibrated:
         return
 
@@ -62,14 +79,15 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
     fits = all(stage.memory <= stage.memory_limit for stage in iteration.stages)
     if fits and math.isinf(tolerated):
         message += " The memory suffices for any routing."
-    elif fits and tolerated >= 1 and not is_tight:
+    elif fits and tolerated >= 1 and not lacks_headroom:
         message += (
-            f" {_memory_words(tolerated)} Routing is least even in the first few hundred steps; "
-            "for more headroom, raise `training.expert_load`."
+            f" {_tolerance_sentence(tolerated)} Routing is least even in the first few hundred "
+            "steps; for more headroom, raise `training.expert_load`."
         )
     yield PlanWarning(code="even-routing-assumed", field="training.expert_load", message=message)
 
 
-def _memory_words(tolerated: float) -> str:
+def _tolerance_sentence(tolerated: float) -> str:
+    """Return a sentence with the tolerated load, rounded down so as not to overstate it."""
     load = math.floor(100 * tolerated) / 100
     return f"The memory suffices until a GPU gets {load:.2f} times the mean load in all its layers."

@@ -1,4 +1,16 @@
-"""A lower bound on the iteration time: the bytes on the busiest NICs or trunk at the line rate."""
+"""A lower bound on the iteration time: the bytes on the busiest network link, at the line rate.
+
+However well a job overlaps communication with computation, an iteration takes at least as long as
+its traffic between nodes. The plan is priced again on an *ideal* network, whose NICs lose nothing
+to protocols, and latencies are ignored. The bound is the largest of three times:
+
+1. the pipeline sends across any one boundary between stages;
+2. the collectives of any one stage;
+3. the gradient rings of all stages that share the NICs of a node.
+
+The bound limits the fast end of the likely range of a predicted time. Below, a *domain* is a set of
+GPUs that NVLink joins, and `INSIDE` marks traffic that stays in one.
+"""
 
 from collections.abc import Iterator
 from statistics import fmean
@@ -11,17 +23,16 @@ from planner.models.heterogeneous_training.view import View
 
 
 def line_rate_seconds(iteration: Iteration) -> float:
-    """Return the time of the slowest stage boundary or stage's collectives, without latencies."""
-    is_local = all(x.fabric == INSIDE for x in iteration.boundaries) and all(
-        stage.ring and stage.ring.fabric == INSIDE for stage in iteration.stages
-    )
-    if is_local:
+    """Return the lower bound in seconds; 0 if no send and no gradient ring leaves a domain."""
+    sends_are_local = all(boundary.fabric == INSIDE for boundary in iteration.boundaries)
+    rings_are_local = all(stage.ring and stage.ring.fabric == INSIDE for stage in iteration.stages)
+    if sends_are_local and rings_are_local:
         return 0.0
 
     ideal = Iteration(_at_line_rate(iteration.view), iteration.plan, simulate=False)
     stages = range(len(ideal.stages))
-    sends = (_send_seconds(ideal, index) for index in stages)
-    collectives = (_collective_seconds(ideal, index) for index in stages)
+    sends = [_send_seconds(ideal, stage) for stage in stages]
+    collectives = [_collective_seconds(ideal, stage) for stage in stages]
     return max(*sends, *collectives, *_shared_node_seconds(ideal))
 
 
@@ -34,65 +45,79 @@ def _at_line_rate(view: View) -> View:
     return view.uncorrected.with_fields(clusters=tuple(clusters))
 
 
-def _send_seconds(ideal: Iteration, index: int) -> float:
-    """Return the time for which the sends of all chunks of a stage occupy its boundary."""
-    boundaries = ideal.boundaries[index :: len(ideal.stages)]
-    return ideal.batches * sum(x.busy for x in boundaries if x.fabric != INSIDE)
+def _send_seconds(ideal: Iteration, stage: int) -> float:
+    """Return the time for which the sends of a stage occupy the network in an iteration."""
+    # With interleaving a stage runs every p-th chunk of the model, and sends after each.
+    boundaries = ideal.boundaries[stage :: len(ideal.stages)]
+    per_micro_batch = sum(boundary.busy for boundary in boundaries if boundary.fabric != INSIDE)
+    return ideal.batches * per_micro_batch
 
 
-def _groups(ideal: Iteration, index: int) -> dict[str, Sent]:
-    """Return what a GPU of a stage sends in each of its groups."""
-    cluster = ideal.view.clusters[ideal.places[index].parts[0].cluster]
-    return gpu_traffic(ideal, index, cluster.gpus_per_domain).groups
+def _collective_seconds(ideal: Iteration, stage: int) -> float:
+    """Return the time of all collectives of a stage, except those of tensor parallelism."""
+    traffic = _group_traffic(ideal, stage)
+    # Once the other stages on its nodes have finished, a stage has their NICs to itself.
+    sharing = Sharing(trunks=ideal.sharing[stage].trunks)
+    state_time = _model_state_seconds(ideal, stage, traffic, sharing)
+    return state_time + _activation_seconds(ideal, stage, traffic)
 
 
 def _shared_node_seconds(ideal: Iteration) -> Iterator[float]:
-    """Yield the time of all rings through each node that several stages share."""
+    """Yield for each node that several stages share the time of all their rings together."""
     for stages in ideal.view.shared_rings.shared_ports(ideal.places).values():
-        # Each stage is timed at an equal share of the NICs, so all together need the mean.
-        yield fmean(_state_seconds(ideal, x, _groups(ideal, x), ideal.sharing[x]) for x in stages)
+        # Each of the n stages is timed at 1 / n of the rate, so their mean time is the time that
+        # the bytes of all of them take at the full rate.
+        yield fmean(
+            _model_state_seconds(ideal, stage, _group_traffic(ideal, stage), ideal.sharing[stage])
+            for stage in stages
+        )
 
 
-def _state_seconds(
-    ideal: Iteration, index: int, groups: dict[str, Sent], sharing: Sharing
+def _group_traffic(ideal: Iteration, stage: int) -> dict[str, Sent]:
+    """Return what a GPU of a stage sends per iteration, by the name of its process group."""
+    cluster = ideal.view.clusters[ideal.places[stage].parts[0].cluster]
+    return gpu_traffic(ideal, stage, cluster.gpus_per_domain).groups
+
+
+def _model_state_seconds(
+    ideal: Iteration, stage: int, traffic: dict[str, Sent], sharing: Sharing
 ) -> float:
-    """Return the time of the rings that carry weights and gradients between nodes."""
-    rings = ideal.view.prices.rings(ideal.layouts[index], ideal.places[index], sharing)
+    """Return the time of the rings that carry a stage's weights and gradients between nodes."""
+    rings = ideal.view.prices.rings(ideal.layouts[stage], ideal.places[stage], sharing)
     assert rings is not None
-    ring_of = {
+    ring_of_group = {
         "data": rings.shard,
         "shards": rings.shard,
         "expert_gradients": rings.expert_shard,
         "replicas": rings.copies,
     }
+
     seconds = 0.0
-    for name, ring in ring_of.items():
-        if name in groups and ring.uses_nics:
-            # A ring is priced by its whole buffer, of which a member sends all shards but one.
-            sent = groups[name]
+    for group, ring in ring_of_group.items():
+        if group in traffic and ring.uses_nics:
+            # `per_byte` refers to the whole buffer, of which each of n members sends (n - 1) / n.
+            sent = traffic[group]
             seconds += ring.per_byte * sent.size * sent.members / max(sent.members - 1, 1)
     return seconds
 
 
-def _token_seconds(ideal: Iteration, index: int, groups: dict[str, Sent]) -> float:
-    """Return the time of the context rings and of the all-to-all on the NICs of a domain."""
-    first = ideal.places[index].parts[0].cluster
-    if (hop := ideal.view.network.hop((first,))) is None:
+def _activation_seconds(ideal: Iteration, stage: int, traffic: dict[str, Sent]) -> float:
+    """Return the time of the experts' all-to-all and the context rings on the NICs of a domain."""
+    cluster_index = ideal.places[stage].parts[0].cluster
+    hop = ideal.view.network.hop((cluster_index,))
+    if hop is None:
         return 0.0
 
-    cluster = ideal.view.clusters[first]
-    domain = cluster.gpus_per_domain
-    leaving = domain * groups["experts"].size
-    context = groups["context"]
-    if context.members * context.stride > domain:
+    cluster = ideal.view.clusters[cluster_index]
+    domain_gpus = cluster.gpus_per_domain
+    outgoing_bytes = domain_gpus * traffic["experts"].size
+
+    context = traffic["context"]
+    if context.members * context.stride > domain_gpus:
         # A ring leaves a domain once, however many of its members are there.
-        leaving += min(context.stride, domain) * context.size
-    return leaving / (hop.cards[0] * domain / cluster.gpus_per_node)
+        rings_per_domain = min(context.stride, domain_gpus)
+        outgoing_bytes += rings_per_domain * context.size
 
-
-def _collective_seconds(ideal: Iteration, index: int) -> float:
-    """Return the time of all collectives of a stage, but those of its tensor groups."""
-    groups = _groups(ideal, index)
-    # Once the other stages on its nodes have finished, a stage has their NICs to itself.
-    sharing = Sharing(trunks=ideal.sharing[index].trunks)
-    return _state_seconds(ideal, index, groups, sharing) + _token_seconds(ideal, index, groups)
+    (node_rate,) = hop.cards
+    domain_rate = node_rate * domain_gpus / cluster.gpus_per_node
+    return outgoing_bytes / domain_rate

@@ -1,4 +1,10 @@
-"""The metrics of a `model` that depend on its cost model: parameters, MFU and memory by its use."""
+"""Metrics of training a transformer `model`: parameter counts, MFU and the breakdown of memory.
+
+Model FLOP utilisation (MFU) is the FLOP/s that the model needs, without recomputation, divided by
+the peak FLOP/s of the GPUs in use. By convention it also counts the attention scores that the
+causal mask hides. Cost model 1 reports MFU alone; cost model 2 (`prices_layouts`) reports all of
+the metrics here.
+"""
 
 from planner.models.base.evaluation import Metric
 from planner.models.costs.adapters import trainable_parameters
@@ -18,6 +24,7 @@ def model_metrics(view: View) -> dict[str, Metric]:
     """Return the metrics that do not depend on a plan."""
     if not view.costs.prices_layouts:
         return {}
+
     model = view.transformer
     return {
         "parameters": model.parameters,
@@ -38,29 +45,34 @@ def plan_metrics(iteration: Iteration, samples_per_second: float, peak: float) -
 def _layout_metrics(
     iteration: Iteration, samples_per_second: float, peak: float
 ) -> dict[str, Metric]:
-    view, plan = iteration.view, iteration.plan
+    """Return the metrics of a plan under cost model 2."""
+    view = iteration.view
+    plan = iteration.plan
     gpus = sum(layout.stage_gpus for layout in iteration.layouts)
-    reserved = max(
-        float(reserved_bytes(stage.memory, view.constants[part.cluster]))
-        for stage, place in zip(iteration.stages, iteration.places, strict=True)
-        for part in place.parts
-    )
     tokens_per_second = samples_per_second * view.sample_tokens
-    executed = tokens_per_second * _token_flop(view, causal=True)
-    return {
+    model_flop_rate = tokens_per_second * _flop_per_token(view, causal=False)
+    executed_flop_rate = tokens_per_second * _flop_per_token(view, causal=True)
+
+    metrics: dict[str, Metric] = {
         "context": plan.context,
         "expert": plan.expert,
         "expert_tensor": plan.expert_tensor,
         "sharding": plan.effective_sharding,
-        "mfu": float(tokens_per_second * _token_flop(view, causal=False) / peak),
-        "flops_per_gpu": float(executed / gpus),
+        "mfu": float(model_flop_rate / peak),
+        "flops_per_gpu": float(executed_flop_rate / gpus),
         "expected_error": expected_error(iteration),
-        **(likely.metrics() if (likely := time_range(iteration)) else {}),
-        "reserved_memory": reserved,
-        "idle_gpus": max(view.gpus - gpus, 0),
-        **_memory_metrics(iteration),
-        **model_metrics(view),
     }
+    if likely_range := time_range(iteration):
+        metrics.update(likely_range.metrics())
+
+    # PyTorch's allocator reserves more memory than it hands out.
+    metrics["reserved_memory"] = max(
+        float(reserved_bytes(stage.memory, view.constants[part.cluster]))
+        for stage, place in zip(iteration.stages, iteration.places, strict=True)
+        for part in place.parts
+    )
+    metrics["idle_gpus"] = max(view.gpus - gpus, 0)
+    return metrics | _memory_metrics(iteration) | model_metrics(view)
 
 
 def _memory_metrics(iteration: Iteration) -> dict[str, Metric]:
@@ -69,25 +81,33 @@ def _memory_metrics(iteration: Iteration) -> dict[str, Metric]:
     fullest = max(iteration.stages, key=lambda stage: stage.memory)
     assert fullest.breakdown is not None
     sizes = {f"memory_{name}": size for name, size in fullest.breakdown._asdict().items()}
+
     if view.training.offload != "none" or view.training.offload_weights:
-        parts = iteration.places[0].parts
-        gpus = max(min(x.replicas, view.clusters[x.cluster].gpus_per_node) for x in parts)
+        gpus_on_node = max(
+            min(part.replicas, view.clusters[part.cluster].gpus_per_node)
+            for part in iteration.places[0].parts
+        )
         trained = trainable_parameters(view.transformer, view.training)
         routed = view.transformer.routed_parameters
         dense = view.transformer.parameters - routed
-        sizes["host_memory"] = gpus * host_bytes(iteration.layouts[0], trained, dense, routed)
+        bytes_per_gpu = host_bytes(iteration.layouts[0], trained, dense, routed)
+        sizes["host_memory"] = gpus_on_node * bytes_per_gpu
     return {name: float(size) for name, size in sizes.items()}
 
 
 def unmasked_share(view: View, model: Model) -> float:
     """Return the share of MFU's FLOP that is not spent on masked attention scores."""
     if view.costs.prices_layouts:
-        return _token_flop(view, causal=True) / _token_flop(view, causal=False)
-    scores = layer_flop(shape_of(model), model.sequence).core
-    return float(1 - 3 * model.layers * model.sequence * scores / model_flops(model))
+        return _flop_per_token(view, causal=True) / _flop_per_token(view, causal=False)
+
+    # The masked half of the scores costs as much as the unmasked half, `core`, per token and layer.
+    # The forward and the backward pass together take three times the FLOP of the forward pass.
+    masked_flop = layer_flop(shape_of(model), model.sequence).core
+    return float(1 - 3 * model.layers * model.sequence * masked_flop / model_flops(model))
 
 
-def _token_flop(view: View, *, causal: bool) -> float:
+def _flop_per_token(view: View, *, causal: bool) -> float:
+    """Return the FLOP of training on a token; with `causal`, without masked attention scores."""
     frozen = view.training.adapter is not None
     length = mean_length(view.training, view.prices.sequence)
     return training_flop(view.transformer, length, causal=causal, frozen=frozen)

@@ -1,7 +1,11 @@
 """Duration, GPU-hours and cost of a whole training run, with checkpoints and failures.
 
-Checkpoints are written at the optimal interval of Young (1974) and Daly (2006). Restarts, queueing
-and evaluation are not counted.
+Checkpoints are written at the optimal interval of Young (1974) and Daly (2006),
+
+    interval = sqrt(2 * time to write a checkpoint * MTBF),
+
+where MTBF is the mean time between failures of any node of the job. Writing checkpoints and
+repeating lost work lower the throughput. Restarts, queueing and evaluation are not counted.
 """
 
 import math
@@ -61,8 +65,10 @@ class _Rental(NamedTuple):
 
 
 class _Checkpoints(NamedTuple):
+    """The optimal checkpointing of a run."""
+
     interval: float
-    """Seconds."""
+    """Seconds between two checkpoints."""
     overhead: float
     """Share of the wall-clock time; 1 if the run makes no progress."""
 
@@ -71,15 +77,18 @@ def run_metrics(iteration: Iteration, step: Mapping[str, Metric]) -> dict[str, M
     """Return the `RUN_METRICS` for which the instance has data, from the metrics of a step."""
     rentals = _rentals(iteration)
     metrics: dict[str, Metric] = {}
+
     tokens_per_second = cast("float", step["tokens_per_second"])
     if checkpoints := _checkpoints(iteration, rentals, step):
         metrics["checkpoint_interval"] = checkpoints.interval
         metrics["checkpoint_overhead"] = checkpoints.overhead
         tokens_per_second *= 1 - checkpoints.overhead
-    if not tokens_per_second:
+    if not tokens_per_second:  # Failures are so frequent that the run never ends.
         return metrics
+
     hourly_cost = _hourly_cost(rentals)
-    if (tokens := iteration.view.run_tokens) is not None:
+    tokens = iteration.view.run_tokens
+    if tokens is not None:
         duration = tokens / tokens_per_second
         metrics["duration"] = duration
         metrics["gpu_hours"] = sum(rental.gpus for rental in rentals) * duration / HOUR
@@ -90,6 +99,7 @@ def run_metrics(iteration: Iteration, step: Mapping[str, Metric]) -> dict[str, M
 
 
 def _rentals(iteration: Iteration) -> list[_Rental]:
+    """Return the nodes that a plan pays for in each of its clusters."""
     clusters = iteration.view.clusters
     nodes = used_nodes(iteration.view, iteration.places)
     return [_Rental(clusters[cluster], len(used)) for cluster, used in nodes.items()]
@@ -110,14 +120,18 @@ def _checkpoints(
 ) -> _Checkpoints | None:
     """Return the optimal checkpointing; `None` without storage, or an MTBF of all nodes in use."""
     view = iteration.view
-    rates = [rental.nodes / rental.cluster.mtbf for rental in rentals if rental.cluster.mtbf]
-    if view.given.storage_bandwidth is None or len(rates) < len(rentals):
+    failure_rates = [
+        rental.nodes / rental.cluster.mtbf for rental in rentals if rental.cluster.mtbf
+    ]
+    if view.given.storage_bandwidth is None or len(failure_rates) < len(rentals):
         return None
-    job_mtbf = 1 / sum(rates)
+    job_mtbf = 1 / sum(failure_rates)
+
     # Neither gradients nor frozen weights are saved.
     parameters = cast("float", step.get("trainable_parameters", view.transformer.parameters))
     weight_bytes, _, optimizer_bytes = iteration.layouts[0].byte_widths
     write_time = parameters * (weight_bytes + optimizer_bytes) / view.given.storage_bandwidth
+
+    # At this interval, writing and lost work each take the share interval / (2 MTBF) of the time.
     interval = math.sqrt(2 * write_time * job_mtbf)
-    # At this interval, writing takes as long as the lost work: interval / (2 MTBF) each.
     return _Checkpoints(interval, overhead=min(interval / job_mtbf, 1.0))

@@ -1,4 +1,10 @@
-"""The violations of a pipeline plan that depend on its cost model: degrees, GPUs and `search`."""
+"""The checks of a pipeline plan that depend on its cost model: degrees, GPUs and `search`.
+
+Cost model 2 (`prices_layouts`) covers all kinds of parallelism, and its rules are in
+`search_space.checks`. The per-layer cost model, for measured layers and cost model 1, covers only
+tensor, pipeline and data parallelism. A `Layout` holds the degrees of a stage, and a `Place` its
+GPUs.
+"""
 
 from collections.abc import Iterator
 
@@ -20,17 +26,23 @@ def degree_violations(view: View, layouts: list[Layout]) -> list[Violation]:
     """Return why no framework can run the degrees of a plan."""
     if not view.costs.prices_layouts:
         return []
-    broken = (x for layout in dict.fromkeys(layouts) for x in impossible(view, layout))
-    return list({violation.where: violation for violation in broken}.values())
+
+    # Several stages may break the same rule, which is then reported once.
+    violation_by_text = {}
+    for layout in dict.fromkeys(layouts):
+        for violation in impossible(view, layout):
+            violation_by_text[violation.where] = violation
+    return list(violation_by_text.values())
 
 
 def stage_errors(
     view: View, plan: PipelinePlan, index: int, layout: Layout, place: Place
 ) -> Iterator[str | None]:
-    """Yield why a stage cannot run on its GPUs; `None` stands for a check that passed."""
+    """Yield why stage `index` cannot run on its GPUs; `None` stands for a check that passed."""
     if not view.costs.prices_layouts:
         yield from _per_layer_stage_errors(view, plan, index, place)
         return
+
     if reason := misplaced(view, layout, place):
         yield f"stage {index}: {reason}"
     yield _replica_error(plan, index, place)
@@ -39,9 +51,11 @@ def stage_errors(
 def _per_layer_stage_errors(
     view: View, plan: PipelinePlan, index: int, place: Place
 ) -> Iterator[str | None]:
-    degrees = plan.context, plan.expert, plan.expert_tensor, plan.shard_group or 1
-    if plan.sharding in FSDP or max(degrees) > 1:
+    """Yield `stage_errors` under the per-layer cost model."""
+    uncovered_degrees = plan.context, plan.expert, plan.expert_tensor, plan.shard_group or 1
+    if plan.sharding in FSDP or max(uncovered_degrees) > 1:
         yield "context and expert parallelism and FSDP need a `model`, and cost model 2"
+
     for part in place.parts:
         yield view.cannot_run(part.cluster, place.tensor, plan.micro_batch)
     yield _replica_error(plan, index, place)
@@ -62,6 +76,10 @@ def search_violations(iteration: Iteration) -> Iterator[Violation]:
     if view.costs.prices_layouts:
         yield from not_offered(view, iteration.degrees)
         yield from unsupported(view, iteration.layouts)
-    elif (is_sharded := iteration.plan.effective_sharding != "none") not in view.shardings:
+        return
+
+    # The per-layer cost model only knows whether the optimizer state is sharded.
+    is_sharded = iteration.plan.effective_sharding != "none"
+    if is_sharded not in view.shardings:
         where = f"{is_sharded} is not allowed by `search`"
         yield Violation(code="outside-search", constraint="search.sharded_optimizer", where=where)

@@ -1,4 +1,12 @@
-"""Warnings on a plan: why a real iteration may take longer or need more memory than predicted."""
+"""Warnings on a plan: why a real iteration may take longer or need more memory than predicted.
+
+`warnings_of` runs one check after the other on a simulated iteration. Each check looks for an
+assumption of the cost model that may not hold for the plan. `WARNINGS` documents each code, with
+its meaning, an example and a suggested fix.
+
+The layers of an instance are either measured (`profiles`) or predicted from a `model`, by cost
+model 1 or by cost model 2 (`prices_layouts`). MFU is model FLOP utilisation.
+"""
 
 from collections.abc import Iterator
 
@@ -79,9 +87,16 @@ WARNINGS = {
 }
 
 PLAUSIBLE_MFU = 0.6
-LOWEST_USUAL_RATIO, HIGHEST_USUAL_RATIO = 2 / 3, 3
-NOTICEABLE_SHARE = 0.01
-BLOCKING_SHARE = 0.02
+"""A little above the 56 % of the best published runs."""
+
+# The following thresholds are tuning values.
+LOWEST_USUAL_RATIO = 2 / 3
+HIGHEST_USUAL_RATIO = 3
+"""A run whose measured over predicted time lies outside these two is reported as an outlier."""
+NOTICEABLE_EXCHANGE = 0.01
+"""The share of an iteration above which an uncounted exchange of a tied embedding is reported."""
+NOTICEABLE_SLOWDOWN = 0.02
+"""The share of an iteration above which an optimistic assumption on overlap is reported."""
 
 
 def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
@@ -103,13 +118,16 @@ def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
 
 
 def _outliers(view: View) -> Iterator[PlanWarning]:
+    """Warn of measured runs that are far from their predictions."""
     for run in view.corrections.timed:
         ratio = run.seconds / run.on.predicted_time
         if not LOWEST_USUAL_RATIO <= ratio <= HIGHEST_USUAL_RATIO:
             message = f"A step of {run.seconds:g} s is {ratio:.2f} times its prediction. "
             message += "It is used as given: check the time and the job of that run, or repeat it."
             yield PlanWarning(code="measurement-outlier", field="measurements", message=message)
-    if (slowdown := view.corrections.link_slowdown()) and slowdown > SLOW_LINK:
+
+    slowdown = view.corrections.link_slowdown()
+    if slowdown is not None and slowdown > SLOW_LINK:
         message = f"Relative to their predictions, the runs across pools took {slowdown:.2f} times "
         message += "as long as those within one. The link between the pools may be slower than "
         message += "described, or else another pool."
@@ -117,29 +135,45 @@ def _outliers(view: View) -> Iterator[PlanWarning]:
 
 
 def _modified_software(iteration: Iteration) -> Iterator[PlanWarning]:
+    """Warn of each feature of a plan that unmodified Megatron-LM and NCCL lack."""
+    for feature, fix in iteration.transports.conflicts():
+        yield _missing_feature("clusters", feature, fix)
+        break  # Of the conflicts between NCCL's networks, only the first is reported.
+
     stages = iteration.plan.stages
-    features = [("clusters", what, fix) for what, fix in iteration.transports.conflicts()][:1]
     if len({(stage.tensor, stage.recompute) for stage in stages}) > 1:
-        features.append(("search.per_stage", "TP or recomputation per stage", "set it to `[]`"))
+        yield _missing_feature(
+            "search.per_stage", "TP or recomputation per stage", "set it to `[]`"
+        )
     if any(stage.extra_warmup for stage in stages):
-        features.append(
-            ("search.extra_warmup", "a deeper warm-up than that of 1F1B", "set it to 0")
+        yield _missing_feature(
+            "search.extra_warmup", "a deeper warm-up than that of 1F1B", "set it to 0"
         )
     if any(stage.ring and stage.ring.is_hierarchical for stage in iteration.stages):
-        features.append(("training.collectives", "a hierarchical reduction", "set it to `flat`"))
-    for field, what, fix in features:
-        message = f"This plan cannot start on unmodified Megatron-LM and NCCL, which lack {what}. "
-        message += f"Use a fork that has it, or change `{field}`: {fix}."
-        yield PlanWarning(code="needs-modified-software", field=field, message=message)
+        yield _missing_feature(
+            "training.collectives", "a hierarchical reduction", "set it to `flat`"
+        )
+
+
+def _missing_feature(field: str, feature: str, fix: str) -> PlanWarning:
+    """Return the warning on a feature that needs a fork; `fix` is how to change `field` instead."""
+    message = f"This plan cannot start on unmodified Megatron-LM and NCCL, which lack {feature}. "
+    message += f"Use a fork that has it, or change `{field}`: {fix}."
+    return PlanWarning(code="needs-modified-software", field=field, message=message)
 
 
 def _blocking_sends(iteration: Iteration) -> Iterator[PlanWarning]:
-    view, plan = iteration.view, iteration.plan
-    is_plain = len(plan.stages) > 1 and not plan.stages[0].extra_warmup
-    if view.model or view.sailor_fits or view.blocks_sends(1) or not is_plain:
+    """Warn if a plan of profiled layers is timed with overlapping sends, but blocking is slower."""
+    view = iteration.view
+    plan = iteration.plan
+    if view.model or view.sailor_fits or view.blocks_sends(1):
         return
+    is_plain_pipeline = len(plan.stages) > 1 and not plan.stages[0].extra_warmup
+    if not is_plain_pipeline:
+        return
+
     seconds = Iteration(view, plan, simulate=False).simulate_blocking()
-    if seconds > (1 + BLOCKING_SHARE) * iteration.time:
+    if seconds > (1 + NOTICEABLE_SLOWDOWN) * iteration.time:
         yield PlanWarning(
             code="sends-may-block",
             field="training.framework",
@@ -154,44 +188,56 @@ def _unpaired_passes(iteration: Iteration) -> Iterator[PlanWarning]:
 
     Megatron-LM's `combined_1f1b` pairs a forward and a backward pass only in the steady state.
     """
-    view, plan = iteration.view, iteration.plan
+    view = iteration.view
+    plan = iteration.plan
     if not view.costs.prices_layouts or not iteration.layouts[0].overlaps_experts:
         return
     if len(plan.stages) == 1 and view.training.paired_passes:
-        return  # They are priced.
-    unpaired = iteration.depth(0) / (iteration.batches * plan.interleave)
-    if 1 - unpaired >= FITTED_PAIRED_SHARE or iteration.is_measured:
+        return  # The cost model already counts the unpaired passes of a single stage.
+
+    # The first stage runs `depth` passes alone in its warm-up, and as many while it drains. The
+    # fitted constants already cover a small share of such passes.
+    unpaired_share = iteration.depth(0) / (iteration.batches * plan.interleave)
+    if 1 - unpaired_share >= FITTED_PAIRED_SHARE or iteration.is_measured:
         return
 
+    # That share of the gain from overlap is lost.
     job = view.uncorrected.training.model_copy(update={"overlap_experts": False})
-    without_overlap = Iteration(view.uncorrected.with_fields(training=job), plan).time
-    slowdown = unpaired * (without_overlap / Iteration(view.uncorrected, plan).time - 1)
-    if slowdown > BLOCKING_SHARE:
+    time_without_overlap = Iteration(view.uncorrected.with_fields(training=job), plan).time
+    time_with_overlap = Iteration(view.uncorrected, plan).time
+    slowdown = unpaired_share * (time_without_overlap / time_with_overlap - 1)
+    if slowdown > NOTICEABLE_SLOWDOWN:
         yield PlanWarning(
             code="expert-overlap-overstated",
             field="training.overlap_experts",
-            message=f"{100 * unpaired:.0f} % of the passes have no other micro-batch to overlap "
-            f"their expert exchanges with, so a step may take {100 * slowdown:.0f} % longer than "
-            "predicted. Use more micro-batches, or measure the plan.",
+            message=f"{100 * unpaired_share:.0f} % of the passes have no other micro-batch to "
+            f"overlap their expert exchanges with, so a step may take {100 * slowdown:.0f} % "
+            "longer than predicted. Use more micro-batches, or measure the plan.",
         )
 
 
 def _implausible_speed(iteration: Iteration, mfu: float) -> Iterator[PlanWarning]:
+    """Warn if the predicted MFU is above that of any published run."""
     view = iteration.view
     used = sorted(clusters_of(iteration.places))
-    gain = max(_peak_gain(view, index) for index in used)
-    if mfu * _executed_share(view) / gain <= PLAUSIBLE_MFU:
+
+    # MFU refers to the 16-bit peak, and counts masked attention scores. Take both effects out.
+    peak_gain = max(_peak_gain(view, index) for index in used)
+    if mfu * _executed_share(view) / peak_gain <= PLAUSIBLE_MFU:
         return
-    is_measured = all(view.constants[index].name in (SHIPPED, FITTED) for index in used)
-    if is_measured and all(view.clusters[index].speed <= 1 for index in used):
-        return  # Measurements stand behind these, and a long sequence may well reach that.
+
+    # Constants that are fitted to runs are trusted, since a long sequence may well reach such MFU.
+    are_fitted = all(view.constants[index].name in (SHIPPED, FITTED) for index in used)
+    if are_fitted and all(view.clusters[index].speed <= 1 for index in used):
+        return
+
     fastest = max(used, key=lambda index: view.constants[index].matrix_efficiency)
-    of_peak = "" if gain == 1 else f" of the {view.training.precision} peak"
+    of_peak = "" if peak_gain == 1 else f" of the {view.training.precision} peak"
     yield PlanWarning(
         code="mfu-implausible",
         field=f"clusters[{fastest}].calibration",
-        message=f"The predicted MFU of {100 * mfu / gain:.0f} %{of_peak} is above the 56 % of the "
-        "best published runs. Fit the calibration to your runs with "
+        message=f"The predicted MFU of {100 * mfu / peak_gain:.0f} %{of_peak} is above the 56 % of "
+        "the best published runs. Fit the calibration to your runs with "
         "`planner import training-runs`.",
     )
 
@@ -218,30 +264,42 @@ def _executed_share(view: View) -> float:
 
 
 def _model_code(view: View) -> Iterator[PlanWarning]:
-    family = family_of(view.transformer) if view.model and view.training.follows_family else {}
-    of_fallback = None if view.training.fused_deltanet else family.get("fallback_caveat")
-    if caveat := of_fallback or family.get("caveat"):
+    """Warn of any known caveat of the `transformers` code of the model's family."""
+    if not view.model or not view.training.follows_family:
+        return
+
+    # Without the fused kernels of Gated DeltaNet, the caveat on the fallback code comes first.
+    family = family_of(view.transformer)
+    fallback_caveat = None if view.training.fused_deltanet else family.get("fallback_caveat")
+    if caveat := fallback_caveat or family.get("caveat"):
         yield PlanWarning(code="model-code-differs", field="model", message=caveat)
 
 
 def _tied_embedding(iteration: Iteration) -> Iterator[PlanWarning]:
+    """Warn if the time leaves out a costly exchange of a tied embedding's gradient."""
     view = iteration.view
-    is_exchanged = len(iteration.places) > 1 and not view.training.adapter
-    if iteration.exchange or not (view.model and view.model.tied and is_exchanged):
+    model = view.model
+    if model is None or not model.tied:
         return
+    needs_exchange = len(iteration.places) > 1 and not view.training.adapter
+    is_counted = iteration.exchange != 0
+    if not needs_exchange or is_counted:
+        return
+
     send = view.network.send(iteration.places[0], iteration.places[-1], iteration.plan.data)
-    size = view.model.vocabulary * view.model.hidden * view.training.gradient_bytes
+    gradient_bytes = model.vocabulary * model.hidden * view.training.gradient_bytes
     if send is None:
-        cost = "but they share no fabric"
-    elif size * send.busy > NOTICEABLE_SHARE * iteration.time:
-        cost = f"which adds about {size * send.busy:.2g} s that are not counted"
+        consequence = "but they share no fabric"
+    elif gradient_bytes * send.busy > NOTICEABLE_EXCHANGE * iteration.time:
+        consequence = f"which adds about {gradient_bytes * send.busy:.2g} s that are not counted"
     else:
         return
+
     yield PlanWarning(
         code="tied-embedding-uncounted",
         field="model.tied",
-        message=f"The first and last stage exchange the gradient of the tied embedding, {cost}. "
-        "`model.tied: false` or `search.pipeline: 1` avoids this.",
+        message="The first and last stage exchange the gradient of the tied embedding, "
+        f"{consequence}. `model.tied: false` or `search.pipeline: 1` avoids this.",
     )
 
 
@@ -250,6 +308,7 @@ def window_warnings(view: View) -> Iterator[PlanWarning]:
     model = view.model
     if model is None or model.window is None or model.window >= model.sequence:
         return
+
     if layers := len(model.transformer().window_layers):
         yield PlanWarning(
             code="window-as-full-attention",
@@ -260,32 +319,39 @@ def window_warnings(view: View) -> Iterator[PlanWarning]:
 
 
 def _assumed_links(iteration: Iteration) -> Iterator[PlanWarning]:
-    # Stored data omits defaults, so only the name can tell that the default is the true rate.
-    default = Gpu.model_fields["link_bandwidth"].default
+    """Warn if the time depends on a bandwidth between a node's GPUs that was not measured."""
+    default_bandwidth = Gpu.model_fields["link_bandwidth"].default
     for index in sorted(_clusters_using_gpu_links(iteration)):
         cluster = iteration.view.clusters[index]
         field = f"clusters[{index}].gpu.link_bandwidth"
         if cluster.gpu.link == "measured" or cluster.gpu.package:
             continue
+
         if cluster.gpu.link in LINK_LIMITS:
-            limit = LINK_LIMITS[cluster.gpu.link]
+            # On such links, the given bandwidth is only an upper limit.
+            reason = LINK_LIMITS[cluster.gpu.link]
             if cluster.gpu.link == "pcie" and iteration.view.costs.prices_layouts:
-                limit += " A typical loss is priced, so the true time may be shorter or longer."
+                reason += " A typical loss is priced, so the true time may be shorter or longer."
             yield PlanWarning(
                 code="gpu-link-assumed",
                 field=field,
                 message=f"GPUs in a node of `{cluster.name}` are assumed to communicate at up to "
                 f"{readable(cluster.gpu.link_bandwidth, RATE)}. "
-                f"{limit} Give the bus bandwidth that nccl-tests "
+                f"{reason} Give the bus bandwidth that nccl-tests "
                 f"measures: `gpu: {{base: {cluster.gpu.name}, link_bandwidth: ...}}`.",
             )
-        elif cluster.gpu.link_bandwidth == default and "a100" not in cluster.gpu.name.lower():
+            continue
+
+        # The default is the rate of an A100. Stored instances omit defaults, so only the name of
+        # the GPU can tell that this is its true rate.
+        is_a100 = "a100" in cluster.gpu.name.lower()
+        if cluster.gpu.link_bandwidth == default_bandwidth and not is_a100:
             yield PlanWarning(
                 code="gpu-link-assumed",
                 field=field,
                 message=f"GPUs in a node of `{cluster.name}` are assumed to communicate at "
-                f"{readable(default, RATE)}, as over an A100's NVLink; PCIe is far slower. "
-                f"Set `{field}`, or `gpu.name: A100` if that is the GPU.",
+                f"{readable(default_bandwidth, RATE)}, as over an A100's NVLink; PCIe is far "
+                f"slower. Set `{field}`, or `gpu.name: A100` if that is the GPU.",
             )
 
 
@@ -295,6 +361,7 @@ def _clusters_using_gpu_links(iteration: Iteration) -> set[int]:
     used: set[int] = set()
     if view.sailor_fits:
         return used
+
     for place, stage in zip(iteration.places, iteration.stages, strict=True):
         for part in place.parts:
             per_node = view.clusters[part.cluster].gpus_per_node
@@ -302,6 +369,8 @@ def _clusters_using_gpu_links(iteration: Iteration) -> set[int]:
             has_gradient_traffic = stage.sync > 0 and part.replicas > 1 and per_node > place.tensor
             if has_tensor_traffic or has_gradient_traffic:
                 used.add(part.cluster)
+
+    # Pipeline sends within a node use the link too.
     for place, boundary in zip(iteration.places, iteration.boundaries, strict=False):
         if boundary.fabric == INSIDE and boundary.busy > 0:
             used.update(part.cluster for part in place.parts)
@@ -309,30 +378,46 @@ def _clusters_using_gpu_links(iteration: Iteration) -> set[int]:
 
 
 def _missing_sizes(iteration: Iteration) -> Iterator[PlanWarning]:
+    """Warn of each profile in use that leaves one of the sizes of its layers at zero throughout."""
     view = iteration.view
     if view.model:
         return
-    used = set()
-    for place in iteration.places:
-        for part in place.parts:
-            cluster = view.clusters[part.cluster]
-            config = (place.tensor, iteration.plan.micro_batch)
-            cluster_key = (cluster.name, *config)
-            used.add(cluster_key if cluster_key in view.profiles else (cluster.gpu.name, *config))
+
+    # What each field of a profiled layer is needed for.
     effects = {
         "parameters": "model state and gradient synchronisation",
         "activations": "activation memory",
     }
     if len(iteration.places) > 1:
         effects["output"] = "transfers between stages"
+
+    used_keys = _used_profiles(iteration)
     for index, (key, profile) in enumerate(view.profiles.items()):
+        if key not in used_keys:
+            continue
         missing = [
             name for name in effects if not any(getattr(layer, name) for layer in profile.layers)
         ]
-        if key in used and missing:
+        if missing:
+            uncounted = ", ".join(effects[name] for name in missing)
+            names = ", ".join(f"`{name}`" for name in missing)
             yield PlanWarning(
                 code="profile-size-missing",
                 field=f"profiles[{index}].layers",
-                message=f"Counted as zero: {', '.join(effects[name] for name in missing)}. "
-                f"Add {', '.join(f'`{name}`' for name in missing)} to `profiles[{index}].layers`.",
+                message=f"Counted as zero: {uncounted}. Add {names} to `profiles[{index}].layers`.",
             )
+
+
+def _used_profiles(iteration: Iteration) -> set[tuple[str, int, int]]:
+    """Return the keys of the profiles that a plan uses: name, TP degree and micro-batch size."""
+    view = iteration.view
+    keys = set()
+    for place in iteration.places:
+        for part in place.parts:
+            # A profile for the cluster takes precedence over one for its GPU type.
+            cluster = view.clusters[part.cluster]
+            key = (cluster.name, place.tensor, iteration.plan.micro_batch)
+            if key not in view.profiles:
+                key = (cluster.gpu.name, place.tensor, iteration.plan.micro_batch)
+            keys.add(key)
+    return keys
