@@ -1,4 +1,17 @@
-"""Expansion of the shared `cluster`, `model` and `job` descriptions into this problem's fields."""
+"""Expansion of the shared `cluster`, `model` and `job` descriptions into this problem's fields.
+
+Users describe their hardware and workload in a form that all problems share. Here each *pool* of
+identical nodes becomes an entry of `clusters`, the transformer becomes `model`, and the job becomes
+`training` and `limits`. A *fabric* is a network that NICs attach to, and a *trunk* is a link of
+limited bandwidth between two pools.
+
+The helpers fill in one `Expansion`, which has:
+
+- `fields`: the derived values, as a user would write them;
+- `sources`: for each derived path, the input that error messages name instead;
+- `uses`: the inputs that had an effect, so that the user can be warned of the others;
+- `notes`: sentences on what was assumed or approximated.
+"""
 
 from collections.abc import Mapping
 from itertools import combinations, product
@@ -24,9 +37,11 @@ from planner.models.heterogeneous_training.input.fields import Model
 from planner.models.heterogeneous_training.input.machines import Gpu, Link
 
 MOST_CHUNKS = 16
-"""Virtual stages per stage that the search is offered for a `job`."""
+"""The most virtual stages per stage that the search tries for a `job`; a tuning value."""
 FASTEST_TCP = 12.5e9
-"""The most bytes per second at which a node without a NIC for a trunk is assumed to reach it."""
+"""The highest rate of an assumed TCP interface, in B/s (100 Gbit/s); a tuning value."""
+_PER_LAYER_COST_MODEL = 1
+"""The older `cost_model`, whose instances do not get the usual optimisations by default."""
 _POOL_FIELDS = {
     "name",
     "hosts",
@@ -42,45 +57,61 @@ _POOL_FIELDS = {
 def expand(
     cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
 ) -> Expansion:
-    """Return `clusters`, `links`, `model`, `training` and `limits`."""
+    """Return the fields `clusters`, `links`, `model`, `training` and `limits`.
+
+    Each description is `None` if the user gave none. `given` has the problem's own fields as the
+    user wrote them; these take precedence over the derived ones.
+    """
     expansion = Expansion()
     if cluster is not None:
         _add_clusters(expansion, cluster)
+
     if model is not None:
-        shape = model.model_dump(
-            mode="json", include=set(Model.model_fields), exclude_defaults=True
-        )
-        expansion.fields["model"] = shape | {"sequence": job_value(job, "sequence", "4096")}
-        expansion.sources |= {"model": "model", "model.sequence": "job.sequence"}
-        expansion.uses |= {"model", "job.sequence"}
-        expansion.notes += uncounted_parameters_notes(model)
+        _add_model(expansion, model, job)
     elif job is not None and job.sequence is not None and given.get("model") is not None:
+        # The user wrote this problem's own `model`, so the job supplies only its sequence length.
         expansion.fields["model"] = {"sequence": job.sequence}
         expansion.sources["model.sequence"] = "job.sequence"
         expansion.uses.add("job.sequence")
+
     if job is not None:
         _add_training(expansion, job, given)
-        if "model" in expansion.fields and given.get("cost_model") != 1:
-            _add_usual_practice(expansion, given)
+        if "model" in expansion.fields and given.get("cost_model") != _PER_LAYER_COST_MODEL:
+            _add_usual_optimisations(expansion, given)
     return expansion
 
 
+def _add_model(expansion: Expansion, model: Transformer, job: Job | None) -> None:
+    """Add `model`: the shape of the transformer, and the sequence length of the job."""
+    shape = model.model_dump(mode="json", include=set(Model.model_fields), exclude_defaults=True)
+    sequence = job_value(job, "sequence", example="4096")
+    expansion.fields["model"] = shape | {"sequence": sequence}
+    expansion.sources |= {"model": "model", "model.sequence": "job.sequence"}
+    expansion.uses |= {"model", "job.sequence"}
+    expansion.notes += uncounted_parameters_notes(model)
+
+
 def _add_clusters(expansion: Expansion, cluster: Cluster) -> None:
+    """Add the pools that are selected for the job, the links between them, and the storage."""
+    expansion.fields["clusters"] = [
+        _cluster_entry(expansion, cluster, pool) for pool in cluster.selected
+    ]
+
     names = {pool.name for pool in cluster.selected}
-    expansion.fields["clusters"] = [_cluster(expansion, cluster, pool) for pool in cluster.selected]
     links = [link for link in cluster.links if {link.a, link.b} <= names]
     if links:
         expansion.fields["links"] = [
             link.model_dump(mode="json", exclude_defaults=True) for link in links
         ]
     _connect_to_trunks(expansion, cluster, links)
+
     _add_sources(expansion, cluster, links)
     expansion.uses.add("cluster")
     _add_storage(expansion, cluster)
 
 
 def _add_sources(expansion: Expansion, cluster: Cluster, links: list[Link]) -> None:
-    """Name the pool and link behind each entry; those outside the job shift their positions."""
+    """Record the pool or link behind each entry; positions differ if the job omits some pools."""
     sources = expansion.sources
     sources |= {"clusters": "cluster.pools", "links": "cluster.links"}
     for position, link in enumerate(links):
@@ -96,35 +127,35 @@ def _add_sources(expansion: Expansion, cluster: Cluster, links: list[Link]) -> N
 
 
 def _connect_to_trunks(expansion: Expansion, cluster: Cluster, links: list[Link]) -> None:
-    """Give linked pools that share no fabric one TCP interface for all their trunks.
+    """Assume a TCP interface on the nodes of pools that have a trunk, but no fabric in common.
 
-    The interfaces form one fabric, as the world group of a job needs.
+    A node gets one interface for all its trunks. The interfaces of all pools form one fabric,
+    because the process group of all ranks needs a network that every node has.
     """
     pools = {pool.name: pool for pool in cluster.selected}
-    rates: dict[str, float] = {}
-    for link in links:
-        ends = pools[link.a], pools[link.b]
-        if link.trunk is None or link.fabric is not None or _shared_rate(*ends):
-            continue
-        nic_rates = (max(nic.bandwidth for nic in pool.nics) for pool in ends if pool.nics)
-        rate = min(link.trunk, FASTEST_TCP, *nic_rates)
-        rates |= {name: max(rate, rates.get(name, 0.0)) for name in (link.a, link.b)}
+    rates = _interface_rates(pools, links)
     if not rates:
         return
 
+    # Name the new fabric after its two pools, and avoid the names of existing fabrics.
     fabric = "-".join(rates) if len(rates) == 2 else "trunks"
     while any(nic.fabric == fabric for pool in pools.values() for nic in pool.nics):
         fabric += "_"
 
-    # A trunk does not join the nodes inside a pool, so validation must still ask for their NICs.
-    rates = {name: x for name, x in rates.items() if pools[name].nics or pools[name].nodes <= 1}
+    # A pool of several nodes without NICs gets no interface. The interface would join these nodes
+    # to each other, and hide from validation that the pool has no network.
+    rates = {
+        name: rate for name, rate in rates.items() if pools[name].nics or pools[name].nodes <= 1
+    }
     for entry in expansion.fields["clusters"]:
         if entry["name"] in rates:
             bandwidth = quantity(rates[entry["name"]], LINK_RATE)
             entry["nics"].append({"fabric": fabric, "protocol": "tcp", "bandwidth": bandwidth})
 
+    # The new fabric joins every pair of these pools. Where that would be a connection which the
+    # user did not describe, a link that is marked as down removes it again.
     for a, b in combinations(rates, 2):
-        if _is_shortcut(pools[a], pools[b], links, min(rates[a], rates[b])):
+        if _is_undescribed_connection(pools[a], pools[b], links, min(rates[a], rates[b])):
             expansion.fields["links"].append({"a": a, "b": b, "fabric": fabric, "down": True})
 
     for rate in sorted(set(rates.values())):
@@ -136,18 +167,41 @@ def _connect_to_trunks(expansion: Expansion, cluster: Cluster, links: list[Link]
         )
 
 
+def _interface_rates(pools: Mapping[str, Pool], links: list[Link]) -> dict[str, float]:
+    """Return the B/s of the assumed TCP interface of each pool that needs one, by pool name."""
+    rates: dict[str, float] = {}
+    for link in links:
+        ends = pools[link.a], pools[link.b]
+        if link.trunk is None or link.fabric is not None or _shared_rate(*ends) > 0:
+            continue
+
+        # The interface is no faster than the trunk, or than the fastest NIC of either pool.
+        nic_rates = (max(nic.bandwidth for nic in pool.nics) for pool in ends if pool.nics)
+        rate = min(link.trunk, FASTEST_TCP, *nic_rates)
+        for name in (link.a, link.b):
+            rates[name] = max(rate, rates.get(name, 0.0))
+    return rates
+
+
 def _shared_rate(a: Pool, b: Pool) -> float:
     """Return the B/s of one NIC on the fastest fabric that two pools share; 0 without one."""
-    pairs = product(a.nics, b.nics)
-    return max((min(x.bandwidth, y.bandwidth) for x, y in pairs if x.fabric == y.fabric), default=0)
+    rates = [
+        min(nic_a.bandwidth, nic_b.bandwidth)
+        for nic_a, nic_b in product(a.nics, b.nics)
+        if nic_a.fabric == nic_b.fabric
+    ]
+    return max(rates, default=0)
 
 
-def _is_shortcut(a: Pool, b: Pool, links: list[Link], rate: float) -> bool:
+def _is_undescribed_connection(a: Pool, b: Pool, links: list[Link], rate: float) -> bool:
     """Return whether assumed interfaces of this rate would join two pools better than described."""
-    between = [link for link in links if {link.a, link.b} == {a.name, b.name}]
-    if between:
-        return all(link.fabric for link in between)  # A link without `fabric` limits all fabrics.
-    return _shared_rate(a, b) < rate
+    direct_links = [link for link in links if {link.a, link.b} == {a.name, b.name}]
+    if not direct_links:
+        return _shared_rate(a, b) < rate
+
+    # A link that names no fabric applies to all fabrics, and so describes the new one too.
+    has_general_link = any(not link.fabric for link in direct_links)
+    return not has_general_link
 
 
 def _add_storage(expansion: Expansion, cluster: Cluster) -> None:
@@ -163,19 +217,24 @@ def _add_storage(expansion: Expansion, cluster: Cluster) -> None:
         )
 
 
-def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, Any]:
+def _cluster_entry(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, Any]:
     """Return a pool as an entry of `clusters`, and add what is approximated to the notes."""
     fields = pool.model_dump(mode="json", include=_POOL_FIELDS, exclude_defaults=True)
     if pool.price is not None:
         fields["price"] = pool.gpu_price
     gpu = pool.gpu.model_dump(mode="json", include=set(Gpu.model_fields), exclude_defaults=True)
+
     nics = []
-    for nic in (each.under_nccl() for each in pool.nics):
+    for pool_nic in pool.nics:
+        nic = pool_nic.under_nccl()
         if switches := switches_of(cluster, pool, nic):
             fields.setdefault("switches", {})[nic.fabric] = switches
-        # `profile` stays, so that `--set` of another has its effect; results store its values.
-        plain = nic.model_copy(update={"efficiency": nic.large_efficiency})
-        nics.append(plain.model_dump(mode="json", exclude_defaults=True))
+
+        # This problem has one efficiency per NIC, so a curve gives its value for large messages.
+        # The NIC keeps the name of its `profile`, so that `--set` can still choose another.
+        simplified = nic.model_copy(update={"efficiency": nic.large_efficiency})
+        nics.append(simplified.model_dump(mode="json", exclude_defaults=True))
+
         expansion.notes += network_of(cluster, nic, by_phase=True).notes
         if not isinstance(nic.efficiency, float):
             expansion.notes.append(
@@ -186,12 +245,16 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
 
 
 def _add_training(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None:
+    """Add `training` and `limits`, from the fields that the user has set in the job."""
     if given_at(given, "training.global_batch") is None:
-        job_value(job, "global_batch", "256")
+        # This raises an error if the job lacks the batch size too.
+        job_value(job, "global_batch", example="256")
+
     names = {"global_batch", *Recipe.model_fields}
+    # The length of the run needs a `model`: layer profiles do not say how many tokens a sample has.
     if "model" in expansion.fields or given.get("model") is not None:
-        # Layer profiles do not say how many tokens a sample has.
         names |= {"tokens", *RunLength.model_fields}
+
     expansion.fields["training"] = job.model_dump(mode="json", include=names, exclude_unset=True)
     if "memory_share" in job.model_fields_set:
         expansion.fields["limits"] = {"memory_share": job.memory_share}
@@ -199,10 +262,10 @@ def _add_training(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> N
     expansion.uses |= {f"job.{name}" for name in (*names, "memory_share")}
 
 
-def _add_usual_practice(expansion: Expansion, given: Mapping[str, Any]) -> None:
-    """Turn on what every framework has and practitioners use, unless the user has set it.
+def _add_usual_optimisations(expansion: Expansion, given: Mapping[str, Any]) -> None:
+    """Turn on gradient overlap and interleaving, as practitioners do, unless the user has set them.
 
-    These cannot be the defaults of the fields, since stored instances omit defaults.
+    These cannot be the defaults of the fields: stored instances omit defaults, and would change.
     """
     if given_at(given, "training.overlap_gradients") is None:
         expansion.fields["training"].setdefault("overlap_gradients", True)

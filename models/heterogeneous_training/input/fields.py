@@ -1,4 +1,13 @@
-"""Input schema of a training job: model or layer profiles, recipe, search space and limits."""
+"""Input schema of a training job: model or layer profiles, recipe, search space and limits.
+
+`Fields`, at the end, is the whole input. The costs of the layers are either predicted from the
+shape of a `Model`, or measured in `Profile`s. `Training` says how the model is trained, `Search`
+which plans may be chosen, and `Limits` how much memory they may use. The docstrings of the fields
+become the user's reference.
+
+A field of the type `Correction` switches on a correction of the cost formulas. It is on in a new
+solve, and unset in stored results that were solved without it.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Literal
@@ -45,6 +54,7 @@ SHARED_CHOICES = (
 """The fields of `Search` of which all stages of a plan take the same value."""
 
 _LISTED = BeforeValidator(lambda value: [value] if isinstance(value, int | str) else value)
+"""Lets a user write a single value where a list is expected."""
 Degrees = Annotated[tuple[Degree, ...], Field(min_length=1, max_length=1024), _LISTED]
 
 
@@ -79,16 +89,25 @@ class _DenseModel(Preset):
         """Return the shape of the `architecture`."""
         if values.get("architecture") is None:
             return {}
-        named = Transformer.named(values["architecture"])
-        # The names of old results gave no `positions`, and their digests depend on that.
-        left_out = set() if named.settings else {"positions"}
-        return named.model_dump(include=set(cls.model_fields) - left_out)
+
+        catalog_model = Transformer.named(values["architecture"])
+        fields = set(cls.model_fields)
+        if not catalog_model.settings:
+            # Stored results of such models have no `positions`, and their digests depend on that.
+            fields.discard("positions")
+        return catalog_model.model_dump(include=fields)
 
     @model_validator(mode="before")
     @classmethod
     def _filled(cls, values: Any) -> Any:
-        """Unlike in other presets, a value inside `settings` leaves the others of the name."""
-        return merged(cls.named_fields(values), values) if isinstance(values, Mapping) else values
+        """Fill in the omitted fields from the `architecture`.
+
+        Unlike in other presets, the merge is deep: a user who gives one entry of `settings` keeps
+        the other entries of the catalog model.
+        """
+        if not isinstance(values, Mapping):
+            return values
+        return merged(cls.named_fields(values), values)
 
 
 class Model(Variants, _DenseModel):
@@ -97,11 +116,14 @@ class Model(Variants, _DenseModel):
     model_config = ConfigDict(json_schema_extra={"required": ["sequence"]})
 
     @field_serializer("settings", mode="wrap")
-    def _whole_beside_name(self, settings: Any, write: Callable[[Any], Any]) -> Any:
-        """Keep the defaults too where the `architecture` would fill them in when it is read."""
-        return (
-            settings.model_dump(mode="json") if settings and self.architecture else write(settings)
-        )
+    def _serialise_settings(self, settings: Any, default_serialiser: Callable[[Any], Any]) -> Any:
+        """Write all of `settings`, with its defaults, if the model names an `architecture`.
+
+        On loading, the `architecture` would replace any omitted entry with its own value.
+        """
+        if settings and self.architecture:
+            return settings.model_dump(mode="json")
+        return default_serialiser(settings)
 
     def transformer(self) -> Transformer:
         """Return the shared description; raises `ValidationError` if the fields do not fit."""
@@ -326,5 +348,6 @@ class Fields(Instance):
     def excluded_clusters(self) -> list[Cluster]:
         """The clusters that no plan may use, because they cannot run FlashAttention."""
         job = self.training
-        excludes = job is not None and job.attention_by_gpu and job.flash_attention
-        return [each for each in self.clusters if excludes and needs_fp16([each])]
+        if job is None or not (job.attention_by_gpu and job.flash_attention):
+            return []
+        return [cluster for cluster in self.clusters if needs_fp16([cluster])]

@@ -1,6 +1,9 @@
-"""The corrections that a new solve switches on, and that results of earlier releases lack.
+"""The switches for corrections of the cost formulas, which a new solve turns on.
 
-Each is set only where it can matter, so that other instances keep their digests.
+A stored result must evaluate to the same value in every release. Each correction of a formula is
+therefore behind a field of the instance, which is unset in results that were solved without it. The
+fields are documented in `Training`. A switch is turned on only where it can change a cost, so that
+other instances keep their digests (the hashes that identify them).
 """
 
 from collections.abc import Iterator
@@ -17,7 +20,11 @@ FEW_CLUSTERS = 4
 
 
 def with_corrections(given: Given) -> Given:
-    """Give a `model` cost model 2 and its corrections, and let stages span any clusters."""
+    """Return the instance with the switches of a new solve on, except those that the user has set.
+
+    Stages may then span any number of clusters, and a `model` gets cost model 2 with its
+    corrections.
+    """
     if len(given.clusters) > FEW_CLUSTERS:
         given = switched_on(given, "search", "mixed_stages")
 
@@ -30,18 +37,22 @@ def with_corrections(given: Given) -> Given:
         return given
 
     switches = _relevant_switches(model, given.training, given.clusters)
-    return _with_nccl_figures(switched_on(given, "training", *switches))
+    return _with_nccl_performance(switched_on(given, "training", *switches))
 
 
 def _relevant_switches(
     model: Model, training: Training, clusters: tuple[Cluster, ...]
 ) -> Iterator[str]:
-    """Yield the fields of `training` that can change the cost of this job."""
+    """Yield the switches of `training` that can change the cost of this job."""
     yield from ("as_exported", "outer_sharding", "native_loss", "embedding_exchange")
-    if model.experts or any(pool.nodes_per_domain > 1 for pool in clusters):
+
+    # The boundaries of NVLink domains may cut a group of GPUs into unequal pieces.
+    if model.experts or any(cluster.nodes_per_domain > 1 for cluster in clusters):
         yield "uneven_domains"
 
-    has_several_nodes = sum(pool.nodes for pool in clusters) > 1
+    # Hugging Face's Trainer has no pipeline, so only other frameworks have stages that share NICs.
+    # `shared_nics` also prices the exchange of an embedding that two stages hold, even in one node.
+    has_several_nodes = sum(cluster.nodes for cluster in clusters) > 1
     if training.uses_trainer:
         yield "family_activations"
     elif has_several_nodes or model.tied or model.prediction_layers:
@@ -57,14 +68,17 @@ def _relevant_switches(
         yield "even_shards"
 
 
-def _with_nccl_figures(given: Given) -> Given:
-    """Give each NIC the figures of NCCL, unless it has those of a stored result of version 1."""
+def _with_nccl_performance(given: Given) -> Given:
+    """Give each NIC the efficiency and latency that NCCL's rings reach, unless these are given."""
 
     def corrected(nic: Nic) -> Nic:
-        return nic if given.schema_version == 1 and nic.profile is None else nic.under_nccl()
+        # In version 1, a NIC without a profile may come from a stored result, so it is unchanged.
+        if given.schema_version == 1 and nic.profile is None:
+            return nic
+        return nic.under_nccl()
 
     clusters = tuple(
-        pool.model_copy(update={"nics": tuple(map(corrected, pool.nics))})
-        for pool in given.clusters
+        cluster.model_copy(update={"nics": tuple(map(corrected, cluster.nics))})
+        for cluster in given.clusters
     )
     return given.model_copy(update={"clusters": clusters})

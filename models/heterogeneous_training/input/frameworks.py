@@ -1,5 +1,10 @@
 """Constraints that training frameworks put on parallel layouts, such as divisibility rules.
 
+A `Layout` gives the degrees of tensor, data, context and expert parallelism (TP, DP, CP, EP), and
+the sharding of the model state. `broken_rules` yields every rule that applies to a layout, with a
+flag for whether it is broken. The degrees may be numpy arrays, so that a search can test many
+layouts at once; that is why conditions on them are joined by `&`.
+
 The rules were read in the source of Megatron-Core 0.21.0 and TorchTitan 0.4.0, and `tests/peers`
 compares them with those programs. Those of Hugging Face's Trainer follow the `trl` export. Other
 frameworks get the general rules only.
@@ -39,7 +44,7 @@ class Rule(NamedTuple):
 
 
 def offered_shardings(recipe: Recipe) -> tuple[Sharding, ...]:
-    """Return the kinds of sharding that the framework of a recipe has; `none` only in Trainer."""
+    """Return the shardings that a search tries by default for the framework of a recipe."""
     layout = Layout(recipe=recipe)
     if layout.follows_torchtitan:
         return (*FSDP, "optimizer")  # The last is FSDP with `fsdp_defer_gradient_reduction`.
@@ -57,6 +62,7 @@ def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[
     yield from _expert_rules(model, layout)
     yield from _sequence_rules(sequence, layout)
     yield from _sharding_rules(layout)
+
     if layout.framework == "megatron":
         yield from _kernel_rules("Megatron-LM", model, sequence, layout)
         yield from _megatron_rules(model, layout)
@@ -70,13 +76,23 @@ def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[
         yield from _trainer_rules(model, layout)
 
 
+def _feed_forward_widths(model: Transformer) -> dict[str, int | None]:
+    """Return the widths of the dense MLP and of the shared experts, if the model has them."""
+    widths: dict[str, int | None] = {}
+    if model.feed_forward_layers:
+        widths["the feed-forward width"] = model.effective_feed_forward
+    if model.moe_layers:
+        widths["the width of the shared experts"] = model.shared_feed_forward
+    return widths
+
+
 def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules that TP divides the heads and widths of the model."""
     tensor = layout.tensor
     counts = {
         "the attention heads": model.heads,
-        "the feed-forward width": model.feed_forward_layers and model.effective_feed_forward,
-        "the width of the shared experts": model.moe_layers and model.shared_feed_forward,
-        "the heads of Mamba-2": model.mamba_layers and model.mamba_heads,
+        **_feed_forward_widths(model),
+        "the heads of Mamba-2": model.mamba_heads if model.mamba_layers else None,
         "the key heads of linear attention": model.linear_key_heads,
         "the value heads of linear attention": model.linear_value_heads,
     }
@@ -84,6 +100,7 @@ def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
         if count:
             text = f"TP must divide {name} ({count})"
             yield Rule(count % tensor != 0, "search.tensor", text)
+
     groups = model.effective_key_value_heads
     yield Rule(
         (groups % tensor != 0) & (tensor % groups != 0),
@@ -93,24 +110,30 @@ def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
 
 
 def _expert_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules that EP and expert TP divide the experts and the GPUs of a stage."""
     if not (model.experts and model.moe_layers):
         text = "a model without experts needs EP 1"
         yield Rule(layout.expert > 1, "search.expert", text)
         text = "a model without experts needs expert TP 1"
         yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
         return
+
     text = f"EP must divide the experts ({model.experts})"
     yield Rule(model.experts % layout.expert != 0, "search.expert", text)
+
     width = model.effective_expert_feed_forward
     text = f"expert TP must divide the width of an expert ({width})"
     yield Rule(width % layout.expert_tensor != 0, "search.expert_tensor", text)
+
     text = "EP x expert TP must divide the GPUs of a stage"
     yield Rule(layout.stage_gpus % layout.expert_gpus != 0, "search.expert", text)
 
 
 def _sequence_rules(sequence: int, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules that the tokens of a sample divide evenly among the ranks."""
     text = f"CP must divide the sequence ({sequence})"
     yield Rule(sequence % layout.context != 0, "model.sequence", text)
+
     if layout.recipe.sequence_parallel:
         yield Rule(
             (layout.tensor > 1) & (sequence % (layout.tensor * layout.context) != 0),
@@ -120,14 +143,17 @@ def _sequence_rules(sequence: int, layout: Layout) -> Iterator[Rule]:
 
 
 def _sharding_rules(layout: Layout) -> Iterator[Rule]:
-    field = "search.shard_group"
+    """Yield the rules of hybrid sharding (HSDP), in which a group of replicas shards one copy."""
     if layout.shard_group is None:
         return
+
+    field = "search.shard_group"
     group = layout.shard_group
     if layout.sharding not in FSDP:
         text = "a shard group needs `sharding` of `gradients` or `parameters`"
         yield Rule(group != layout.replicas, field, text)
         return
+
     text = "the shard group must divide DP x CP"
     yield Rule(layout.replicas % group != 0, field, text)
     text = "CP must divide the shard group"
@@ -137,7 +163,7 @@ def _sharding_rules(layout: Layout) -> Iterator[Rule]:
 
 
 def _kernel_rules(name: str, model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
-    """Yield what Megatron-LM and TorchTitan both require."""
+    """Yield the rules that Megatron-LM and TorchTitan share; `name` is that of the framework."""
     # Each context rank takes an early and a late piece, to even out causal attention.
     yield Rule(
         (layout.context > 1) & (sequence % (2 * layout.context) != 0),
@@ -146,15 +172,18 @@ def _kernel_rules(name: str, model: Transformer, sequence: int, layout: Layout) 
     )
     if layout.recipe.precision == "bf16":
         return
+
+    # Quantised matrix kernels need aligned widths.
     multiple = _ALIGNMENT[layout.recipe.precision]
     if layout.recipe.precision == "nvfp4" and layout.framework == "torchtitan":
         multiple = _TORCHTITAN_NVFP4_ALIGNMENT
-    for block, width, degree in (
+
+    for layers, width, degree in (
         (model.feed_forward_layers, model.effective_feed_forward, layout.tensor),
         (model.moe_layers, model.shared_feed_forward, layout.tensor),
         (model.moe_layers, model.effective_expert_feed_forward, layout.expert_tensor),
     ):
-        if block and width:
+        if layers and width:
             yield Rule(
                 width % (degree * multiple) != 0,
                 "training.precision",
@@ -164,18 +193,21 @@ def _kernel_rules(name: str, model: Transformer, sequence: int, layout: Layout) 
 
 
 def _megatron_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the combinations of features that Megatron-LM does not support."""
     # The device mesh of Megatron-FSDP has no axis for stages. Its experimental second version
     # has, but lacks tensor parallelism and most number formats.
     text = "Megatron-FSDP does not run with several stages"
     yield Rule(layout.sharding in FSDP and layout.pipeline > 1, "search.sharding", text)
     if layout.recipe.optimizer == "muon":
         yield Rule(layout.sharding in FSDP, "search.sharding", "Megatron-FSDP does not run Muon")
+
     if layout.recipe.cuda_graphs == "partial":
         text = "in Megatron-LM, `partial` CUDA graphs exclude full recomputation"
         yield Rule(layout.recompute == "full", "training.cuda_graphs", text)
     if not layout.recipe.flash_attention:
         text = "in Megatron-LM, context parallelism needs FlashAttention"
         yield Rule(layout.context > 1, "training.flash_attention", text)
+
     if model.moe_layers and not layout.recipe.sequence_parallel:
         text = "in Megatron-LM, experts with TP above 1 need sequence parallelism"
         yield Rule(layout.tensor > 1, "training.sequence_parallel", text)
@@ -191,16 +223,18 @@ def _megatron_hybrid_rules(model: Transformer, layout: Layout) -> Iterator[Rule]
     counts = {
         "the key heads of linear attention": model.linear_key_heads,
         "the value heads of linear attention": model.linear_value_heads,
-        "the heads of Mamba-2": model.mamba_layers and model.mamba_heads,
+        "the heads of Mamba-2": model.mamba_heads if model.mamba_layers else None,
     }
     for name, count in counts.items():
         if count:
             text = f"in Megatron-LM, TP x CP must divide {name} ({count})"
             yield Rule(count % ranks != 0, "search.context", text)
+
     if model.settings and model.settings.attention_sinks:
         heads = model.effective_key_value_heads
         text = f"in Megatron-LM with attention sinks, TP x CP must divide the KV heads ({heads})"
         yield Rule((layout.context > 1) & (heads % ranks != 0), "search.context", text)
+
     groups = model.mamba_groups
     if groups and model.mamba_layers:
         text = f"in Megatron-LM, TP must divide the groups of Mamba-2 ({groups})"
@@ -214,53 +248,80 @@ def _megatron_hybrid_rules(model: Transformer, layout: Layout) -> Iterator[Rule]
 
 
 def _trainer_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
-    recipe, stage, field = layout.recipe, layout.zero_stage, "search.sharding"
+    """Yield the rules of Hugging Face's Trainer, which is planned with data parallelism alone."""
     for degree in ("tensor", "pipeline", "context", "expert", "expert_tensor"):
         text = f"`{layout.framework}` is planned without {degree.replace('_', ' ')} parallelism"
         yield Rule(getattr(layout, degree) > 1, f"search.{degree}", text)
+
     text = "Trainer recomputes whole layers or nothing"
     yield Rule(layout.recompute == "selective", "search.recompute", text)
+
+    recipe = layout.recipe
     text = "only weights that are sharded by FSDP2 or ZeRO-3 can be offloaded"
-    yield Rule(recipe.offload_weights and not layout.uses_fsdp, field, text)
+    yield Rule(recipe.offload_weights and not layout.uses_fsdp, "search.sharding", text)
+
     text = "`int8` weights are sharded only by Axolotl, with `sharded_loading`"
-    is_whole = recipe.frozen_precision == "int8" and not recipe.sharded_loading
-    yield Rule(is_whole and layout.uses_trainer_fsdp, field, text)
+    has_unshardable_weights = recipe.frozen_precision == "int8" and not recipe.sharded_loading
+    yield Rule(has_unshardable_weights and layout.uses_trainer_fsdp, "search.sharding", text)
+
     if layout.framework == "transformers":
-        yield Rule(stage == 1, field, "FSDP2 cannot shard the optimizer state alone")
-        yield Rule((stage > 1) & (layout.shards == 1), field, "FSDP2 needs at least two GPUs")
-        if model.tied and recipe.as_exported and recipe.adapter and recipe.adapter.also_trained:
-            text = "`also_trained` with tied embeddings fails under FSDP2"
-            yield Rule(stage > 1, field, text)
-        return
+        yield from _trainer_fsdp_rules(model, layout)
+    else:
+        yield from _deepspeed_rules(layout)
+
+
+def _trainer_fsdp_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules of Trainer with PyTorch's FSDP2, which implements ZeRO stages 2 and 3."""
+    recipe = layout.recipe
+    field = "search.sharding"
+    uses_fsdp2 = layout.zero_stage > 1
+
+    yield Rule(layout.zero_stage == 1, field, "FSDP2 cannot shard the optimizer state alone")
+    yield Rule(uses_fsdp2 & (layout.shards == 1), field, "FSDP2 needs at least two GPUs")
+    if model.tied and recipe.as_exported and recipe.adapter and recipe.adapter.also_trained:
+        yield Rule(uses_fsdp2, field, "`also_trained` with tied embeddings fails under FSDP2")
+
+
+def _deepspeed_rules(layout: Layout) -> Iterator[Rule]:
+    """Yield the rules of Trainer with DeepSpeed ZeRO."""
+    recipe = layout.recipe
     text = "DeepSpeed shards over all GPUs"
     yield Rule(layout.shards != layout.replicas, "search.shard_group", text)
-    for option, is_used in {
+
+    options_that_need_zero = {
         "offload": recipe.offload != "none",
         "a 16-bit optimizer state": recipe.moment_bytes == 2,
         "a gradient wider than its weight": recipe.gradient_bytes > recipe.parameter_bytes,
-    }.items():
-        yield Rule(is_used and stage == 0, field, f"in DeepSpeed, {option} needs ZeRO-1 or higher")
+    }
+    for option, is_used in options_that_need_zero.items():
+        text = f"in DeepSpeed, {option} needs ZeRO-1 or higher"
+        yield Rule(is_used and layout.zero_stage == 0, "search.sharding", text)
+
     text = f"ZeRO-3 cannot shard `{recipe.frozen_precision}` weights"
-    yield Rule(stage == 3 and recipe.is_quantised, field, text)
+    yield Rule(layout.zero_stage == 3 and recipe.is_quantised, "search.sharding", text)
 
 
 def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules of TorchTitan on pipelines, sharding, TP and experts."""
     has_stages = layout.pipeline > 1
     text = "TorchTitan cannot tie the embeddings of several stages"
     yield Rule(model.tied and has_stages, "model.tied", text)
     text = "TorchTitan does not support multi-token prediction layers with several stages"
     yield Rule(bool(model.prediction_layers) and has_stages, "model.prediction_layers", text)
+
     if layout.sharding == "optimizer" and not layout.follows_torchtitan:
         text = "TorchTitan cannot shard the optimizer state alone"
         yield Rule(layout.replicas > 1, "search.sharding", text)
     text = "TorchTitan always shards over the CP ranks"
     yield Rule((layout.sharding == "none") & (layout.context > 1), "search.sharding", text)
+
     text = f"in TorchTitan, TP must divide the vocabulary ({model.vocabulary})"
     yield Rule(model.vocabulary % layout.tensor != 0, "model.vocabulary", text)
     if not model.key_value_rank:
         groups = model.effective_key_value_heads
         text = f"in TorchTitan, TP must divide the key-value heads ({groups})"
         yield Rule(groups % layout.tensor != 0, "search.tensor", text)
+
     if model.moe_layers:
         text = "TorchTitan has no tensor parallelism inside routed experts"
         yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
@@ -272,20 +333,21 @@ def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
 
 
 def even_shard_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
-    """Yield the rules of weights that TorchTitan 0.4 shards along a dimension that FSDP cannot pad.
+    """Yield the rules that the weights of TorchTitan 0.4 divide into equal shards.
 
-    FSDP pads only the first dimension, along which gate and up projections or experts are stacked.
+    FSDP pads only the first dimension of a weight. TorchTitan stacks the gate and up projections,
+    or the experts, along that dimension and shards along another, which must thus divide evenly.
     """
     if layout.sharding == "none":
         return
-    field, gpus = "search.shard_group", layout.shards * layout.tensor
-    for name, width in {
-        "the feed-forward width": model.feed_forward_layers and model.effective_feed_forward,
-        "the width of the shared experts": model.moe_layers and model.shared_feed_forward,
-    }.items():
+
+    field = "search.shard_group"
+    gpus = layout.shards * layout.tensor
+    for name, width in _feed_forward_widths(model).items():
         if width:
             text = f"in TorchTitan, shard group x TP must divide {name} ({width})"
             yield Rule(width % gpus != 0, field, text)
+
     if model.experts and model.moe_layers:
         for width in (model.effective_expert_feed_forward, model.hidden):
             yield Rule(

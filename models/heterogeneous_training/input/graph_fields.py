@@ -1,4 +1,9 @@
-"""Input schema of a layer graph: a DAG of layers, to be pipelined over identical devices."""
+"""Input schema of a layer graph: a DAG of layers, to be pipelined over identical devices.
+
+A plan divides the layers into stages. Each stage has its own degree of tensor and data parallelism
+(TP, DP), and each layer runs as one of its variants. A *cut* is a set of layers that contains the
+inputs of all its members, so that it may form the first stages of a pipeline.
+"""
 
 import functools
 
@@ -9,6 +14,7 @@ from planner.models.base.record import Name, Record
 from planner.models.heterogeneous_training.input.machines import Degree
 
 MAX_CUTS = 300
+"""The most cuts that a graph may have, which limits the size of the search; a tuning value."""
 
 
 class Variant(Record):
@@ -69,37 +75,38 @@ class LayerGraph(Record):
     @functools.cached_property
     def datas(self) -> list[int]:
         """The data degrees that a stage may have, rising."""
-        return [x for x in range(1, self.devices + 1) if self.micro_batches % x == 0]
+        return [data for data in range(1, self.devices + 1) if self.micro_batches % data == 0]
 
     @functools.cached_property
     def neighbours(self) -> dict[str, dict[str, float]]:
         """The bytes of the edges into and out of each layer."""
-        return {
-            own.name: own.inputs
-            | {
-                layer.name: layer.inputs[own.name]
-                for layer in self.layers
-                if own.name in layer.inputs
+        neighbours = {}
+        for layer in self.layers:
+            outputs = {
+                consumer.name: consumer.inputs[layer.name]
+                for consumer in self.layers
+                if layer.name in consumer.inputs
             }
-            for own in self.layers
-        }
+            neighbours[layer.name] = layer.inputs | outputs
+        return neighbours
 
     @functools.cached_property
     def variants(self) -> dict[tuple[str, int], dict[str, Variant]]:
         """By layer and tensor degree, then by name."""
-        return {
-            (layer.name, own.tensor): {
-                variant.name: variant for variant in layer.variants if variant.tensor == own.tensor
-            }
-            for layer in self.layers
-            for own in layer.variants
-        }
+        variants: dict[tuple[str, int], dict[str, Variant]] = {}
+        for layer in self.layers:
+            for tensor in dict.fromkeys(variant.tensor for variant in layer.variants):
+                variants[layer.name, tensor] = {
+                    variant.name: variant for variant in layer.variants if variant.tensor == tensor
+                }
+        return variants
 
     def cuts(self) -> list[frozenset[str]]:
         """Return the downsets of the graph, each after its subsets; stops above `MAX_CUTS`.
 
         A downset contains the inputs of all its layers, so a stage boundary may follow it.
         """
+        # In topological order, each layer extends every downset so far that holds its inputs.
         downsets = [frozenset[str]()]
         for layer in self.layers:
             if len(downsets) <= MAX_CUTS:

@@ -1,4 +1,9 @@
-"""Input schema of the hardware: clusters, GPUs, NICs, links and scattered devices."""
+"""Input schema of the hardware: clusters, GPUs, NICs, links and scattered devices.
+
+A `Cluster` is a set of identical nodes, with one entry of `nics` for each network (fabric) that
+they attach to. `Scattered` is an alternative to clusters: single devices, with matrices of the
+latency and bandwidth between them. The docstrings of the fields become the user's reference.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Annotated
@@ -44,7 +49,8 @@ __all__ = [
 
 _USEFUL_PEAK_SHARE = 0.05
 _USEFUL_MEMORY_SHARE = 0.1
-"""Tuning values: the shares of all FLOP/s and of all memory from which old GPUs are searched."""
+"""Old GPUs are worth giving up FlashAttention for only if they have this share of all FLOP/s, or
+this share of all memory. Both are tuning values."""
 
 
 class Gpu(Record):
@@ -122,19 +128,19 @@ class Cluster(NamedRecord):
 
 def needs_fp16(clusters: Iterable[Cluster]) -> bool:
     """Return whether any GPU of the clusters is too old for bf16 and FlashAttention 2."""
-    return any(each.nodes and lacks_bf16(each.gpu.name) for each in clusters)
+    return any(cluster.nodes and lacks_bf16(cluster.gpu.name) for cluster in clusters)
 
 
 def has_few_old_gpus(clusters: Sequence[Cluster]) -> bool:
-    """Return whether the GPUs without FlashAttention add too little to make up for its loss."""
-    old = [each for each in clusters if needs_fp16([each])]
+    """Return whether the old GPUs add too little speed and memory to give up FlashAttention."""
+    old_clusters = [cluster for cluster in clusters if needs_fp16([cluster])]
 
-    def share(per_gpu: Callable[[Gpu], float]) -> float:
-        total = sum(each.gpus * per_gpu(each.gpu) for each in clusters)
-        return sum(each.gpus * per_gpu(each.gpu) for each in old) / total
+    def old_share(per_gpu: Callable[[Gpu], float]) -> float:
+        total = sum(cluster.gpus * per_gpu(cluster.gpu) for cluster in clusters)
+        return sum(cluster.gpus * per_gpu(cluster.gpu) for cluster in old_clusters) / total
 
-    adds_speed = share(lambda gpu: gpu.peak or 0) >= _USEFUL_PEAK_SHARE
-    adds_memory = share(lambda gpu: gpu.memory) >= _USEFUL_MEMORY_SHARE
+    adds_speed = old_share(lambda gpu: gpu.peak or 0) >= _USEFUL_PEAK_SHARE
+    adds_memory = old_share(lambda gpu: gpu.memory) >= _USEFUL_MEMORY_SHARE
     return not adds_speed and not adds_memory
 
 

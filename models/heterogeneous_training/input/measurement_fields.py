@@ -1,4 +1,9 @@
-"""Input schema of a trial run: its plan, its outcome, and what it was measured on."""
+"""Input schema of a trial run: its plan, its outcome, and what it was measured on.
+
+A user writes a `Measurement` for each real run, and the loader adds its `MeasuredOn`. The *ratio*
+of a run is its measured over its predicted step time; `costs.corrections` scales the predictions of
+other plans by it. A *pool* is one of the instance's clusters, and a *digest* is a short hash.
+"""
 
 from collections.abc import Mapping
 from typing import Annotated
