@@ -1,7 +1,10 @@
 """Cost model 2: analytical time and memory of a transformer's stage under any parallel layout.
 
 `view.prices` gives the costs of the embedding, of each kind of layer and of the output layer, and
-a stage adds up those that it holds. This covers context and expert parallelism, and FSDP.
+a stage adds up the parts that it holds. This covers context and expert parallelism, and FSDP.
+
+With interleaving, a stage holds several *chunks* of consecutive layers. The replicas of a stage may
+lie in different clusters. Each cost is then computed for every cluster, and the worst one counts.
 """
 
 import math
@@ -15,28 +18,34 @@ from planner.models.heterogeneous_training.simulation.placed_plan import PlacedP
 
 
 def layout_stage(placed: PlacedPlan, index: int) -> StageCosts:
-    """Return the time, memory and boundary bytes of a stage, each on its worst cluster."""
-    view = placed.view
-    part_costs = view.prices
+    """Return the time, memory and output bytes of stage `index`, each on its worst cluster."""
+    cost_model = placed.view.prices
     place = placed.places[index]
     layout = placed.layouts[index]
-    rings = part_costs.rings(layout, place, placed.sharing[index])
 
-    def members(layout: Layout) -> list[StageCosts]:
-        priced = (
-            part_costs.scalar_costs(x.cluster, layout, rings or NO_RINGS) for x in place.parts
-        )
-        return [_member_stage(placed, index, costs) for costs in priced]
+    # The rings that reduce the gradients; `None` if the replicas have no fabric in common.
+    rings = cost_model.rings(layout, place, placed.sharing[index])
 
-    # The predicted memory is that of even routing, which published runs and trials enforce.
-    replicas = loaded = members(layout)
+    def costs_by_cluster(layout: Layout) -> list[StageCosts]:
+        stage_costs = []
+        for part in place.parts:
+            model_costs = cost_model.scalar_costs(part.cluster, layout, rings or NO_RINGS)
+            stage_costs.append(_stage_on_cluster(placed, index, model_costs))
+        return stage_costs
+
+    # The predicted memory assumes that tokens are routed evenly to the experts, as published runs
+    # and trials enforce. The further memory of uneven routing is reported as headroom.
+    with_expert_load = costs_by_cluster(layout)
+    replicas = with_expert_load
     if layout.recipe.effective_expert_load > 1:
-        replicas = members(layout.with_recipe(expert_load=1.0))
-    fullest = max(replicas, key=lambda x: x.memory)
+        replicas = costs_by_cluster(layout.with_recipe(expert_load=1.0))
+
+    fullest = max(replicas, key=lambda replica: replica.memory)
+    slowest = max(replicas, key=lambda replica: replica.work)
     return StageCosts(
         forward=np.max([replica.forward for replica in replicas], axis=0).tolist(),
         backward=np.max([replica.backward for replica in replicas], axis=0).tolist(),
-        collectives=max(replicas, key=lambda x: x.work).collectives,
+        collectives=slowest.collectives,
         update=max(replica.update for replica in replicas),
         output=replicas[0].output,
         depth=replicas[0].depth,
@@ -45,29 +54,39 @@ def layout_stage(placed: PlacedPlan, index: int) -> StageCosts:
         memory=fullest.memory,
         memory_limit=min(replica.memory_limit for replica in replicas),
         sync=max(replica.sync for replica in replicas) if rings else math.inf,
-        ring=part_costs.gradient_ring(place, placed.sharing[index]),
+        ring=cost_model.gradient_ring(place, placed.sharing[index]),
         breakdown=fullest.breakdown,
         peak_moment=fullest.peak_moment,
-        headroom=max(replica.memory for replica in loaded) - fullest.memory,
+        headroom=max(replica.memory for replica in with_expert_load) - fullest.memory,
     )
 
 
-def _member_stage(placed: PlacedPlan, index: int, costs: ModelCosts) -> StageCosts:
-    """Return the costs of a stage on one of its clusters."""
+def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> StageCosts:
+    """Return the costs of stage `index`, given those of the model's parts on one cluster."""
     view = placed.view
-    stages, depth = len(placed.places), placed.depth(index)
-    kinds = view.prices.kinds.tolist()
-    chunks = [[costs.layers[kind] for kind in kinds[a:b]] for a, b in placed.spans[index::stages]]
-    activations = depth * max(total(chunk).kept for chunk in chunks)
-    if index == 0:
-        chunks[0].append(costs.embedding)
-        activations += min(depth, placed.batches) * float(costs.embedding.kept)
-    if index == stages - 1:
-        chunks[-1].append(costs.output)
-        activations += float(costs.output.kept)  # Its backward pass follows at once.
-    sums = [total(chunk) for chunk in chunks]
-    stage_total = total(sums)
     place = placed.places[index]
+    stage_count = len(placed.places)
+    depth = placed.depth(index)
+
+    layer_kinds = view.prices.kinds.tolist()
+    chunk_parts = []
+    for start, end in placed.spans[index::stage_count]:
+        chunk_parts.append([costs.layers[kind] for kind in layer_kinds[start:end]])
+
+    # `depth` chunks are in flight at once, and each is counted at the size of the largest.
+    activations = depth * max(total(parts).kept for parts in chunk_parts)
+
+    if index == 0:
+        chunk_parts[0].append(costs.embedding)
+        activations += min(depth, placed.batches) * float(costs.embedding.kept)
+    if index == stage_count - 1:
+        chunk_parts[-1].append(costs.output)
+        activations += float(costs.output.kept)  # Only once: its backward pass follows at once.
+
+    chunk_totals = [total(parts) for parts in chunk_parts]
+    stage_total = total(chunk_totals)
+
+    # For some layouts without a pipeline, the cost model has already worked out the peak.
     breakdown = costs.peak or Memory(
         weights=stage_total.state - stage_total.gradients - stage_total.optimizer,
         gradients=stage_total.gradients,
@@ -77,11 +96,11 @@ def _member_stage(placed: PlacedPlan, index: int, costs: ModelCosts) -> StageCos
         buffers=stage_total.buffers - stage_total.logits + costs.workspace,
     )
     return StageCosts(
-        forward=[chunk.forward + float(costs.handoff) for chunk in sums],
-        backward=[chunk.backward + float(costs.handoff) for chunk in sums],
+        forward=[chunk.forward + float(costs.handoff) for chunk in chunk_totals],
+        backward=[chunk.backward + float(costs.handoff) for chunk in chunk_totals],
         collectives=stage_total.communication,
         update=stage_total.update,
-        output=[float(costs.sent)] * len(chunks),
+        output=[float(costs.sent)] * len(chunk_totals),
         depth=depth,
         state=stage_total.state,
         activations=activations,

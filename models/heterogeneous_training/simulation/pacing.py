@@ -1,4 +1,9 @@
-"""The sends between the clusters of a pipeline: their nodes, and the time that they cost."""
+"""Bottleneck analysis of the pipeline sends that cross from one cluster to another.
+
+A link between clusters *paces* the pipeline if it needs longer to transfer a micro-batch than the
+stages at its ends need to compute one. This module finds such links, the nodes at their ends, and
+the iteration time that would remain if the sends took no time.
+"""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -8,10 +13,12 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 
-_LEAST_SHARE = 1 / 3
-"""Of the step. A stage between two such links computes for at most as long as it waits for each."""
+_MIN_STEP_SHARE = 1 / 3
+"""The share of the step time for which a pacing link must be sending. A stage between two pacing
+links computes for at most as long as it waits for each, so the slower link takes at least a third.
+"""
 _TIE = 0.02
-"""Share by which a link may be faster than the slowest, and still be named with it."""
+"""A link is reported with the slowest one if it is faster by at most this share; a tuning value."""
 
 
 class PacingLink(NamedTuple):
@@ -23,7 +30,7 @@ class PacingLink(NamedTuple):
 
 
 class _Crossing(NamedTuple):
-    """Replicas that send from a stage to the next in another cluster."""
+    """Replicas of a stage that send to replicas of the next stage in another cluster."""
 
     stage: int
     next_stage: int
@@ -32,8 +39,11 @@ class _Crossing(NamedTuple):
 
 
 def _crossings(iteration: Iteration) -> Iterator[_Crossing]:
+    """Yield the sends between clusters; with interleaving, the last stage sends to the first."""
     places = iteration.places
-    for stage in range(min(len(places), len(iteration.boundaries))):
+    sending_stages = min(len(places), len(iteration.boundaries))
+
+    for stage in range(sending_stages):
         next_stage = (stage + 1) % len(places)
         for senders, receivers in facing(places[stage], places[next_stage]):
             if senders.cluster != receivers.cluster:
@@ -41,8 +51,10 @@ def _crossings(iteration: Iteration) -> Iterator[_Crossing]:
 
 
 def border_nodes(iteration: Iteration) -> set[tuple[int, int]]:
-    """Return the cluster and the number of each node that sends to another cluster."""
-    network, places = iteration.view.network, iteration.places
+    """Return the cluster and the number of each node at an end of a send between clusters."""
+    network = iteration.view.network
+    places = iteration.places
+
     nodes: set[tuple[int, int]] = set()
     for stage, next_stage, senders, receivers in _crossings(iteration):
         for place, part in ((places[stage], senders), (places[next_stage], receivers)):
@@ -54,6 +66,7 @@ def time_with_free_links(view: View, plan: PipelinePlan) -> float:
     """Return the seconds of an iteration in which the sends between clusters take no time."""
     iteration = Iteration(view, plan, simulate=False)
     crossing_stages = {crossing.stage for crossing in _crossings(iteration)}
+
     for chunk, boundary in enumerate(iteration.boundaries):
         if chunk % len(plan.stages) in crossing_stages:
             iteration.boundaries[chunk] = boundary._replace(busy=0.0, delay=0.0)
@@ -61,8 +74,9 @@ def time_with_free_links(view: View, plan: PipelinePlan) -> float:
 
 
 def pacing_links(iteration: Iteration, step_time: float) -> list[PacingLink]:
-    """Return the slowest links between clusters whose sends outlast the work at both their ends."""
-    view, stages = iteration.view, iteration.stages
+    """Return the slowest pacing links; none if they take only a small part of `step_time`."""
+    view = iteration.view
+    stages = iteration.stages
     blocks_sends = view.blocks_sends(iteration.plan.interleave)
 
     links = []
@@ -70,13 +84,15 @@ def pacing_links(iteration: Iteration, step_time: float) -> list[PacingLink]:
         # With interleaving, a micro-batch passes the boundary once for each chunk.
         transfers = iteration.boundaries[stage :: len(stages)]
         seconds = sum(transfer.busy for transfer in transfers)
-        if blocks_sends:
+        if blocks_sends:  # Both stages then also wait for the latency.
             seconds += sum(transfer.delay for transfer in transfers)
+
         if seconds >= max(stages[stage].work, stages[next_stage].work):
-            names = view.clusters[senders.cluster].name, view.clusters[receivers.cluster].name
-            links.append(PacingLink(*names, seconds * iteration.batches))
+            sender = view.clusters[senders.cluster].name
+            receiver = view.clusters[receivers.cluster].name
+            links.append(PacingLink(sender, receiver, seconds * iteration.batches))
 
     slowest = max((link.seconds for link in links), default=0.0)
-    if slowest < _LEAST_SHARE * step_time:
+    if slowest < _MIN_STEP_SHARE * step_time:
         return []
     return [link for link in links if link.seconds >= (1 - _TIE) * slowest]

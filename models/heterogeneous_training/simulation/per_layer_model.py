@@ -1,8 +1,11 @@
 """The per-layer cost model: a stage costs the sum of its layers, on its slowest replica.
 
 The layers are measured (`profiles`), or predicted for a dense transformer (cost model 1). A stage
-holds the model state of its layers, and their activations for each micro-batch in flight. It covers
-tensor, pipeline and data parallelism, and ZeRO-1.
+holds the model state of its layers, and their activations for each micro-batch in flight. The model
+covers tensor, pipeline and data parallelism, and ZeRO-1.
+
+With interleaving, a stage has several *chunks* of consecutive layers. If the instance has
+`sailor_fits`, the special cases of Sailor's simulator apply; see `sailor`.
 """
 
 import math
@@ -18,48 +21,67 @@ from planner.models.heterogeneous_training.simulation.placed_plan import PlacedP
 
 
 def per_layer_stage(placed: PlacedPlan, index: int) -> StageCosts:
-    """Return the time, memory and boundary bytes of a stage."""
+    """Return the time, memory and output bytes of stage `index`."""
     view = placed.view
-    plan, place = placed.plan, placed.places[index]
-    stages, sharded = len(plan.stages), plan.effective_sharding != "none"
-    spans, depth = placed.spans[index::stages], placed.depth(index)
+    plan = placed.plan
+    place = placed.places[index]
+    spans = placed.spans[index :: len(plan.stages)]
+    depth = placed.depth(index)
+    is_sharded = plan.effective_sharding != "none"
+
+    def chunk_sums(layer_values: FloatArray) -> list[float]:
+        """Return the sum of a per-layer quantity over each chunk of the stage."""
+        return [math.fsum(layer_values[start:end].tolist()) for start, end in spans]
+
+    def on_slowest_replica(layer_times: Iterator[FloatArray]) -> float:
+        """Return the largest total over the stage's layers, given an array for each replica."""
+        return max(float(np.sum(chunk_sums(times))) for times in layer_times)
+
     replicas = placed.replica_costs(index)
-    layers = worst_case(replicas)
+    worst = worst_case(replicas)
 
-    def chunks(values: FloatArray) -> list[float]:
-        return [math.fsum(values[start:end].tolist()) for start, end in spans]
-
-    def slowest(per_replica: Iterator[FloatArray]) -> float:
-        return max(float(np.sum(chunks(values))) for values in per_replica)
-
-    # Each pass waits for its slowest replica; Sailor takes both passes from the same one.
+    # Each pass waits for its slowest replica; Sailor takes both passes from the same replica.
     if view.sailor_fits:
-        replicas = [max(replicas, key=lambda x: sum(chunks(x.forward) + chunks(x.backward)))]
-    parameters = sum(chunks(layers.parameters)) - (float(layers.tied) if stages == 1 else 0)
-    state = parameters * view.state_bytes(plan.data, sharded)
-    activations = depth * max(chunks(layers.kept))
+        slowest = max(replicas, key=lambda x: sum(chunk_sums(x.forward) + chunk_sums(x.backward)))
+        replicas = [slowest]
+
+    parameters = sum(chunk_sums(worst.parameters))
+    if len(plan.stages) == 1:  # A single stage holds a tied embedding only once.
+        parameters -= float(worst.tied)
+    state = parameters * view.state_bytes(plan.data, is_sharded)
+
+    # `depth` chunks are in flight at once, and each is counted at the size of the largest.
+    activations = depth * max(chunk_sums(worst.kept))
+
+    optimizer_shards = plan.data if is_sharded else 1
     costs = StageCosts(
-        forward=np.max([chunks(replica.forward) for replica in replicas], axis=0).tolist(),
-        backward=np.max([chunks(replica.backward) for replica in replicas], axis=0).tolist(),
-        collectives=slowest(replica.collectives for replica in replicas),
-        update=slowest(replica.update for replica in replicas) / (plan.data if sharded else 1),
-        output=[float(layers.output[end - 1]) for _, end in spans],
+        forward=np.max([chunk_sums(replica.forward) for replica in replicas], axis=0).tolist(),
+        backward=np.max([chunk_sums(replica.backward) for replica in replicas], axis=0).tolist(),
+        collectives=on_slowest_replica(replica.collectives for replica in replicas),
+        update=on_slowest_replica(replica.update for replica in replicas) / optimizer_shards,
+        output=[float(worst.output[end - 1]) for _, end in spans],
         depth=depth,
         state=state,
         activations=activations,
-        memory=state + activations + sum(chunks(layers.logits)) + float(layers.workspace),
+        memory=state + activations + sum(chunk_sums(worst.logits)) + float(worst.workspace),
         memory_limit=min(view.memory_limit(part.cluster, place.tensor) for part in place.parts),
     )
+
     if view.sailor_fits:
         start, end = spans[0]
         costs.sync = float(sailor.sync(view, place, start, end))
-        costs.update = float(layers.update[start])  # Sailor counts the first layer alone.
+        costs.update = float(worst.update[start])  # Sailor counts the first layer alone.
         return costs
-    forward_time = slowest(replica.forward for replica in replicas)
-    overlap_window = slowest(replica.window for replica in replicas)
-    overlap = plan.stages[index].layers, forward_time, overlap_window
+
+    # Take the ring, flat or hierarchical, that leaves the least time after overlap with the passes.
+    layer_count = plan.stages[index].layers
+    forward_time = on_slowest_replica(replica.forward for replica in replicas)
+    overlap_window = on_slowest_replica(replica.window for replica in replicas)
     for ring in view.network.rings(place, placed.sharing[index]):
-        sync = float(exposed_sync(view.training, sharded, ring, parameters, *overlap))
+        sync = exposed_sync(
+            view.training, is_sharded, ring, parameters, layer_count, forward_time, overlap_window
+        )
         if sync < costs.sync:
-            costs.sync, costs.ring = sync, ring
+            costs.sync = float(sync)
+            costs.ring = ring
     return costs

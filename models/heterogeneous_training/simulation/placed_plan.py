@@ -1,4 +1,9 @@
-"""A plan on its GPUs, before it is priced: the input and the output of a stage's cost model."""
+"""The input and the output of a stage's cost model: a plan on its GPUs, and the costs of a stage.
+
+`PlacedPlan` resolves the GPUs, the layers and the parallel layout of each stage. A cost model
+(`layout_model` or `per_layer_model`) computes `StageCosts` from it, and `iteration` simulates the
+schedule. A *chunk* is a run of consecutive layers; with interleaving, a stage has several.
+"""
 
 import math
 from dataclasses import dataclass, field
@@ -16,7 +21,11 @@ from planner.models.heterogeneous_training.view import View
 
 
 class Pass(NamedTuple):
-    """A forward or backward pass of a chunk, and when its result leaves and arrives; seconds."""
+    """A forward or backward pass of one micro-batch through a chunk.
+
+    Times are in seconds from the start of the iteration. The pass computes from `start` to `end`.
+    Its result is `sent` to the neighbouring stage, and is there at `arrival`.
+    """
 
     chunk: int
     batch: int
@@ -29,69 +38,112 @@ class Pass(NamedTuple):
 
 @dataclass
 class StageCosts:
-    """Seconds and bytes of one stage; `forward` and `backward` per chunk and micro-batch."""
+    """The times of one stage in seconds, and its memory in bytes per GPU."""
 
     forward: list[float]
     backward: list[float]
+    """The time of one micro-batch's forward and backward pass through each chunk."""
     collectives: float
+    """The part of `work` that is spent in collectives."""
     update: float
+    """The time of the optimizer step."""
     output: list[float]
     """Bytes that a tensor group sends after each chunk."""
     depth: int
     """Forward passes before the first backward pass, whose activations are held at once."""
     state: float
+    """The memory of parameters, gradients and optimizer state."""
     activations: float
+    """The memory of the activations of all micro-batches in flight."""
     memory: float
+    """The peak memory: `state`, `activations`, logits and buffers."""
     memory_limit: float
+    """The largest `memory` that is feasible."""
     sync: float = math.inf
+    """Gradient synchronisation after the last pass; infinite if the replicas share no fabric."""
     ring: Ring | None = None
+    """The ring over which the replicas reduce their gradients."""
     breakdown: Memory | None = None
-    """Of `memory`, under cost model 2."""
+    """The terms of `memory`; only under cost model 2."""
     peak_moment: Moment | None = None
-    """`None` where `memory` is the sum of all terms."""
+    """When the peak occurs; `None` where `memory` is the sum of all terms."""
     headroom: float = 0.0
-    """What the expert load would add to `memory`; `Iteration` takes it off `memory_limit`."""
+    """The memory that uneven routing to experts would add. `Iteration` reserves it."""
     whole_limit: float = math.inf
-    """`memory_limit` before that."""
+    """`memory_limit` before `headroom` is subtracted from it."""
     passes: list[Pass] = field(default_factory=list)
+    """The simulated passes, in the order in which they run."""
 
     @property
     def work(self) -> float:
-        """Seconds per micro-batch."""
+        """The time of one micro-batch's forward and backward passes through all chunks."""
         return sum(self.forward) + sum(self.backward)
 
 
 class PlacedPlan:
-    """The GPUs, layers and layout of each stage of a well-formed plan."""
+    """The GPUs, layers and layout of each stage of a well-formed plan.
+
+    Attributes
+    ----------
+    places
+        The GPUs of each stage.
+    batches
+        The number of micro-batches that one pipeline processes in an iteration.
+    spans
+        For each chunk, its first layer and the layer after its last. With p stages, chunk c is on
+        stage c mod p.
+    scaling
+        The factors by which measured runs correct the predicted times on these clusters.
+    degrees
+        The parallelism degrees of the plan.
+    trials
+        The successful measured runs of this very plan.
+    layouts
+        The parallel layout of each stage, as the cost formulas take it.
+    sharing
+        For each stage, how many stages share the links and NICs that its gradients cross.
+    """
 
     def __init__(self, view: View, plan: PipelinePlan) -> None:
-        self.view, self.plan, self.places = view, plan, view.places(plan)
+        self.view = view
+        self.plan = plan
+        self.places = view.places(plan)
         self.batches = view.batches(plan.data, plan.micro_batch)
         self.spans = list(pairwise(accumulate(chunk_layers(plan), initial=0)))
-        """The range of layers of each chunk."""
         self.scaling = view.corrections.scaling(self.places)
         self.degrees = Degrees.of(plan)
         self.trials = self.scaling.trials_of(plan)
+
+        # Measured ratios refer to the prediction without safety margins.
         training = view.uncorrected.training if self.trials else view.training
         self.layouts = [
             self.degrees.layout(training, stage.tensor, stage.recompute) for stage in plan.stages
         ]
         self.sharing = view.shared_rings.sharing(self.places)
-        """How many stages share the trunks and NICs that the gradients of each stage cross."""
 
     def depth(self, index: int) -> int:
-        """Return the forward passes of a stage before its first backward pass."""
+        """Return how many forward passes stage `index` runs before its first backward pass."""
         plan = self.plan
         depth = usual_depth(index, len(plan.stages), plan.interleave)
         depth += plan.stages[index].extra_warmup
-        return int(depth if self.view.sailor_fits else min(depth, self.batches * plan.interleave))
+
+        # Under Sailor's model the full depth counts, even if there are fewer micro-batches.
+        if self.view.sailor_fits:
+            return int(depth)
+        return int(min(depth, self.batches * plan.interleave))
 
     def layers_of(self, index: int) -> list[int]:
-        """Return the layers of all chunks of a stage."""
-        return [layer for span in self.spans[index :: len(self.places)] for layer in range(*span)]
+        """Return the layers of all chunks of stage `index`."""
+        layers: list[int] = []
+        for start, end in self.spans[index :: len(self.places)]:
+            layers.extend(range(start, end))
+        return layers
 
     def replica_costs(self, index: int) -> list[LayerCosts]:
-        """Return the per-layer costs on each cluster of a stage."""
-        place, plan = self.places[index], self.plan
-        choices = place.tensor, plan.micro_batch, plan.stages[index].recompute
-        return [self.view.layer_costs(part.cluster, *choices) for part in place.parts]
+        """Return the per-layer costs on each cluster in which stage `index` has replicas."""
+        place = self.places[index]
+        recompute = self.plan.stages[index].recompute
+        return [
+            self.view.layer_costs(part.cluster, place.tensor, self.plan.micro_batch, recompute)
+            for part in place.parts
+        ]

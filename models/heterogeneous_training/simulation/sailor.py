@@ -1,8 +1,9 @@
 """Communication times in the simulator of Sailor (Strati et al., SOSP 2025).
 
-The bandwidth between two nodes is a fitted quadratic in log2 of the message size. Gradients are
-all-reduced on a ring, bucket by bucket. The formulas reproduce that simulator, special cases
-included, so that plans can be compared with Sailor's.
+The bandwidth between two nodes is a *fit*: three coefficients (a, b, c), which give
+a x^2 + b x + c GB/s for a message of 2^x MB. Gradients are all-reduced on a ring, bucket by bucket.
+The formulas reproduce that simulator, special cases included, so that plans can be compared with
+Sailor's. Arguments of type `Any` may be numbers or arrays, which broadcast.
 """
 
 from itertools import pairwise
@@ -16,68 +17,91 @@ from planner.models.heterogeneous_training.view import View
 
 BUCKET = 5e8
 """Bytes of gradients that are reduced at a time."""
+_MAX_GRADIENT_SHARDS = 4
+"""Sailor divides the gradients of a stage by its TP degree, but by no more than this."""
 
 
 def fit_of(view: View, ends: tuple[int, int, int, int]) -> tuple[float, ...]:
-    """Return the coefficients from a cluster and tensor degree to another; zeros without a fit."""
+    """Return the coefficients of a connection, or zeros if the instance has no fit for it.
+
+    `ends` is the sender's cluster and TP degree, followed by the receiver's.
+    """
     return view.sailor_fits.get(ends, (0.0, 0.0, 0.0))
 
 
 def transfer(fit: Any, size: Any) -> FloatArray:
-    """Return the seconds for `size` bytes; infinite where the fit gives no bandwidth.
+    """Return the seconds to transfer `size` bytes; infinite where the fit gives no bandwidth."""
+    quadratic, linear, constant = fit
+    log_size = np.log2(np.maximum(size, 1) / 1e6)
+    rate = 1e9 * ((quadratic * log_size + linear) * log_size + constant)
 
-    The three coefficients and the size may be arrays, which broadcast.
-    """
-    square, linear, constant = fit
-    log = np.log2(np.maximum(size, 1) / 1e6)
-    rate = 1e9 * ((square * log + linear) * log + constant)
-    return np.where(rate > 0, size / np.maximum(rate, 1e-30), np.where(size > 0, np.inf, 0.0))
+    without_bandwidth = np.where(size > 0, np.inf, 0.0)
+    return np.where(rate > 0, size / np.maximum(rate, 1e-30), without_bandwidth)
 
 
 def send(view: View, sender: Place, receiver: Place, size: Any) -> FloatArray:
-    """Return the seconds to send `size` bytes from one stage to another."""
-    ends = {
-        (a.cluster, sender.tensor, b.cluster, receiver.tensor) for a, b in facing(sender, receiver)
+    """Return the seconds to send `size` bytes between two stages, for the slowest replica."""
+    connections = {
+        (source.cluster, sender.tensor, target.cluster, receiver.tensor)
+        for source, target in facing(sender, receiver)
     }
-    return np.asarray(np.max([transfer(fit_of(view, x), size) for x in ends], axis=0))
+    seconds = [transfer(fit_of(view, ends), size) for ends in connections]
+    return np.asarray(np.max(seconds, axis=0))
 
 
 def gradient_size(view: View, cluster: int, tensor: int, start: Any, end: Any) -> FloatArray:
-    """Return the bytes that a stage reduces for the layers from `start` to before `end`."""
+    """Return the bytes that a GPU reduces for the layers from `start` to before `end`."""
+    # A profile lists parameters per GPU. The one with the smallest TP degree gives their total.
     names = view.clusters[cluster].name, view.clusters[cluster].gpu.name
-    least_tensor, micro_batch = min(key[1:] for key in view.profiles if key[0] in names)
-    parameters_before = (
-        np.cumsum([0, *view.layer_costs(cluster, least_tensor, micro_batch, "none").parameters])
-        * least_tensor
+    min_tensor, micro_batch = min(
+        (degree, batch_size) for name, degree, batch_size in view.profiles if name in names
     )
-    return np.asarray(
-        view.training.gradient_bytes
-        * (parameters_before[end] - parameters_before[start])
-        / min(4, tensor)
-    )
+    layer_parameters = view.layer_costs(cluster, min_tensor, micro_batch, "none").parameters
+    parameters_before = np.cumsum([0, *layer_parameters]) * min_tensor
+
+    parameters = parameters_before[end] - parameters_before[start]
+    shards = min(_MAX_GRADIENT_SHARDS, tensor)
+    return np.asarray(view.training.gradient_bytes * parameters / shards)
 
 
 def reduction(fit: Any, size: Any, data: int) -> FloatArray:
-    """Return the seconds of a ring of `data` > 1 replicas at the speed of a fit."""
-    full, rest = np.divmod(size, BUCKET)
-    buckets = full * np.where(full > 0, transfer(fit, BUCKET / data), 0.0)
-    return np.asarray(2 * (data - 1) * (buckets + transfer(fit, rest / data)))
+    """Return the seconds of a ring all-reduce of `size` bytes among `data` > 1 replicas.
+
+    Each bucket takes 2 (`data` - 1) steps, and a step sends 1 / `data` of the bucket.
+    """
+    full_buckets, remainder = np.divmod(size, BUCKET)
+    # Without the `where`, zero buckets of infinite time would give NaN.
+    full_bucket_steps = full_buckets * np.where(full_buckets > 0, transfer(fit, BUCKET / data), 0.0)
+    return np.asarray(2 * (data - 1) * (full_bucket_steps + transfer(fit, remainder / data)))
 
 
 def sync(view: View, place: Place, start: Any, end: Any) -> FloatArray:
     """Return the seconds to reduce the gradients of the layers from `start` to before `end`."""
     data = sum(part.replicas for part in place.parts)
     size = gradient_size(view, place.parts[0].cluster, place.tensor, start, end)
-    pairs = {(a.cluster, b.cluster) for a, b in pairwise(place.parts)}
-    pairs |= {(part.cluster, part.cluster) for part in place.parts if part.replicas > 1}
+
+    # The ring is as slow as its slowest hop, between two clusters or within one.
+    hops = {(part.cluster, following.cluster) for part, following in pairwise(place.parts)}
+    hops |= {(part.cluster, part.cluster) for part in place.parts if part.replicas > 1}
+
     seconds = np.zeros(np.shape(size))
-    for a, b in pairs:
-        seconds = np.maximum(seconds, reduction(fit_of(view, (a, 1, b, 1)), size, data))
+    for source, target in hops:
+        fit = fit_of(view, (source, 1, target, 1))
+        seconds = np.maximum(seconds, reduction(fit, size, data))
     return seconds
 
 
 def send_counts(stage: int, stages: int) -> tuple[int, int]:
-    """Return how often a stage is charged with its send to the next stage, and to the previous."""
+    """Return how often Sailor charges a stage for its send to the next stage, and to the previous.
+
+    The counts are per micro-batch. Both ends of the pipeline are special cases.
+    """
+    if stages == 1:
+        return 0, 0
     if stage == stages - 1:
-        return 0, 2 if stage else 0
-    return (1, 1) if stage else (1 if stages <= 3 else 2, 0)
+        return 0, 2
+    if stage > 0:
+        return 1, 1
+    if stages <= 3:
+        return 1, 0
+    return 2, 0
