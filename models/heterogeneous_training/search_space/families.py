@@ -3,8 +3,11 @@
 There may be millions, so they are built as filtered Cartesian products, in three levels:
 
 - A *style* fixes the categorical choices, so that one vectorised call gives all its costs.
-- A *family* adds the degrees and the micro-batch size: all that a layer's costs depend on.
-- A *configuration* adds the number of pipeline stages and of chunks per stage.
+- A *family* adds the degrees and the micro-batch size, which determine the costs of a layer.
+- A *configuration* adds the number of pipeline stages and of chunks (virtual stages) per stage.
+
+`candidates` yields the families of each style. `configurations_of` expands some families into
+configurations, and `degrees_of` converts these from table rows into `Degrees` objects.
 """
 
 import math
@@ -20,20 +23,27 @@ from planner.models.heterogeneous_training.costs.degrees import Degrees, with_lo
 from planner.models.heterogeneous_training.input.frameworks import broken_rules
 from planner.models.heterogeneous_training.view import View
 
+_Table = dict[str, IntArray]
+"""Columns of equal length, keyed by the names of the fields of `Families`."""
+
 
 class Style(NamedTuple):
     """The categorical choices of a family."""
 
     sharding: Sharding
     is_hybrid: bool
+    """Whether FSDP shards over a subgroup of the replicas only (HSDP)."""
     recomputes: tuple[Recompute, ...]
+    """The recomputation modes among which each stage chooses."""
     has_pipeline: bool
+    """Whether there is more than one stage."""
     is_interleaved: bool
     loss_chunks: int | None
+    """The number of pieces in which the loss is computed; `None` if that is not searched."""
 
 
 class Families(NamedTuple):
-    """A table with one row per family."""
+    """A table with one row per family, and a column for each degree."""
 
     style: IntArray
     """Index into `styles`."""
@@ -44,16 +54,16 @@ class Families(NamedTuple):
     expert: IntArray
     expert_tensor: IntArray
     shard_group: IntArray
-    """All replicas, unless the style is hybrid."""
+    """The number of replicas that share the sharded state: all, unless the style is hybrid."""
     micro_batch: IntArray
 
-    def take(self, which: IntArray | BoolArray | slice) -> "Families":
-        """Return some of the families."""
-        return Families._make(column[which] for column in self)
+    def take(self, rows: IntArray | BoolArray | slice) -> "Families":
+        """Return the table of the given rows."""
+        return Families._make(column[rows] for column in self)
 
     @property
     def stage_gpus(self) -> IntArray:
-        """GPUs of a stage."""
+        """The number of GPUs of one stage."""
         return self.tensor * self.context * self.data
 
 
@@ -61,14 +71,16 @@ class Configurations(NamedTuple):
     """A table with one row per configuration."""
 
     family: IntArray
+    """The row of the configuration's family in `Families`."""
     stages: IntArray
     interleave: IntArray
+    """The number of chunks per stage."""
     bound: FloatArray
     """Lower bound on the iteration time, in seconds."""
 
-    def take(self, which: IntArray | BoolArray | slice) -> "Configurations":
-        """Return some of the configurations."""
-        return Configurations._make(column[which] for column in self)
+    def take(self, rows: IntArray | BoolArray | slice) -> "Configurations":
+        """Return the table of the given rows."""
+        return Configurations._make(column[rows] for column in self)
 
     def by_bound(self) -> "Configurations":
         """Return the configurations in ascending order of their bounds."""
@@ -76,17 +88,18 @@ class Configurations(NamedTuple):
 
     def doubling_batches(self, size: int) -> Iterator["Configurations"]:
         """Yield batches of `size`, 2 `size`, 4 `size`, ..., the lowest bounds first."""
-        order = np.argsort(self.bound, kind="stable")
-        while len(order):
-            yield self.take(order[:size])
-            order, size = order[size:], 2 * size
+        remaining = np.argsort(self.bound, kind="stable")
+        while len(remaining):
+            yield self.take(remaining[:size])
+            remaining = remaining[size:]
+            size *= 2
 
     @classmethod
-    def concatenate(cls, parts: Sequence["Configurations"]) -> Self:
-        """Return the rows of all tables."""
-        none = np.zeros(0, np.int64)
-        empty = cls(none, none, none, np.zeros(0))
-        return cls._make(map(np.concatenate, zip(empty, *parts, strict=True)))
+    def concatenate(cls, tables: Sequence["Configurations"]) -> Self:
+        """Return the rows of all tables, of which there may be none."""
+        no_rows = np.zeros(0, np.int64)
+        empty = cls(no_rows, no_rows, no_rows, np.zeros(0))
+        return cls._make(map(np.concatenate, zip(empty, *tables, strict=True)))
 
 
 def styles(view: View) -> list[Style]:
@@ -98,28 +111,36 @@ def styles(view: View) -> list[Style]:
         schedules.append((True, False))
     if view.interleaves[-1] > 1 and view.pipelines[-1] > 1:
         schedules.append((True, True))
-    is_per_stage = "recompute" in view.search.per_stage
-    recomputes = [tuple(view.recomputes)] if is_per_stage else [(x,) for x in view.recomputes]
-    return [
-        Style(sharding, is_hybrid, recompute, *schedule, loss_chunks)
-        for sharding in view.ranges.shardings
-        for is_hybrid in ((False, True) if sharding in FSDP else (False,))
-        for recompute in recomputes
-        for schedule in schedules
-        for loss_chunks in view.ranges.loss_chunks
-    ]
+
+    if "recompute" in view.search.per_stage:
+        recompute_choices = [tuple(view.recomputes)]
+    else:
+        recompute_choices = [(recompute,) for recompute in view.recomputes]
+
+    offered = []
+    for sharding in view.ranges.shardings:
+        hybrid_choices = [False, True] if sharding in FSDP else [False]
+        choices = product(hybrid_choices, recompute_choices, schedules, view.ranges.loss_chunks)
+        for is_hybrid, recomputes, schedule, loss_chunks in choices:
+            offered.append(Style(sharding, is_hybrid, recomputes, *schedule, loss_chunks))
+    return offered
 
 
 def variants(view: View, style: Style, families: Families) -> list[Layout]:
-    """Return the layouts among which a stage of these families chooses; degrees are arrays."""
+    """Return a layout for each TP degree and recomputation that a single stage may choose.
+
+    The degrees of each layout are arrays with one entry per family.
+    """
     tensors: list[Values] = [families.tensor]
     if "tensor" in view.search.per_stage:
         tensors = [np.full_like(families.tensor, tensor) for tensor in view.tensors]
+
     degrees: dict[str, Values] = families._asdict()
     del degrees["style"]
     degrees["micro_batches"] = view.batches(families.data, families.micro_batch)
     if not style.is_hybrid:
         degrees["shard_group"] = None
+
     return [
         Layout(
             recipe=with_loss_chunks(view.training, style.loss_chunks),
@@ -142,113 +163,153 @@ def is_runnable(view: View, layout: Layout) -> BoolArray:
     return ~is_broken
 
 
-def _max_stage_gpus(view: View) -> int:
-    """Return the maximum number of GPUs in one stage."""
-    return view.most_gpus if view.may_mix else max(view.usable)
+def _select(table: _Table, rows: IntArray | BoolArray) -> _Table:
+    """Return the given rows of a table."""
+    return {name: column[rows] for name, column in table.items()}
 
 
-def _cross_join(columns: dict[str, IntArray], **values: Sequence[int]) -> dict[str, IntArray]:
-    """Return the Cartesian product of a table's rows with new columns of values."""
-    rows = len(next(iter(columns.values()), [0]))
-    old, *new = np.indices((rows, *map(len, values.values()))).reshape(len(values) + 1, -1)
-    added = {name: np.array(x)[index] for (name, x), index in zip(values.items(), new, strict=True)}
-    return _rows(columns, old) | added
+def _cross_join(table: _Table, **new_columns: Sequence[int]) -> _Table:
+    """Return the Cartesian product of a table's rows with the values of some new columns."""
+    # A table without columns counts as one row, which is neutral in the product.
+    row_count = len(next(iter(table.values()))) if table else 1
+    shape = (row_count, *map(len, new_columns.values()))
+
+    # For each combination, the row of the table and the index of its value in each new column.
+    old_rows, *value_indices = np.indices(shape).reshape(len(shape), -1)
+
+    joined = _select(table, old_rows)
+    for (name, values), indices in zip(new_columns.items(), value_indices, strict=True):
+        joined[name] = np.array(values)[indices]
+    return joined
 
 
-def _rows(columns: dict[str, IntArray], which: IntArray | BoolArray) -> dict[str, IntArray]:
-    return {name: column[which] for name, column in columns.items()}
-
-
-def _stage_shapes(view: View) -> dict[str, IntArray]:
+def _stage_shapes(view: View) -> _Table:
     """Return the combinations of TP, CP and DP for which there are enough GPUs."""
     tensors = view.tensors[:1] if "tensor" in view.search.per_stage else view.tensors
     table = _cross_join({}, tensor=tensors, context=view.ranges.contexts, data=view.datas)
-    gpus = table["tensor"] * table["context"] * table["data"]
-    return _rows(table, gpus <= _max_stage_gpus(view))
+
+    stage_gpus = table["tensor"] * table["context"] * table["data"]
+    max_stage_gpus = view.most_gpus if view.may_mix else max(view.usable)
+    return _select(table, stage_gpus <= max_stage_gpus)
 
 
 def count_families(view: View) -> int:
     """Estimate the number of families without listing them."""
     ranges = view.ranges
-    expert_tensors = len(view.search.expert_tensor or ranges.expert_tensors[:2])
-    others = len(view.micro_batches), len(ranges.experts), expert_tensors, len(view.recomputes)
-    return len(_stage_shapes(view)["data"]) * math.prod(others)
+    # By default the expert TP degree has at most two values per family: 1 and the TP degree.
+    expert_tensors = view.search.expert_tensor or ranges.expert_tensors[:2]
+    other_choices = len(view.micro_batches), len(ranges.experts), len(view.recomputes)
+    return len(_stage_shapes(view)["data"]) * len(expert_tensors) * math.prod(other_choices)
 
 
-def _degree_combinations(view: View) -> dict[str, IntArray]:
+def _degree_combinations(view: View) -> _Table:
     """Return the degrees that suit the batch and the GPUs, without a shard group."""
     ranges = view.ranges
+
     table = _cross_join(_stage_shapes(view), micro_batch=view.micro_batches)
     if not view.training.pad:
         samples = table["data"] * table["micro_batch"]
-        table = _rows(table, view.training.global_batch % samples == 0)
+        table = _select(table, view.training.global_batch % samples == 0)
+
+    # One copy of the experts must fit into the GPUs of a stage.
     table = _cross_join(table, expert=ranges.experts, expert_tensor=ranges.expert_tensors)
-    widest = view.tensors[-1] if "tensor" in view.search.per_stage else table["tensor"]
-    fits = table["expert"] * table["expert_tensor"] <= widest * table["context"] * table["data"]
-    return _rows(table, fits & ranges.offers_expert_tensor(table["expert_tensor"], table["tensor"]))
+    max_tensor = view.tensors[-1] if "tensor" in view.search.per_stage else table["tensor"]
+    expert_gpus = table["expert"] * table["expert_tensor"]
+    experts_fit = expert_gpus <= max_tensor * table["context"] * table["data"]
+    is_offered = ranges.offers_expert_tensor(table["expert_tensor"], table["tensor"])
+    return _select(table, experts_fit & is_offered)
 
 
 def candidates(view: View) -> Iterator[tuple[Style, Families]]:
     """Yield the families of each style, whether or not the framework can run them."""
-    ranges, degrees = view.ranges, _degree_combinations(view)
+    ranges = view.ranges
+    degrees = _degree_combinations(view)
     fully_sharded = degrees | {"shard_group": degrees["data"] * degrees["context"]}
+
+    # The shard group of a hybrid style is a proper divisor of the replicas.
     hybrid = _cross_join(degrees, shard_group=ranges.shard_groups)
-    group, replicas = hybrid["shard_group"], hybrid["data"] * hybrid["context"]
+    group = hybrid["shard_group"]
+    replicas = hybrid["data"] * hybrid["context"]
     is_offered = ranges.offers_hybrid(group, hybrid["tensor"])
-    hybrid = _rows(hybrid, is_offered & (group < replicas) & (replicas % group == 0))
+    hybrid = _select(hybrid, is_offered & (group < replicas) & (replicas % group == 0))
+
     for style_index, style in enumerate(styles(view)):
         columns = hybrid if style.is_hybrid else fully_sharded
         families = Families(style=np.full_like(columns["data"], style_index), **columns)
+
         min_stages = 2 if style.has_pipeline else 1
-        keep = families.stage_gpus * min_stages <= view.most_gpus
+        is_allowed = families.stage_gpus * min_stages <= view.most_gpus
         if style.sharding in FSDP and not style.is_hybrid:
-            keep &= ranges.offers_full_sharding(families.shard_group)
-        yield style, families.take(keep)
+            is_allowed &= ranges.offers_full_sharding(families.shard_group)
+        yield style, families.take(is_allowed)
 
 
 def configurations_of(
-    view: View, families: Families, which: IntArray, bounds: FloatArray
+    view: View, families: Families, rows: IntArray, bounds: FloatArray
 ) -> Configurations:
-    """Return the configurations of some families that batch, layers and GPUs allow."""
-    selected, all_styles = families.take(which), styles(view)
-    batches = view.batches(selected.data, selected.micro_batch)
+    """Return the configurations of some families that the batch, the layers and the GPUs allow.
+
+    `rows` selects the families. `bounds` has a lower bound for each of them, which its
+    configurations inherit.
+    """
+    selected = families.take(rows)
+    all_styles = styles(view)
+
+    # Properties of the families, as `[family, 1]`.
+    batches = view.batches(selected.data, selected.micro_batch)[:, None]
     has_pipeline = np.array([x.has_pipeline for x in all_styles], bool)[selected.style, None]
     is_interleaved = np.array([x.is_interleaved for x in all_styles], bool)[selected.style, None]
-    stages = np.array([count for count in view.pipelines if count <= view.layers], np.int64)
-    is_possible = selected.stage_gpus[:, None] * stages <= view.most_gpus
-    is_possible &= has_pipeline == (stages > 1)
-    is_possible &= ~is_interleaved | (batches[:, None] % stages == 0)
-    if view.search.every_cluster:  # Each cluster needs a stage, or a replica of a mixed one.
-        parts = (selected.data if view.may_mix else np.ones_like(selected.data))[:, None] * stages
-        is_possible &= parts >= len(view.alive)
+
+    # Choose the number of stages. `is_possible` is `[family, stage count]`.
+    stage_counts = np.array([count for count in view.pipelines if count <= view.layers], np.int64)
+    is_possible = selected.stage_gpus[:, None] * stage_counts <= view.most_gpus
+    is_possible &= has_pipeline == (stage_counts > 1)
+    is_possible &= ~is_interleaved | (batches % stage_counts == 0)
+    if view.search.every_cluster:
+        # Each cluster needs a stage, or a replica of a stage that spans clusters.
+        clusters_per_stage = selected.data if view.may_mix else np.ones_like(selected.data)
+        is_possible &= clusters_per_stage[:, None] * stage_counts >= len(view.alive)
     if view.costs.needs_full_pipeline:
-        is_possible &= batches[:, None] >= stages
-    row, column = np.nonzero(is_possible)
-    chunks = np.array(view.interleaves)
-    # With interleaving, the embedding and the loss may each be a chunk without layers.
-    needed = stages[column, None] * chunks - np.where(chunks > 1, 2, 0)
-    pair, chunk = np.nonzero((is_interleaved[row] == (chunks > 1)) & (needed <= view.layers))
-    return Configurations(which[row[pair]], stages[column[pair]], chunks[chunk], bounds[row[pair]])
+        is_possible &= batches >= stage_counts
+    family, stage_choice = np.nonzero(is_possible)
+    stages = stage_counts[stage_choice]
+
+    # For each such pipeline, choose the chunks per stage. Every chunk needs a layer, except that
+    # with interleaving the embedding and the loss may each be a chunk of their own.
+    chunk_counts = np.array(view.interleaves)
+    min_layers = stages[:, None] * chunk_counts - np.where(chunk_counts > 1, 2, 0)
+    matches_style = is_interleaved[family] == (chunk_counts > 1)
+    pipeline, chunk_choice = np.nonzero(matches_style & (min_layers <= view.layers))
+
+    return Configurations(
+        family=rows[family[pipeline]],
+        stages=stages[pipeline],
+        interleave=chunk_counts[chunk_choice],
+        bound=bounds[family[pipeline]],
+    )
 
 
 def degrees_of(view: View, families: Families, configs: Configurations) -> Iterator[Degrees]:
     """Yield the degrees of each configuration."""
-    all_styles, is_per_stage = styles(view), "tensor" in view.search.per_stage
-    rows = zip(*(column.tolist() for column in families.take(configs.family)), strict=True)
+    all_styles = styles(view)
+    has_tensor_per_stage = "tensor" in view.search.per_stage
+
+    family_rows = zip(*(column.tolist() for column in families.take(configs.family)), strict=True)
     schedules = zip(configs.stages.tolist(), configs.interleave.tolist(), strict=True)
-    for row, (stages, interleave) in zip(rows, schedules, strict=True):
+    for row, (stages, interleave) in zip(family_rows, schedules, strict=True):
         style_index, tensor, data, context, expert, expert_tensor, shard_group, micro_batch = row
+        style = all_styles[style_index]
         yield Degrees(
-            tensors=tuple(view.tensors) if is_per_stage else (tensor,),
-            recomputes=all_styles[style_index].recomputes,
+            tensors=tuple(view.tensors) if has_tensor_per_stage else (tensor,),
+            recomputes=style.recomputes,
             data=data,
             context=context,
             expert=expert,
             expert_tensor=expert_tensor,
-            sharding=all_styles[style_index].sharding,
-            shard_group=shard_group if all_styles[style_index].is_hybrid else None,
+            sharding=style.sharding,
+            shard_group=shard_group if style.is_hybrid else None,
             micro_batch=micro_batch,
             interleave=interleave,
             stages=stages,
-            loss_chunks=all_styles[style_index].loss_chunks,
+            loss_chunks=style.loss_chunks,
         )

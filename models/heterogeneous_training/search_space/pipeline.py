@@ -1,16 +1,22 @@
 """Vectorised iteration time and memory of one stage placement, over many layer partitions.
 
-A stage's costs are linear in its number of layers of each kind, so one matrix product evaluates a
-batch of partitions. `path_bounds` bounds their times by critical paths, and `simulate` runs the
-plain or interleaved 1F1B schedule (Narayanan et al. 2021). Units are seconds and bytes.
+`PipelineFactory.build` takes the parallelism degrees and the GPUs of each stage, and returns a
+`PlacedPipeline`. Only the *partition*, the number of layers on each stage, is then left to choose.
+A stage's costs are linear in its number of layers of each kind, so `stage_costs` evaluates a batch
+of partitions by one matrix product. `path_bounds` bounds their times by critical paths, and
+`simulate` runs the plain or interleaved 1F1B schedule (Narayanan et al. 2021).
 
-Axes of the arrays:
+A *chunk* is a virtual stage; with interleaving, each stage has several. A stage's *load* is its
+time per micro-batch. Its *closing* time is its gradient synchronisation and optimizer step. Units
+are seconds and bytes, and the axes of the arrays are:
 
+- `plan`: the partitions of a batch.
 - `recomputation`: the choices in `Degrees.recomputes`.
-- `cluster`: the clusters that a stage spans. It runs at the pace of the slowest.
+- `cluster`: the clusters that a stage spans. The stage runs at the pace of the slowest.
+- `kind`: the kinds of layer, such as dense and MoE. Layers of one kind have the same costs.
 - `part`: each kind of layer, then `OVERHEAD`, `EMBEDDING` and `OUTPUT`.
 - `metric`: `FORWARD` to `ACTIVATIONS`.
-- `turn`: the chunks (virtual stages) of a stage, in the order of the model.
+- `turn`: the chunks of a stage, in the order of the model.
 """
 
 import functools
@@ -20,20 +26,26 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.costs.parts import PartCosts
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.costs.network import ALONE, Place, Sharing
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
 from planner.models.heterogeneous_training.costs.recurrence import finish_times, usual_depth
-from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan, Stage
 from planner.models.heterogeneous_training.search_space.checks import misplaced, unsupported
 from planner.models.heterogeneous_training.search_space.placements import has_consecutive_ranks
 from planner.models.heterogeneous_training.view import View
 
 _METRICS = FORWARD, BACKWARD, SYNC, UPDATE, RESIDENT, ACTIVATIONS = range(6)
-"""Four times, the bytes of state and buffers, and the bytes per micro-batch in flight."""
+"""The times of both passes, of gradient synchronisation and of the optimizer step, then the bytes
+of state and buffers, and the bytes per micro-batch in flight."""
 _PASSES = slice(FORWARD, BACKWARD + 1)
+_TIMES = slice(FORWARD, UPDATE + 1)
+
 OVERHEAD = EMBEDDING - 1
-"""A pseudo-part for what every stage has once: workspace and synchronisation latency."""
+"""A pseudo-part for the costs that every stage has once: workspace and synchronisation latency."""
+_LAYER_KINDS = slice(0, OVERHEAD)
+
 OUT_OF_MEMORY = 1e9
 """Penalty in seconds on the estimated time of a plan that does not fit into memory."""
 
@@ -42,20 +54,20 @@ class StageCoefficients(NamedTuple):
     """The costs of each part of the model on the GPUs of one stage."""
 
     parts: FloatArray
-    """`[recomputation, cluster of the stage, part, metric]`."""
+    """`[recomputation, cluster, part, metric]`."""
     handoff: FloatArray
-    """Overhead of each pass of a chunk, as `[recomputation, cluster of the stage]`."""
+    """Overhead of each pass of a chunk, as `[recomputation, cluster]`."""
     sent: float
     """Bytes to the next stage, per micro-batch."""
     memory_limit: float
 
 
 class StageCosts(NamedTuple):
-    """The costs of many partitions on one placement, as `[stage, plan]`."""
+    """The costs of many partitions on one placement, as `[stage, plan]` unless noted."""
 
     forward: FloatArray
     backward: FloatArray
-    """Both as `[turn, stage, plan]`, for the chunk that a stage has in each turn."""
+    """The time of a micro-batch's passes through each chunk, as `[turn, stage, plan]`."""
     closing: FloatArray
     """Gradient synchronisation and optimizer step, after the last backward pass."""
     overflow: FloatArray
@@ -64,115 +76,187 @@ class StageCosts(NamedTuple):
     """Index of the lightest recomputation that fits, which is also the fastest."""
 
     def take(self, plans: IntArray | BoolArray) -> "StageCosts":
-        """Return some of the plans."""
+        """Return the costs of the given plans."""
         return StageCosts._make(values[..., plans] for values in self)
 
 
 def _family(degrees: Degrees) -> Degrees:
-    """Return the cache key of costs, which only tell one stage or chunk from several."""
+    """Return the cache key of a stage's costs, in which all counts above 1 are the same."""
     return degrees._replace(stages=min(degrees.stages, 2), interleave=min(degrees.interleave, 2))
+
+
+def _metrics(part: PartCosts) -> tuple[float, ...]:
+    """Return the costs of a part in the order of the `metric` axis."""
+    resident = part.state + part.buffers
+    return part.forward, part.backward, part.sync, part.update, resident, part.kept
 
 
 def _windows(prefix_sums: FloatArray) -> FloatArray:
     """Return the distinct kind counts of runs of consecutive layers, as `[length, run, kind]`."""
     if prefix_sums.shape[1] == 1:
-        return prefix_sums[:, None]  # Equal layers: all runs of a length are the same.
-    windows = [
-        np.unique(prefix_sums[size:] - prefix_sums[: len(prefix_sums) - size], axis=0)
-        for size in range(len(prefix_sums))
+        return prefix_sums[:, None]  # With one kind of layer, all runs of a length are the same.
+
+    runs_by_length = [
+        np.unique(prefix_sums[length:] - prefix_sums[: len(prefix_sums) - length], axis=0)
+        for length in range(len(prefix_sums))
     ]
-    padded = np.arange(max(map(len, windows)))
-    return np.array([runs.take(padded, axis=0, mode="clip") for runs in windows])
+
+    # Lengths with fewer distinct runs repeat their last one, so that the array is rectangular.
+    run_indices = np.arange(max(map(len, runs_by_length)))
+    return np.array([runs.take(run_indices, axis=0, mode="clip") for runs in runs_by_length])
 
 
 class PipelineFactory:
-    """Builds the placed pipelines of an instance, and caches the costs of their stages."""
+    """Builds the placed pipelines of an instance, and caches the costs of their stages.
+
+    Attributes
+    ----------
+    kind_prefix_sums
+        The number of layers of each kind before each layer, as `[layer, kind]`.
+    windows
+        The kind counts that a run of consecutive layers can have, as `[length, run, kind]`.
+    cost_model_calls
+        How often the cost formulas have been evaluated; searches count this as effort.
+    """
 
     def __init__(self, view: View) -> None:
         self.view = view
+
         kinds = view.prices.kinds
-        before = np.cumsum(kinds[:, None] == np.arange(kinds.max() + 1), axis=0)
-        self.kind_prefix_sums = np.vstack([0 * before[:1], before]).astype(float)
-        """The number of layers of each kind before each layer, as `[layer, kind]`."""
+        is_of_kind = kinds[:, None] == np.arange(kinds.max() + 1)
+        counts = np.cumsum(is_of_kind, axis=0)
+        self.kind_prefix_sums = np.vstack([np.zeros_like(counts[:1]), counts]).astype(float)
         self.windows = _windows(self.kind_prefix_sums)
+
         self.cost_model_calls = 0
-        self._stage = functools.lru_cache(maxsize=65_536)(self._stage_coefficients)
-        self._costs = functools.lru_cache(maxsize=16_384)(self._costs_of)
-        self._is_runnable = functools.lru_cache(maxsize=4_096)(self._supported_recomputes)
+        self._cached_stage = functools.lru_cache(maxsize=65_536)(self._stage)
+        self._cached_coefficients = functools.lru_cache(maxsize=16_384)(self._coefficients)
+        self._cached_support = functools.lru_cache(maxsize=4_096)(self._supported_recomputes)
 
     def build(
         self, degrees: Degrees, places: Sequence[Place], extra_warmup: Sequence[int] = ()
     ) -> "PlacedPipeline | None":
-        """Return the pipeline with a stage on each place, or `None` if it cannot run."""
+        """Return the pipeline with a stage on each place, or `None` if it cannot run.
+
+        `extra_warmup` gives each stage's forward passes beyond the usual warm-up; by default none.
+        """
         if self.view.search.consecutive_ranks and not has_consecutive_ranks(self.view, places):
             return None
+
         degrees = degrees._replace(stages=len(places))
-        family, coefficients = _family(degrees), []
+        family = _family(degrees)
+        coefficients = []
         for place, sharing in zip(places, self.view.shared_rings.sharing(places), strict=True):
-            if (stage := self._stage(family, place, sharing)) is None:
+            stage = self._cached_stage(family, place, sharing)
+            if stage is None:
                 return None
             coefficients.append(stage)
+
         sends = self.view.sends(places, degrees.interleave)
         boundaries = []
         for send, sender in zip(sends, coefficients, strict=False):
-            if send is None:
+            if send is None:  # The two stages have no fabric in common.
                 return None
-            boundaries.append((sender.sent * send.busy, send.latency + sender.sent * send.handling))
+            busy = sender.sent * send.busy
+            delay = send.latency + sender.sent * send.handling
+            boundaries.append((busy, delay))
+
         return PlacedPipeline(self, degrees, places, extra_warmup, coefficients, boundaries)
 
     def stage(self, degrees: Degrees, place: Place) -> StageCoefficients | None:
-        """Return the costs of a stage that shares no link, or `None` if it is impossible."""
-        return self._stage(_family(degrees), place, ALONE)
+        """Return the costs of a stage that shares no link, or `None` if it cannot run."""
+        return self._cached_stage(_family(degrees), place, ALONE)
 
     def _supported_recomputes(self, family: Degrees, tensor: int) -> tuple[bool, ...]:
-        layouts = (family.layout(self.view.training, tensor, x) for x in family.recomputes)
+        """Return for each of `family.recomputes` whether the framework can run it."""
+        layouts = (family.layout(self.view.training, tensor, mode) for mode in family.recomputes)
         return tuple(not any(unsupported(self.view, [layout])) for layout in layouts)
 
-    def _stage_coefficients(
-        self, family: Degrees, place: Place, sharing: Sharing
-    ) -> StageCoefficients | None:
+    def _stage(self, family: Degrees, place: Place, sharing: Sharing) -> StageCoefficients | None:
+        """Return the costs of a stage on the GPUs `place`, or `None` if it cannot run there."""
         view = self.view
         layout = family.layout(view.training, place.tensor, family.recomputes[0])
-        if not any(self._is_runnable(family, place.tensor)) or misplaced(view, layout, place):
+        if not any(self._cached_support(family, place.tensor)) or misplaced(view, layout, place):
             return None
-        if (rings := view.prices.rings(layout, place, sharing)) is None:
-            return None
-        clusters = tuple(sorted({part.cluster for part in place.parts}))
-        return self._costs(family, place.tensor, clusters, rings)
 
-    def _costs_of(
+        rings = view.prices.rings(layout, place, sharing)
+        if rings is None:  # The replicas have no fabric in common.
+            return None
+
+        # Places with the same clusters and gradient rings have the same costs.
+        clusters = tuple(sorted({part.cluster for part in place.parts}))
+        return self._cached_coefficients(family, place.tensor, clusters, rings)
+
+    def _coefficients(
         self, family: Degrees, tensor: int, clusters: tuple[int, ...], rings: Rings
     ) -> StageCoefficients:
+        """Evaluate the cost formulas for each recomputation on each of `clusters`."""
         view = self.view
         shape = len(family.recomputes), len(clusters)
         part_count = self.kind_prefix_sums.shape[1] + len((OVERHEAD, EMBEDDING, OUTPUT))
-        parts, handoff = np.zeros((*shape, part_count, len(_METRICS))), np.zeros(shape)
+        parts = np.zeros((*shape, part_count, len(_METRICS)))
+        handoff = np.zeros(shape)
+
         for choice, member in np.ndindex(shape):
             layout = family.layout(view.training, tensor, family.recomputes[choice])
             costs = view.prices.costs(clusters[member], layout, rings)
             self.cost_model_calls += 1
-            rows = [
-                (
-                    part.forward,
-                    part.backward,
-                    part.sync,
-                    part.update,
-                    part.state + part.buffers,
-                    part.kept,
-                )
-                for part in (*costs.layers, costs.embedding, costs.output)
-            ]
-            is_allowed = self._is_runnable(family, tensor)[choice]
+
             # An unsupported recomputation is excluded by making it overflow every GPU.
-            workspace = costs.workspace if is_allowed else 2 * max(view.memory)
-            rows.insert(EMBEDDING, (0, 0, costs.sync_latency, 0, workspace, 0))
-            parts[choice, member], handoff[choice, member] = rows, costs.handoff
+            is_supported = self._cached_support(family, tensor)[choice]
+            workspace = costs.workspace if is_supported else 2 * max(view.memory)
+
+            table = parts[choice, member]
+            table[_LAYER_KINDS] = [_metrics(layer) for layer in costs.layers]
+            table[OVERHEAD, SYNC] = costs.sync_latency
+            table[OVERHEAD, RESIDENT] = workspace
+            table[EMBEDDING] = _metrics(costs.embedding)
+            table[OUTPUT] = _metrics(costs.output)
+            handoff[choice, member] = costs.handoff
+
         memory_limit = min(view.memory_limit(cluster, tensor) for cluster in clusters)
         return StageCoefficients(parts, handoff, float(costs.sent), memory_limit)
 
 
+def _with_equal_cluster_axes(stages: Sequence[StageCoefficients]) -> Sequence[StageCoefficients]:
+    """Pad the `cluster` axes to one length: a stage in fewer clusters repeats its last."""
+    max_clusters = max(stage.handoff.shape[1] for stage in stages)
+    if max_clusters == 1:
+        return stages
+
+    indices = np.arange(max_clusters)
+    return [
+        stage._replace(
+            parts=stage.parts.take(indices, axis=1, mode="clip"),
+            handoff=stage.handoff.take(indices, axis=1, mode="clip"),
+        )
+        for stage in stages
+    ]
+
+
 class PlacedPipeline:
-    """A configuration with the GPUs of each stage. Partitions (`layers`) are `[plan, stage]`."""
+    """A configuration with the GPUs of each stage, which evaluates partitions of the layers.
+
+    An argument `layers` is a batch of partitions: the layer counts as `[plan, stage]`.
+
+    Attributes
+    ----------
+    stages, chunks, batches
+        The number of stages, of chunks per stage, and of micro-batches per iteration.
+    blocks_sends
+        Whether both stages wait for each transfer between them.
+    part_costs
+        The costs of each part, as `[recomputation, cluster, stage, part, metric]`.
+    handoff
+        The overhead of each pass of a chunk, as `[recomputation, cluster, stage]`.
+    busy, delay
+        A transfer occupies the boundary after each stage for `busy`, and arrives after a further
+        `delay`. The last stage has a boundary only with interleaving.
+    depths
+        The number of chunks in flight on each stage.
+    memory_limit, min_layers
+        The bytes per GPU that each stage may use, and the fewest layers that it may have.
+    """
 
     def __init__(
         self,
@@ -184,42 +268,42 @@ class PlacedPipeline:
         boundaries: Sequence[tuple[float, float]],
     ) -> None:
         self.view = factory.view
-        self.kind_prefix_sums, self.windows = factory.kind_prefix_sums, factory.windows
-        self.degrees, self.places = degrees, tuple(places)
-        self.stages, self.chunks = len(places), degrees.interleave
+        self.kind_prefix_sums = factory.kind_prefix_sums
+        self.windows = factory.windows
+        self.degrees = degrees
+        self.places = tuple(places)
+        self.stages = len(places)
+        self.chunks = degrees.interleave
         self.extra_warmup = tuple(extra_warmup) or (0,) * self.stages
         self.batches = self.view.batches(degrees.data, degrees.micro_batch)
         self.blocks_sends = self.view.blocks_sends(self.chunks)
-        members = np.arange(max(len(stage.handoff[0]) for stage in coefficients))
-        if len(members) > 1:  # Stages in fewer clusters repeat their last.
-            coefficients = [
-                stage._replace(
-                    parts=stage.parts.take(members, axis=1, mode="clip"),
-                    handoff=stage.handoff.take(members, axis=1, mode="clip"),
-                )
-                for stage in coefficients
-            ]
+
+        coefficients = _with_equal_cluster_axes(coefficients)
         self.part_costs = np.array([stage.parts for stage in coefficients]).transpose(1, 2, 0, 3, 4)
-        """`[recomputation, cluster, stage, part, metric]`."""
-        if exchange := self.view.prices.embedding_exchange(places):
-            waiting = self.view.shared_rings.waiting_for_exchange(places)
-            self.part_costs[:, :, waiting, OVERHEAD, SYNC] += exchange
         self.handoff = np.array([stage.handoff for stage in coefficients]).transpose(1, 2, 0)
         self.memory_limit = np.array([stage.memory_limit for stage in coefficients])
-        # A transfer occupies its boundary for `busy`, and arrives after a further `delay`.
         self.busy, self.delay = np.array(boundaries).reshape(-1, 2).T
+
+        # The first and the last stage all-reduce the gradient of a tied embedding.
+        if exchange_time := self.view.prices.embedding_exchange(places):
+            waiting_stages = self.view.shared_rings.waiting_for_exchange(places)
+            self.part_costs[:, :, waiting_stages, OVERHEAD, SYNC] += exchange_time
+
         if self.view.given.measurements:
             self._apply_corrections()
+
         depths = usual_depth(np.arange(self.stages), self.stages, self.chunks) + self.extra_warmup
-        """The chunks in flight on each stage."""
         self.depths = np.minimum(depths, self.batches * self.chunks)
         self.min_layers = np.full(self.stages, self.chunks)
         self.min_layers[[0, -1]] = self.view.costs.least_layers(self.chunks)
 
     def _apply_corrections(self) -> None:
+        """Scale all times, and lower the memory limits, according to the measured runs."""
         corrections = self.view.corrections
-        for times in (self.part_costs[..., :RESIDENT], self.handoff, self.busy, self.delay):
-            times[...] *= corrections.scaling(self.places).factor(self.degrees)
+        factor = corrections.scaling(self.places).factor(self.degrees)
+        for times in (self.part_costs[..., _TIMES], self.handoff, self.busy, self.delay):
+            times[...] *= factor
+
         limits = [corrections.memory_limit(self.degrees, place) for place in self.places]
         self.memory_limit = np.minimum(self.memory_limit, limits)
 
@@ -234,10 +318,14 @@ class PlacedPipeline:
         fixed = self.part_costs[:, :, :, OVERHEAD].copy()
         fixed[:, :, 0] += self.part_costs[:, :, 0, EMBEDDING]
         fixed[:, :, -1] += self.part_costs[:, :, -1, OUTPUT]
-        more_in_flight = min(self.depths[0], self.batches) - 1
+
+        # These activations do not depend on the partition, so they count as resident: the output
+        # layer's for one micro-batch, and the embedding's for all micro-batches in flight.
+        further_in_flight = min(self.depths[0], self.batches) - 1
         embedding_activations = self.part_costs[:, :, 0, EMBEDDING, ACTIVATIONS]
-        fixed[:, :, 0, RESIDENT] += more_in_flight * embedding_activations
+        fixed[:, :, 0, RESIDENT] += further_in_flight * embedding_activations
         fixed[..., RESIDENT] += fixed[..., ACTIVATIONS]
+
         fixed[..., _PASSES] += self.chunks * self.handoff[..., None]
         return fixed
 
@@ -255,128 +343,183 @@ class PlacedPipeline:
 
     def chunk_sizes(self, layers: IntArray) -> IntArray:
         """Return the layers of each chunk, as `[turn, stage, plan]`."""
+        # A stage divides its layers as evenly as possible, with the larger chunks first.
         turn = np.arange(self.chunks)[:, None, None]
         sizes: IntArray = (layers.T + self.chunks - 1 - turn) // self.chunks
-        # Larger chunks come first, but an empty chunk of the first stage is the embedding's.
-        sizes[:, 0] = np.where(layers[:, 0] < self.chunks, sizes[::-1, 0], sizes[:, 0])
+
+        # If the first stage has an empty chunk, that one comes first and holds the embedding.
+        has_empty_chunk = layers[:, 0] < self.chunks
+        sizes[:, 0] = np.where(has_empty_chunk, sizes[::-1, 0], sizes[:, 0])
         return sizes
 
     def stage_costs(self, layers: IntArray, recompute: IntArray | None = None) -> StageCosts:
-        """Return the costs of partitions; `recompute[stage, 1]` fixes each stage's choice."""
-        sizes = self.chunk_sizes(layers)
-        ends = sizes.reshape(-1, len(layers)).cumsum(axis=0).reshape(sizes.shape)
-        before = self.kind_prefix_sums
-        kinds = before.take(ends, axis=0) - before.take(ends - sizes, axis=0)
-        return self.chunk_costs(kinds, recompute)
+        """Return the costs of a batch of partitions.
 
-    def chunk_costs(self, kinds: FloatArray, recompute: IntArray | None = None) -> StageCosts:
-        """Return the costs of plans from their layer counts, as `[turn, stage, plan, kind]`."""
-        # `[metric, recomputation, cluster, turn, stage, plan]`, so that plans are contiguous.
-        layer_costs = self.part_costs[:, :, None, :, :OVERHEAD]
-        chunks = (layer_costs.swapaxes(-1, -2) @ kinds.swapaxes(-1, -2)).transpose(4, 0, 1, 2, 3, 5)
+        By default each stage takes the lightest recomputation that fits. `recompute`, of the shape
+        `[stage, 1]`, prescribes the index of each stage's choice instead.
+        """
+        sizes = self.chunk_sizes(layers)
+
+        # Flattening `[turn, stage]` lists the chunks in the order of the model.
+        ends = sizes.reshape(-1, len(layers)).cumsum(axis=0).reshape(sizes.shape)
+        prefix_sums = self.kind_prefix_sums
+        kind_counts = prefix_sums.take(ends, axis=0) - prefix_sums.take(ends - sizes, axis=0)
+        return self.chunk_costs(kind_counts, recompute)
+
+    def chunk_costs(self, kind_counts: FloatArray, recompute: IntArray | None = None) -> StageCosts:
+        """Return `stage_costs`, given the layers of each chunk as `[turn, stage, plan, kind]`."""
+        # The product sums over the kinds. `chunks` is `[metric, recomputation, cluster, turn,
+        # stage, plan]`, so that plans are contiguous. `totals` is the same without `turn`.
+        layer_costs = self.part_costs[:, :, None, :, _LAYER_KINDS]
+        product = layer_costs.swapaxes(-1, -2) @ kind_counts.swapaxes(-1, -2)
+        chunks = product.transpose(4, 0, 1, 2, 3, 5)
         totals = chunks.sum(axis=3) + self.fixed.transpose(3, 0, 1, 2)[..., None]
+
+        # Each chunk in flight counts as the stage's largest. The worst cluster sets every cost.
         memory = totals[RESIDENT] + self.depths[:, None] * chunks[ACTIVATIONS].max(axis=2)
         overflow = memory.max(axis=1) / self.memory_limit[:, None] - 1
+        closing = totals[SYNC].max(axis=1) + totals[UPDATE].max(axis=1)
+
+        # The model's first chunk also runs the embedding, and its last chunk the output layer.
         passes = chunks[_PASSES] + self.handoff[:, :, None, :, None]
         part_passes = self.part_costs.transpose(4, 0, 1, 2, 3)[_PASSES]
         passes[:, :, :, 0, 0] += part_passes[:, :, :, 0, EMBEDDING, None]
         passes[:, :, :, -1, -1] += part_passes[:, :, :, -1, OUTPUT, None]
         passes = passes.max(axis=2)
-        closing = totals[SYNC].max(axis=1) + totals[UPDATE].max(axis=1)
+
+        # `argmin` finds the first recomputation that fits, or else the one that overflows least.
         choice = np.maximum(overflow, 0).argmin(axis=0) if recompute is None else recompute
-        options = passes[FORWARD], passes[BACKWARD], closing, overflow
-        chosen = [each[0] for each in options]
-        for other in range(1, len(overflow)):
-            chosen = [
-                np.where(choice == other, x[other], y) for x, y in zip(options, chosen, strict=True)
-            ]
-        return StageCosts._make([*chosen, choice])
+
+        def chosen(by_recomputation: FloatArray) -> FloatArray:
+            values: FloatArray = by_recomputation[0]
+            for index in range(1, len(by_recomputation)):
+                values = np.where(choice == index, by_recomputation[index], values)
+            return values
+
+        return StageCosts(
+            forward=chosen(passes[FORWARD]),
+            backward=chosen(passes[BACKWARD]),
+            closing=chosen(closing),
+            overflow=chosen(overflow),
+            recompute=choice,
+        )
 
     def path_bounds(self, costs: StageCosts) -> FloatArray:
         """Return critical-path bounds on the iteration time, as `[bottleneck stage, plan]`.
 
-        A path follows the first micro-batch to a stage, all passes of that stage, and the last
-        micro-batch back to a stage's optimizer step. `proofs.layouts.period` has the formulas.
+        A path follows the first micro-batch to the bottleneck stage, all passes of that stage, and
+        the last micro-batch back to some stage's optimizer step. `proofs.layouts.period` has the
+        formulas.
         """
-        batches, stages = self.batches, self.stages
-        transfer = self._transfers[1:, None]
+        batches = self.batches
+        outbound = self._transfers[1:, None]
         inbound_wait = self._transfers[:-1, None] if self.blocks_sends else 0.0
         boundary_wait = self.boundary_wait[:, None]
-        forward, backward = costs.forward.sum(axis=0), costs.backward.sum(axis=0)
-        round_trip = costs.forward[0] + costs.backward[0] + 2 * transfer
-        lead_in = round_trip.cumsum(axis=0) - round_trip - inbound_wait
-        end = lead_in + batches * (forward + backward + boundary_wait)
+        forward = costs.forward.sum(axis=0)
+        backward = costs.backward.sum(axis=0)
+        load = forward + backward + boundary_wait
+
+        # `upstream` is the way to a stage and back through the first chunks of all earlier stages,
+        # less the transfer that the stage's load includes. `passes_end` bounds the end of the
+        # first stage's last backward pass.
+        round_trip_share = costs.forward[0] + costs.backward[0] + 2 * outbound
+        upstream = round_trip_share.cumsum(axis=0) - round_trip_share - inbound_wait
+        passes_end = upstream + batches * load
+
+        # The same for the paths on which the last micro-batch visits the last stage.
         end_via_last_stage = np.zeros((1, 1))
+
         if self.chunks == 1:
-            # A stage idles while the first micro-batch is downstream, and likewise the last.
-            ahead = self.depths[:, None] - 1
-            end += ahead * boundary_wait
-            behind = round_trip.sum(axis=0) - lead_in - (forward + backward + boundary_wait)
-            first_idle = np.maximum(behind - ahead * (forward + boundary_wait), 0)
-            last_idle = behind - ahead * (backward + boundary_wait)
+            # A stage idles while the first micro-batch is downstream, except for its further
+            # warm-up passes. Likewise for the last micro-batch and the cool-down.
+            warmup = self.depths[:, None] - 1
+            passes_end += warmup * boundary_wait
+            downstream = round_trip_share.sum(axis=0) - upstream - load
+            first_idle = np.maximum(downstream - warmup * (forward + boundary_wait), 0)
+            last_idle = downstream - warmup * (backward + boundary_wait)
+
             idles_twice = batches > self.depths[:, None]
-            end_via_last_stage = end + np.where(idles_twice, first_idle, 0) + last_idle
-            end = np.maximum(end + first_idle, end_via_last_stage)
+            end_via_last_stage = passes_end + np.where(idles_twice, first_idle, 0) + last_idle
+            passes_end = np.maximum(passes_end + first_idle, end_via_last_stage)
         else:
-            # Inequality 3: the last chunk of the model, and the other turns of this stage.
-            chunks = costs.forward + costs.backward
-            behind = np.arange(stages - 1, 0, -1)[:, None]
-            hidden = 2 * behind * (batches // stages - 1) * chunks[:, :-1].max(axis=0)
-            other_turns = batches * chunks[:-1, :-1].sum(axis=0) - hidden
-            end[:-1] = np.maximum(end[:-1], lead_in[:-1] + batches * chunks[-1, -1] + other_turns)
+            passes_end[:-1] = np.maximum(passes_end[:-1], self._end_by_loss(costs, upstream))
+
         if not self.blocks_sends:
             # A boundary carries one transfer at a time, so it may be the bottleneck itself.
-            crossings = batches * self.chunks * self.busy[: stages - 1, None]
-            end[:-1] = np.maximum(end[:-1], lead_in[:-1] + crossings)
-        way_back = costs.backward[0] + transfer
+            sending_time = batches * self.chunks * self.busy[: self.stages - 1, None]
+            passes_end[:-1] = np.maximum(passes_end[:-1], upstream[:-1] + sending_time)
+
+        # A stage starts to close before `passes_end`, while the last micro-batch is still on its
+        # way back to the first stage. `tail` is the part of the closing time that remains after it.
+        way_back = costs.backward[0] + outbound
         tail = costs.closing - (way_back.cumsum(axis=0) - way_back - inbound_wait)
-        upstream = end + np.maximum.accumulate(tail, axis=0)
-        return np.asarray(np.maximum(upstream, end_via_last_stage + tail.max(axis=0)))
+
+        # A path can end at the bottleneck or upstream of it; from the last stage, at any stage.
+        ending_upstream = passes_end + np.maximum.accumulate(tail, axis=0)
+        return np.asarray(np.maximum(ending_upstream, end_via_last_stage + tail.max(axis=0)))
+
+    def _end_by_loss(self, costs: StageCosts, upstream: FloatArray) -> FloatArray:
+        """Return a bound on the end of interleaved passes, for each stage but the last.
+
+        This is inequality 3 of `proofs.layouts.period`. All micro-batches pass through the model's
+        last chunk, which computes the loss, and only a few of a stage's earlier chunks overlap
+        with that.
+        """
+        batches = self.batches
+        chunk_work = costs.forward + costs.backward
+        later_stages = np.arange(self.stages - 1, 0, -1)[:, None]
+
+        overlapping_chunks = 2 * later_stages * (batches // self.stages - 1)
+        overlapped = overlapping_chunks * chunk_work[:, :-1].max(axis=0)
+        earlier_turns = batches * chunk_work[:-1, :-1].sum(axis=0) - overlapped
+        return np.asarray(upstream[:-1] + batches * chunk_work[-1, -1] + earlier_turns)
 
     def simulate(self, costs: StageCosts, tick: Callable[[], None] = lambda: None) -> FloatArray:
-        """Return the iteration time of each plan, by simulating its schedule."""
+        """Return the iteration time of each plan; `tick` is called often, and may raise to stop."""
         plans = costs.closing.shape[1]
-        forward, backward = (each.reshape(-1, plans) for each in (costs.forward, costs.backward))
+        forward = costs.forward.reshape(-1, plans)
+        backward = costs.backward.reshape(-1, plans)
+
+        # The boundaries repeat in every turn, and are the same for all plans.
         busy, delay = (
-            np.repeat(np.resize(each, len(forward) - 1)[:, None], plans, axis=1)
-            for each in (self.busy, self.delay)
+            np.repeat(np.resize(times, len(forward) - 1)[:, None], plans, axis=1)
+            for times in (self.busy, self.delay)
         )
+
         depths = tuple(self.depths.tolist())
-        ends = finish_times(
+        pass_ends = finish_times(
             forward, backward, busy, delay, depths, self.batches, tick, blocking=self.blocks_sends
         )
-        return np.asarray((ends + costs.closing).max(axis=0))
+        return np.asarray((pass_ends + costs.closing).max(axis=0))
 
     def simulation_steps(self, plans: int) -> int:
-        """Return the effort of `simulate`, in steps of about a microsecond."""
+        """Estimate the microseconds that `simulate` takes; the coefficients are tuning values."""
         if self.blocks_sends:
             return int((self.batches + self.stages) * (12 + 0.012 * self.stages * plans))
+
         passes = 2 * self.batches * self.chunks * self.stages
-        return int(passes * (0.5 + 0.4 * plans if plans <= 4 else 2.5 + 0.004 * plans))
+        if plans <= 4:  # `finish_times` simulates so few plans one by one.
+            return int(passes * (0.5 + 0.4 * plans))
+        return int(passes * (2.5 + 0.004 * plans))
 
     def plan(self, layers: IntArray) -> PipelinePlan:
-        """Return the plan of one partition."""
-        degrees, clusters = self.degrees, self.view.clusters
-        choices = self.stage_costs(layers[None]).recompute[:, 0].tolist()
-        stages = tuple(
-            Stage(
-                hosts=tuple(
-                    Host(
-                        cluster=clusters[cluster].name,
-                        replicas=n // degrees.context,
-                        first_gpu=first,
-                    )
-                    for cluster, first, n in place.parts
-                ),
-                layers=count,
+        """Return the plan of one partition; here `layers` has only the axis `stage`."""
+        degrees = self.degrees
+        recompute_choices = self.stage_costs(layers[None]).recompute[:, 0].tolist()
+
+        stages = []
+        for place, layer_count, choice, extra_warmup in zip(
+            self.places, layers.tolist(), recompute_choices, self.extra_warmup, strict=True
+        ):
+            stage = Stage(
+                hosts=self.view.hosts(place, degrees.context),
+                layers=layer_count,
                 tensor=place.tensor,
                 recompute=degrees.recomputes[choice],
-                extra_warmup=extra,
+                extra_warmup=extra_warmup,
             )
-            for place, count, choice, extra in zip(
-                self.places, layers.tolist(), choices, self.extra_warmup, strict=True
-            )
-        )
+            stages.append(stage)
+
         return PipelinePlan(
             data=degrees.data,
             context=degrees.context,
@@ -388,28 +531,38 @@ class PlacedPipeline:
             loss_chunks=degrees.loss_chunks,
             micro_batch=degrees.micro_batch,
             interleave=degrees.interleave,
-            stages=stages,
-            spread=tuple(clusters[index].name for index in sorted(self.spread_clusters)),
+            stages=tuple(stages),
+            spread=tuple(self.view.clusters[index].name for index in sorted(self.spread_clusters)),
         )
 
     def costs_by_layer_count(self, mix: FloatArray | None = None) -> tuple[FloatArray, FloatArray]:
-        """Return a stage's time per micro-batch and its closing time, as `[stage, layer count]`.
+        """Return the load and the closing time of each stage, as `[stage, layer count]`.
 
-        The former is infinite where the layers do not fit. Each layer is the given `mix` of kinds.
-        Without a mix the times are lower bounds: a chunk is the cheapest run of its length.
+        The load is infinite where the layers do not fit into memory. `mix` gives the share of each
+        kind in an average layer. Without it, every chunk is taken to be the cheapest run of its
+        length, so that the times are lower bounds.
         """
-        kinds = self.part_costs[:, :, :, :OVERHEAD]
-        count = np.arange(self.view.layers - self.min_layers.sum() + self.min_layers.max() + 1)
-        size, large_chunks = np.divmod(count, self.chunks)
-        sizes = np.minimum(np.arange(size[-1] + 2), self.view.layers)
+        layer_costs = self.part_costs[:, :, :, _LAYER_KINDS]
+        max_layers = self.view.layers - self.min_layers.sum() + self.min_layers.max()
+
+        # For each layer count, chunks have `small_size` layers, and `large_chunks` have one more.
+        small_size, large_chunks = np.divmod(np.arange(max_layers + 1), self.chunks)
+        large_size = np.where(large_chunks, small_size + 1, small_size)
+
+        # The costs of one chunk, as `[recomputation, cluster, stage, size, metric]`.
+        sizes = np.minimum(np.arange(small_size[-1] + 2), self.view.layers)
         if mix is None:
-            chunk = (self.windows[sizes] @ kinds[:, :, :, None]).min(axis=4)
+            by_size = (self.windows[sizes] @ layer_costs[:, :, :, None]).min(axis=4)
         else:
-            chunk = sizes[:, None] * (mix @ kinds)[:, :, :, None]
-        small, large = chunk[:, :, :, size], chunk[:, :, :, np.where(large_chunks, size + 1, size)]
+            by_size = sizes[:, None] * (mix @ layer_costs)[:, :, :, None]
+        small = by_size[:, :, :, small_size]
+        large = by_size[:, :, :, large_size]
+
         remainder = large_chunks[:, None] * (large - small)
         totals = self.fixed[:, :, :, None] + self.chunks * small + remainder
         memory = totals[..., RESIDENT] + self.depths[:, None] * large[..., ACTIVATIONS]
+
+        # Take the worst cluster (axis 1), and then the best recomputation (axis 0).
         fits = memory.max(axis=1) <= self.memory_limit[:, None] * (1 + 1e-9)
         work = (totals[..., FORWARD] + totals[..., BACKWARD]).max(axis=1)
         closing = (totals[..., SYNC] + totals[..., UPDATE]).max(axis=1)
@@ -423,6 +576,7 @@ class Candidate(NamedTuple):
     time: float
     pipeline: PlacedPipeline
     layers: IntArray
+    """The number of layers of each stage."""
 
     @property
     def fits(self) -> bool:

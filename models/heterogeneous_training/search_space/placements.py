@@ -1,11 +1,21 @@
 """Enumeration of contiguous stage placements: the GPUs that each pipeline stage may take next.
 
-The pipeline visits the clusters in any order, each at most once. A stage takes the next free GPUs
-(or the next node, if it fits into one and would straddle two), or starts in an unused cluster. A
-mixed stage takes the rest of one cluster and continues in the next.
+A stage consists of `data` replicas with `tensor` GPUs each. Its `Place` has one `Part`, a range of
+consecutive GPUs, for each cluster that it uses. A stage with several parts is *mixed*.
 
-In a striped placement, all stages have the same mix of clusters instead. Each data-parallel
-pipeline then stays in one cluster, and all clusters but one hold as many pipelines as fit.
+In a contiguous placement, the pipeline visits the clusters in any order, each at most once. A stage
+does one of the following:
+
+- It takes the next free GPUs. If it fits into one node but would straddle two, it may instead
+  start on the next node.
+- It takes the rest of the current cluster, and continues in unused clusters as a mixed stage.
+- It starts in an unused cluster.
+
+*Striped* placements count as contiguous too. All their stages have the same mix of clusters, so
+each data-parallel pipeline stays in one cluster. All clusters but one hold as many pipelines as
+fit.
+
+The functions at the end test properties of a given placement.
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,120 +29,177 @@ from planner.models.heterogeneous_training.input.machines import Calibration
 from planner.models.heterogeneous_training.view import View
 
 SCOPE = "clusters filled in turn"
+"""The `bound_scope` of a bound that is valid for contiguous placements only."""
 
 
 class PlacementState(NamedTuple):
-    """The GPUs of a stage, and a bit mask of the clusters entered so far."""
+    """The GPUs of a stage, with all that determines where the next stage may lie."""
 
     place: Place
     entered: int
+    """A bit mask of the clusters that this stage and the earlier ones use."""
     stripes: int = 0
-    """The number of stages of a striped placement; otherwise 0."""
+    """The number of stages if the placement is striped; otherwise 0."""
 
 
 class Placements:
-    """The rules for one data degree; an `order` allows only these clusters, and in this order."""
+    """Generates the contiguous placements of a pipeline, one stage at a time.
+
+    Parameters
+    ----------
+    view
+        The instance.
+    tensors
+        The TP degrees among which each stage chooses.
+    data
+        The number of replicas of every stage.
+    order
+        If given, only these clusters may be used, and only in this order.
+    """
 
     def __init__(
         self, view: View, tensors: tuple[int, ...], data: int, order: Sequence[int] | None = None
     ) -> None:
-        self.view, self.tensors, self.data, self.order = view, tensors, data, order
+        self.view = view
+        self.tensors = tensors
+        self.data = data
+        self.order = order
         self.gpus = [cluster.gpus for cluster in view.clusters]
 
     def first(self, stages: int) -> Iterator[PlacementState]:
         """Yield the placements of the first stage in a pipeline with this number of stages."""
         for tensor in self.tensors:
-            yield from self._enter_clusters(tensor, (), 0, self.data)
+            yield from self._enter_clusters(tensor, parts=(), entered=0, missing=self.data)
             if self.view.may_mix and stages > 1:
-                yield from self._stripes(tensor, stages)
+                yield from self._first_stripes(tensor, stages)
 
     def after(self, state: PlacementState) -> Iterator[PlacementState]:
         """Yield the placements of the stage that follows `state`."""
-        last_tensor, parts, _ = state.place
         if state.stripes:
-            moved = tuple(
-                Part(cluster, first + count * last_tensor, count) for cluster, first, count in parts
-            )
-            if all(
-                first + count * last_tensor <= self.gpus[cluster] for cluster, first, count in moved
-            ):
-                yield PlacementState(Place(last_tensor, moved), state.entered, state.stripes)
+            yield from self._next_stripe(state)
             return
-        cluster, first, count = parts[-1]
-        width = self.view.network.width[cluster]
+
+        cluster, first_gpu, replicas = state.place.parts[-1]
+        previous_end = first_gpu + replicas * state.place.tensor
+        node_gpus = self.view.network.width[cluster]  # An NVLink domain counts as one node.
+
         for tensor in self.tensors:
-            free = -(-(first + count * last_tensor) // tensor) * tensor
-            size = self.data * tensor
-            straddles = size <= width < free % width + size
-            next_node = free - free % width + width
-            for start in (free, next_node) if straddles else (free,):
-                if start + size <= self.gpus[cluster]:
-                    yield PlacementState(
-                        Place(tensor, (Part(cluster, start, self.data),)), state.entered
-                    )
-            left = (self.gpus[cluster] - free) // tensor
-            if self.view.may_mix and 0 < left < self.data:
-                yield from self._enter_clusters(
-                    tensor, (Part(cluster, free, left),), state.entered, self.data - left
-                )
+            # A TP group starts at a multiple of its size.
+            next_gpu = -(-previous_end // tensor) * tensor
+            stage_gpus = self.data * tensor
+
+            # The whole stage stays in the current cluster.
+            starts = [next_gpu]
+            offset_in_node = next_gpu % node_gpus
+            if stage_gpus <= node_gpus < offset_in_node + stage_gpus:
+                starts.append(next_gpu - offset_in_node + node_gpus)
+            for start in starts:
+                if start + stage_gpus <= self.gpus[cluster]:
+                    place = Place(tensor, (Part(cluster, start, self.data),))
+                    yield PlacementState(place, state.entered)
+
+            # The stage takes the rest of the current cluster, and continues in others.
+            replicas_here = (self.gpus[cluster] - next_gpu) // tensor
+            if self.view.may_mix and 0 < replicas_here < self.data:
+                parts = (Part(cluster, next_gpu, replicas_here),)
+                missing = self.data - replicas_here
+                yield from self._enter_clusters(tensor, parts, state.entered, missing)
+
+            # The stage starts in an unused cluster.
             yield from self._enter_clusters(tensor, (), state.entered, self.data)
 
     def unused(self, entered: int) -> list[int]:
-        """Return the clusters that have not been entered."""
-        return [cluster for cluster in self.order or self.view.alive if not entered >> cluster & 1]
+        """Return the allowed clusters that are not in the bit mask `entered`."""
+        clusters = self.order or self.view.alive
+        return [cluster for cluster in clusters if not entered >> cluster & 1]
 
     def _enter_clusters(
-        self, tensor: int, parts: tuple[Part, ...], entered: int, need: int
+        self, tensor: int, parts: tuple[Part, ...], entered: int, missing: int
     ) -> Iterator[PlacementState]:
-        """Yield the stages that add `need` replicas from unused clusters to `parts`."""
-        least = tensor if self.view.may_mix else tensor * need
-        usable = [cluster for cluster in self.unused(entered) if self.gpus[cluster] >= least]
-        if sum(self.gpus[cluster] // tensor for cluster in usable) < need:
+        """Yield the stages that complete `parts` with `missing` replicas from unused clusters."""
+        min_gpus = tensor if self.view.may_mix else tensor * missing
+        usable = [cluster for cluster in self.unused(entered) if self.gpus[cluster] >= min_gpus]
+        if sum(self.gpus[cluster] // tensor for cluster in usable) < missing:
             return
-        for cluster in usable[:1] if self.order else usable:
-            count = min(need, self.gpus[cluster] // tensor)
-            more = (*parts, Part(cluster, 0, count))
-            if count == need:
-                yield PlacementState(Place(tensor, more), entered | 1 << cluster)
-            else:
-                yield from self._enter_clusters(tensor, more, entered | 1 << cluster, need - count)
 
-    def _stripes(self, tensor: int, stages: int) -> Iterator[PlacementState]:
+        if self.order:  # Only the next cluster of the order may be entered.
+            usable = usable[:1]
+
+        for cluster in usable:
+            replicas = min(missing, self.gpus[cluster] // tensor)
+            new_parts = (*parts, Part(cluster, 0, replicas))
+            new_entered = entered | (1 << cluster)
+            if replicas == missing:
+                yield PlacementState(Place(tensor, new_parts), new_entered)
+            else:
+                yield from self._enter_clusters(tensor, new_parts, new_entered, missing - replicas)
+
+    def _first_stripes(self, tensor: int, stages: int) -> Iterator[PlacementState]:
         """Yield the first stages of the striped placements."""
+        # The number of whole pipelines that fit into each cluster.
         capacity = {cluster: self.gpus[cluster] // (tensor * stages) for cluster in self.unused(0)}
-        usable = [cluster for cluster in capacity if capacity[cluster]]
+        usable = [cluster for cluster in capacity if capacity[cluster] > 0]
+
         for size in range(2, len(usable) + 1):
-            for members in [tuple(usable[:size])] if self.order else combinations(usable, size):
-                spare = sum(capacity[cluster] for cluster in members) - self.data
-                for short in members if spare else members[:1]:
-                    if 0 <= spare < capacity[short]:
-                        parts = tuple(
-                            Part(cluster, 0, capacity[cluster] - (spare if cluster == short else 0))
-                            for cluster in sorted(members)
-                        )
-                        yield PlacementState(
-                            Place(tensor, parts), sum(1 << cluster for cluster in members), stages
-                        )
+            subsets = [tuple(usable[:size])] if self.order else combinations(usable, size)
+            for clusters in subsets:
+                surplus = sum(capacity[cluster] for cluster in clusters) - self.data
+                if surplus < 0:
+                    continue
+
+                # One cluster stays short by the surplus. Without one, all choices are the same.
+                short_choices = clusters if surplus > 0 else clusters[:1]
+                for short_cluster in short_choices:
+                    if surplus >= capacity[short_cluster]:
+                        continue
+
+                    replicas = {cluster: capacity[cluster] for cluster in sorted(clusters)}
+                    replicas[short_cluster] -= surplus
+                    parts = tuple(Part(cluster, 0, count) for cluster, count in replicas.items())
+                    entered = sum(1 << cluster for cluster in clusters)
+                    yield PlacementState(Place(tensor, parts), entered, stages)
+
+    def _next_stripe(self, state: PlacementState) -> Iterator[PlacementState]:
+        """Yield the stage with the same replicas on the next GPUs of each cluster, if it fits."""
+        tensor = state.place.tensor
+
+        parts = []
+        for cluster, first_gpu, replicas in state.place.parts:
+            gpus = replicas * tensor
+            start = first_gpu + gpus
+            if start + gpus > self.gpus[cluster]:
+                return
+            parts.append(Part(cluster, start, replicas))
+
+        yield PlacementState(Place(tensor, tuple(parts)), state.entered, state.stripes)
 
 
 def is_contiguous_placement(view: View, places: Sequence[Place]) -> bool:
-    """Return whether the stages of a plan have a contiguous placement."""
-    order = clusters_of(places)
+    """Return whether `Placements` can generate the stages of a plan."""
+    tensors = tuple({place.tensor for place in places})
     data = sum(part.replicas for part in places[0].parts)
-    rules = Placements(view, tuple({place.tensor for place in places}), data, order)
+    rules = Placements(view, tensors, data, order=clusters_of(places))
+
+    # Several states can have the same place, since it may or may not belong to a striped placement.
     states = [state for state in rules.first(len(places)) if state.place == places[0]]
     for place in places[1:]:
-        states = [new for state in states for new in rules.after(state) if new.place == place]
+        successors: list[PlacementState] = []
+        for state in states:
+            successors.extend(rules.after(state))
+        states = [state for state in successors if state.place == place]
     return bool(states)
 
 
 def has_consecutive_ranks(view: View, places: Sequence[Place]) -> bool:
     """Return whether the ranks of each node follow each other, as launchers number them."""
-    nodes: list[tuple[int, int]] = []
+    visited_nodes: list[tuple[int, int]] = []
     for place in places:
         for part in place.parts:
-            nodes += ((part.cluster, node) for node, _ in groupby(view.network.nodes(place, part)))
-    return len(list(groupby(nodes))) == len(set(nodes))
+            for node, _ in groupby(view.network.nodes(place, part)):
+                visited_nodes.append((part.cluster, node))
+
+    # `groupby` merges consecutive visits, so a node remains twice only if the ranks return to it.
+    return len(list(groupby(visited_nodes))) == len(set(visited_nodes))
 
 
 def used_nodes(view: View, places: Sequence[Place]) -> dict[int, set[int]]:
@@ -145,11 +212,15 @@ def used_nodes(view: View, places: Sequence[Place]) -> dict[int, set[int]]:
 
 
 def spreading_error(view: View, places: Sequence[Place], cluster: int, block: int) -> str | None:
-    """Return why the stages of a cluster cannot be spread in blocks of so many GPUs, or `None`."""
-    own = [place for place in places if any(part.cluster == cluster for part in place.parts)]
-    if any(len(place.parts) > 1 for place in own):
+    """Return why the stages of a cluster cannot be spread, or `None` if they can.
+
+    A spread stage assigns blocks of `block` GPUs to the cluster's nodes round-robin, so that it
+    can send through more NICs.
+    """
+    in_cluster = [place for place in places if any(part.cluster == cluster for part in place.parts)]
+    if any(len(place.parts) > 1 for place in in_cluster):
         return "one of them has further `hosts`"
-    if len({place.tensor for place in own}) > 1:
+    if len({place.tensor for place in in_cluster}) > 1:
         return "they differ in their TP degree"
     if view.clusters[cluster].gpus_per_node % block:
         return f"groups of {block} GPUs do not fit evenly into a node"
@@ -159,24 +230,27 @@ def spreading_error(view: View, places: Sequence[Place], cluster: int, block: in
 def has_nic_bound_links(given: Fields) -> bool:
     """Return whether a search may gain by spreading the stages of some cluster over its nodes.
 
-    That needs a cluster whose nodes reach another more slowly than each other, and a trunk that the
-    NICs of one node do not fill.
+    That needs a cluster whose nodes reach another cluster more slowly than each other, and a trunk
+    (the link between the two clusters) that the NICs of one node do not saturate.
     """
     if given.training is None or given.training.uses_trainer or given.search.consecutive_ranks:
         return False
-    alive = [index for index, cluster in enumerate(given.clusters) if cluster.nodes]
-    if len(alive) < 2:
+
+    with_nodes = [index for index, cluster in enumerate(given.clusters) if cluster.nodes]
+    if len(with_nodes) < 2:
         return False
-    if mixes_vendors([given.clusters[index].gpu.name for index in alive]):
+    if mixes_vendors([given.clusters[index].gpu.name for index in with_nodes]):
         return False  # Only FlagScale joins vendors, and its export cannot spread stages.
 
-    network = Network(given, [Calibration()] * len(given.clusters))  # They do not affect NICs.
-    for own, other in permutations(alive, 2):
-        inside = network.hop((own,))
-        across = network.hop((own, other))
-        if inside is None or across is None or given.clusters[own].nodes == 1:
+    # Calibration constants do not affect the NICs, so the defaults will do.
+    network = Network(given, [Calibration()] * len(given.clusters))
+    for source, target in permutations(with_nodes, 2):
+        inside = network.hop((source,))
+        across = network.hop((source, target))
+        if inside is None or across is None or given.clusters[source].nodes == 1:
             continue
-        node_rate = across.cards[0]
-        if node_rate < min(inside.rate, across.trunk):
+
+        source_node_rate, _ = across.cards
+        if source_node_rate < min(inside.rate, across.trunk):
             return True
     return False
