@@ -2,5 +2,6 @@
 
 Read `certificate` and `check` first. The bounds and exhaustive searches are in `layouts` (a `model`
 under cost model 2), `profiles` (per-layer costs), `grids` and `graphs`; `effort` limits their work.
-`measured_plans` are exempt from bounds, and `rejections` says why an instance has no plan.
+Bounds do not cover the `measured_plans`, which are evaluated instead. `rejections` says why an
+instance has no plan.
 """

@@ -1,7 +1,17 @@
 """Verification of certificates, from their value and the instance alone.
 
-`check_certificate` recomputes the bound of a certificate's kind, or repeats the pruned enumeration
-with its value as the cutoff.
+A certificate claims that no plan is faster than its value, or that there is no plan at all. Its
+kind says how `check_certificate` verifies the claim:
+
+- `work`: recompute a bound that needs no search, such as total work over total GPU capacity.
+- `period`: show that no configuration could process all layers within the value.
+- `pooled`: search a relaxation in which similar clusters are merged, with the value as the cutoff.
+- `exhaustion`: enumerate the plans that bounds cannot prune, with the value as the cutoff. On
+  clusters, this covers contiguous stage placements only.
+
+Each form of instance has its own algorithms: `scattered` devices, a layer `graph`, a `model` under
+cost model 2 (`prices_layouts`), and per-layer costs. An enumeration raises `SpentError` when it
+exceeds its `Effort`, and the certificate is then refused.
 """
 
 import math
@@ -38,43 +48,33 @@ from planner.models.heterogeneous_training.proofs.rejections import (
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 
 _OPERATIONS = 1_000_000
-"""Roundings allowed for between a bound and the simulated schedule."""
-
-
-def work_bound(instance: HeterogeneousTraining) -> float:
-    """Return the value of a `WorkCertificate`, infinite where there is no plan."""
-    if instance.scattered is not None:
-        return neighbour_bound(instance.scattered)
-    if instance.graph is not None:
-        return graph_bound(instance.graph)
-    if not instance.view.costs.prices_layouts:
-        return least_work_bound(instance.view)
-    table = table_of(instance.view)
-    return float(table.bounds[table.below(math.inf)].min(initial=math.inf))
+"""A verified bound is lowered by the rounding error of this many floating-point operations, since
+the bound and the simulated schedule add up their times in different orders."""
 
 
 def check_certificate(
     instance: HeterogeneousTraining,
     certificate: WorkCertificate | ExhaustionCertificate | PooledCertificate | PeriodCertificate,
 ) -> CheckedBound:
-    """Return what a certificate proves, recomputed from its value and the instance alone."""
+    """Return the bound or the infeasibility that a certificate proves, or why it is refused."""
     value = math.inf if certificate.value is None else certificate.value
+
     if isinstance(certificate, WorkCertificate):
-        # A lower claim is accepted as it stands: stored results have weaker bounds.
         recomputed = work_bound(instance)
-        if value > recomputed and math.isinf(value):
-            return refused("certificate-value", f"claimed {value}, recomputed {recomputed}")
-        if value > recomputed and (violations := tuple(compare_values("value", value, recomputed))):
-            return CheckedBound(bounds={}, violations=violations)
+        refusal = _work_refusal(value, recomputed)
         value = min(value, recomputed)
     else:
         try:
-            if refusal := _refusal(instance, certificate.kind, value):
-                return refusal
+            refusal = _search_refusal(instance, certificate.kind, value)
         except SpentError:
             return refused("certificate-value", f"too many plans may be faster than {value!r} s")
-    # A certificate covers the untried plans; those that ran are evaluated.
-    value = min([value, *(seconds for seconds, _ in measured_plans(instance))])
+    if refusal is not None:
+        return refusal
+
+    # A certificate covers predicted times. A plan that was measured may have been faster.
+    for seconds, _ in measured_plans(instance):
+        value = min(value, seconds)
+
     is_infeasible = math.isinf(value)
     is_contiguous_only = certificate.kind == "exhaustion" and bool(instance.clusters)
     return CheckedBound(
@@ -86,17 +86,53 @@ def check_certificate(
     )
 
 
-def _refusal(instance: HeterogeneousTraining, kind: str, value: float) -> CheckedBound | None:
-    """Return why a certificate of this kind does not prove `value`; raises `SpentError`."""
+def work_bound(instance: HeterogeneousTraining) -> float:
+    """Return the value of a `WorkCertificate` in seconds; infinite where there is no plan."""
+    if instance.scattered is not None:
+        return neighbour_bound(instance.scattered)
+    if instance.graph is not None:
+        return graph_bound(instance.graph)
+    if not instance.view.costs.prices_layouts:
+        return least_work_bound(instance.view)
+
+    table = table_of(instance.view)
+    families_that_may_fit = table.below(math.inf)
+    return float(table.bounds[families_that_may_fit].min(initial=math.inf))
+
+
+def _work_refusal(claimed: float, recomputed: float) -> CheckedBound | None:
+    """Return a refusal if the claimed work bound is too high, beyond rounding; otherwise `None`."""
+    if claimed > recomputed:
+        if math.isinf(claimed):
+            return refused("certificate-value", f"claimed {claimed}, recomputed {recomputed}")
+        if violations := tuple(compare_values("value", claimed, recomputed)):
+            return CheckedBound(bounds={}, violations=violations)
+
+    # A lower claim is accepted as it stands, since stored results may have weaker bounds.
+    return None
+
+
+def _search_refusal(
+    instance: HeterogeneousTraining, kind: str, value: float
+) -> CheckedBound | None:
+    """Return why a search of this kind does not prove `value`, or `None` if it does."""
     if kind == "period":
         return period_refusal(instance, value)
     if kind == "pooled":
-        if not instance.profiles or not (pools := Pools(instance.view)).is_tractable:
-            return refused("certificate-kind", "it needs `profiles`, and not too many layers")
-        if has_faster_pooled(pools, value, Effort()):
-            return refused("certificate-value", f"pooled stages take less than {value!r} s")
-    elif has_faster(instance, value, Effort()):
+        return _pooled_refusal(instance, value)
+    if has_faster(instance, value, Effort()):
         return refused("certificate-value", f"a plan takes less than {value!r} s")
+    return None
+
+
+def _pooled_refusal(instance: HeterogeneousTraining, value: float) -> CheckedBound | None:
+    """Return why the pooled relaxation does not prove `value`, or `None` if it does."""
+    pools = Pools(instance.view) if instance.profiles else None
+    if pools is None or not pools.is_tractable:
+        return refused("certificate-kind", "it needs `profiles`, and not too many layers")
+
+    if has_faster_pooled(pools, value, Effort()):
+        return refused("certificate-value", f"pooled stages take less than {value!r} s")
     return None
 
 
@@ -104,13 +140,15 @@ def period_refusal(instance: HeterogeneousTraining, value: float) -> CheckedBoun
     """Return why the period bound does not prove `value`, or `None` if it does."""
     if not instance.clusters or not instance.view.costs.prices_layouts:
         return refused("certificate-kind", "it needs a `model` under cost model 2")
-    if len(table_of(instance.view).for_all_placements.open_configurations(value).bound):
+
+    not_ruled_out = table_of(instance.view).for_all_placements.open_configurations(value)
+    if len(not_ruled_out.bound) > 0:
         return refused("certificate-value", f"the period bound does not reach {value!r} s")
     return None
 
 
 def has_faster(instance: HeterogeneousTraining, value: float, effort: Effort) -> bool:
-    """Return whether a plan takes less than `value`; raises `SpentError`."""
+    """Return whether an enumeration finds a plan below `value` seconds; may raise `SpentError`."""
     if instance.scattered is not None:
         return faster_grid(instance.scattered, value, effort) is not None
     if instance.graph is not None:
@@ -121,25 +159,24 @@ def has_faster(instance: HeterogeneousTraining, value: float, effort: Effort) ->
 
 
 def infeasibility_reasons(instance: HeterogeneousTraining) -> tuple[Reason, ...]:
-    """Return the reasons of an instance that is proved to have no plan."""
+    """Return why an instance has no plan, once that has been proved."""
     if instance.graph is not None:
         message = (
             "The layers do not fit into any stages. Add devices, memory, micro-batches or variants."
         )
         where = instance.summary()
         return (Reason(code="nothing-fits", constraint="graph", where=where, message=message),)
-    if (grid := instance.scattered) is not None:
-        message = (
-            f"{grid.stages * grid.replicas} devices are needed; add some, or lower the degrees."
+
+    if instance.scattered is not None:
+        needed = instance.scattered.stages * instance.scattered.replicas
+        reason = Reason(
+            code="no-setting",
+            constraint="scattered.regions",
+            where=instance.summary(),
+            message=f"{needed} devices are needed; add some, or lower the degrees.",
         )
-        return (
-            Reason(
-                code="no-setting",
-                constraint="scattered.regions",
-                where=instance.summary(),
-                message=message,
-            ),
-        )
+        return (reason,)
+
     if instance.view.costs.prices_layouts:
         return layout_reasons(instance.view)
     return per_layer_reasons(instance.view)

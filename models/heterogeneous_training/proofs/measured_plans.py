@@ -1,4 +1,4 @@
-"""The feasible plans of `measurements`, which bounds do not cover: each is evaluated."""
+"""The feasible plans of `measurements`. Bounds do not cover them, so each is evaluated."""
 
 from collections.abc import Iterator
 
@@ -8,8 +8,12 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 
 
 def measured_plans(instance: HeterogeneousTraining) -> Iterator[tuple[float, PipelinePlan]]:
-    """Yield the plans that ran and that the instance allows, each after its seconds."""
-    for trial, *_ in instance.view.corrections.ran.values() if instance.measurements else ():
-        evaluation = evaluate(instance, trial.plan)
+    """Yield the iteration time and the plan of each successful run that the instance allows."""
+    if not instance.measurements:
+        return
+
+    for runs_of_one_plan in instance.view.corrections.ran.values():
+        plan = runs_of_one_plan[0].plan
+        evaluation = evaluate(instance, plan)
         if not evaluation.violations and evaluation.objective.value is not None:
-            yield evaluation.objective.value, trial.plan
+            yield evaluation.objective.value, plan

@@ -1,7 +1,11 @@
 """Infeasibility diagnosis: why a configuration is rejected, and why an instance has no plan.
 
-The causes are degrees that do not divide the batch or the model, too little memory, and clusters
-without a common fabric. Each reason names the field to change.
+A *configuration* fixes the parallelism degrees and the number of stages; a *family* leaves that
+number open. The causes of a rejection are degrees that do not divide the batch or the model, too
+little memory, and clusters without a common fabric.
+
+`per_layer_reasons` and `layout_reasons` explain an instance that is already proved infeasible, each
+for one cost model. Every reason that they return names the input field to change.
 """
 
 import math
@@ -37,57 +41,79 @@ REASONS = {
         "`data: [3]` for a batch of 8",
     ),
 }
+"""The meaning of each reason code, and an example."""
 
 
 class Verdict(NamedTuple):
-    """Why a configuration is rejected, if it is; the bytes it lacks, and its bound in seconds."""
+    """The result of the quick checks of one configuration, for per-layer costs."""
 
     config: Configuration
     reason: str | None
+    """Why the configuration is rejected; `None` if it may have a plan."""
     shortfall: float | None = None
+    """If it runs out of memory, a lower bound on the bytes that a GPU lacks."""
     bound: float | None = None
+    """A lower bound on its iteration time in seconds, if its degrees are valid."""
 
 
 def verdicts(view: View) -> Iterator[Verdict]:
-    """Yield a verdict per configuration; of those with too many stages, only the first."""
+    """Yield a verdict for each configuration, or a single one for a family that cannot run.
+
+    Of the configurations of a family that have too many stages, only the first is reported.
+    """
     for family in view.families():
-        degrees = family.data, family.micro_batch, family.interleave
-        unable = [
-            view.cannot_run(cluster, tensor, family.micro_batch)
-            for cluster in view.alive
-            for tensor in family.tensors
-        ]
-        if reason := view.indivisible(family.data, family.micro_batch, 1, 1) or (
-            unable and all(unable) and unable[0]
-        ):
+        if reason := _family_rejection(view, family):
             yield Verdict(family, reason)
             continue
+
+        # Both lists have an entry for 1, 2, ... stages.
         bounds = work_bounds(view, family).tolist()
-        lacking = memory_shortfalls(view, family, len(bounds)).tolist()
+        max_stages = len(bounds)
+        shortfalls = memory_shortfalls(view, family, max_stages).tolist()
+
         for stages in view.pipelines:
             config = family._replace(stages=stages)
-            reason = view.indivisible(*degrees, stages)
-            if stages > len(bounds):
-                few = "layers" if stages > view.layers else "GPUs"
-                yield Verdict(config, f"there are too few {few} for these degrees")
+            if stages > max_stages:
+                resource = "layers" if stages > view.layers else "GPUs"
+                yield Verdict(config, f"there are too few {resource} for these degrees")
                 break
+
+            reason = view.indivisible(family.data, family.micro_batch, family.interleave, stages)
             if reason:
                 yield Verdict(config, reason)
-            elif lacking[stages - 1] > 0:
-                yield Verdict(config, "out of memory", lacking[stages - 1], bounds[stages - 1])
+            elif shortfalls[stages - 1] > 0:
+                yield Verdict(config, "out of memory", shortfalls[stages - 1], bounds[stages - 1])
             else:
-                yield Verdict(config, None, None, bounds[stages - 1])
+                yield Verdict(config, reason=None, bound=bounds[stages - 1])
+
+
+def _family_rejection(view: View, family: Configuration) -> str | None:
+    """Return why a family cannot run with any number of stages, or `None`."""
+    if reason := view.indivisible(family.data, family.micro_batch, interleave=1, stages=1):
+        return reason
+
+    objections = [
+        view.cannot_run(cluster, tensor, family.micro_batch)
+        for cluster in view.alive
+        for tensor in family.tensors
+    ]
+    if objections and all(objections):
+        return objections[0]
+    return None
 
 
 def per_layer_reasons(view: View) -> tuple[Reason, ...]:
     """Return why there is no plan for `profiles`, or under cost model 1."""
     results = list(verdicts(view))
     if any(verdict.reason is None for verdict in results):
-        return tuple(_missing_fabrics(view)) or (_no_placement(view),)
-    if shortfalls := [
-        (verdict.shortfall, verdict.config) for verdict in results if verdict.shortfall
-    ]:
-        return (_out_of_memory(view, *min(shortfalls)),)
+        return _placement_reasons(view)
+
+    shortfalls = [(verdict.shortfall, verdict.config) for verdict in results if verdict.shortfall]
+    if shortfalls:
+        shortfall, closest_config = min(shortfalls)
+        return (_out_of_memory(view, shortfall, closest_config),)
+
+    commonest = Counter(verdict.reason for verdict in results).most_common(3)
     return tuple(
         Reason(
             code="no-setting",
@@ -95,62 +121,79 @@ def per_layer_reasons(view: View) -> tuple[Reason, ...]:
             where=f"{count} of {len(results)} configurations",
             message=f"In these, {reason}. Allow other values in `search`.",
         )
-        for reason, count in Counter(verdict.reason for verdict in results).most_common(3)
+        for reason, count in commonest
     )
 
 
 def layout_reasons(view: View) -> tuple[Reason, ...]:
-    """Return why there is no plan under cost model 2."""
-    if nearest := closest(table_of(view)):
-        lacking, degrees = nearest
-        if not lacking and math.isfinite(view.corrections.common_share):
-            message = (
-                "The remaining plans need about as much memory as one that ran out of it. Add "
-                f"nodes, or allow more values in `search`.{_remedies(view.training)}"
-            )
-            where = str(degrees)
-            return (
-                Reason(
-                    code="nothing-fits", constraint="measurements", where=where, message=message
-                ),
-            )
-        if lacking:
-            return _out_of_memory(
-                view, lacking, degrees, _remedies(view.training)
-            ), *_missing_fabrics(view)
-        return tuple(_missing_fabrics(view)) or (_no_placement(view),)
-    if view.gpus and not view.most_gpus:
-        return tuple(_missing_fabrics(view))
-    causes = [(field, text, "all configurations") for field, text in out_of_range(view)]
-    if not causes and not len(table_of(view).bounds):
-        causes = [(field, text, counted(count, "layout")) for field, text, count in obstacles(view)]
-    broken = tuple(
-        Reason(
-            code="no-setting",
-            constraint=field,
-            where=where,
-            message=f"In these, {text}. Change `{field}`"
-            + ("." if field == "search" else ", or allow other values in `search`."),
+    """Return why there is no plan for a `model` under cost model 2."""
+    nearest_to_fitting = closest(table_of(view))
+    if nearest_to_fitting is None:
+        return _invalid_degree_reasons(view)
+
+    shortfall, degrees = nearest_to_fitting
+    if shortfall:
+        out_of_memory = _out_of_memory(view, shortfall, degrees, _remedies(view.training))
+        return out_of_memory, *_missing_fabrics(view)
+
+    # Some configuration may fit, but a measured run that failed lowers the memory limits.
+    has_failed_run = math.isfinite(view.corrections.common_share)
+    if has_failed_run:
+        message = (
+            "The remaining plans need about as much memory as one that ran out of it. Add "
+            f"nodes, or allow more values in `search`.{_remedies(view.training)}"
         )
-        for field, text, where in causes
-    )
-    message = (
-        "No configuration meets all of these: enough GPUs, groups that fit the nodes, a layer for "
-        "each chunk, and a global batch divisible by DP x micro-batch size (x PP with "
-        "interleaving). Allow other values in `search`."
-    )
-    other = Reason(
-        code="no-setting", constraint="search", where="all configurations", message=message
-    )
-    # A fabric would help only where the GPUs within reach are too few.
-    return *(broken or (other,)), *(_missing_fabrics(view) if view.most_gpus < view.gpus else ())
+        reason = Reason(
+            code="nothing-fits", constraint="measurements", where=str(degrees), message=message
+        )
+        return (reason,)
+
+    return _placement_reasons(view)
+
+
+def _invalid_degree_reasons(view: View) -> tuple[Reason, ...]:
+    """Return why no configuration could run, however much memory the GPUs had."""
+    if view.gpus and not view.most_gpus:  # The clusters that a plan must use are not connected.
+        return tuple(_missing_fabrics(view))
+
+    reasons = []
+    for field, text in out_of_range(view):
+        reasons.append(_broken_rule(field, text, "all configurations"))
+
+    if not reasons and len(table_of(view).bounds) == 0:  # The framework rejects every family.
+        for field, text, count in obstacles(view):
+            reasons.append(_broken_rule(field, text, counted(count, "layout")))
+
+    if not reasons:
+        message = (
+            "No configuration meets all of these: enough GPUs, groups that fit the nodes, a layer "
+            "for each chunk, and a global batch divisible by DP x micro-batch size (x PP with "
+            "interleaving). Allow other values in `search`."
+        )
+        where = "all configurations"
+        reasons.append(Reason(code="no-setting", constraint="search", where=where, message=message))
+
+    # A fabric would help only if some GPUs are out of reach.
+    if view.most_gpus < view.gpus:
+        reasons.extend(_missing_fabrics(view))
+    return tuple(reasons)
+
+
+def _broken_rule(field: str, text: str, where: str) -> Reason:
+    """Return the reason for a rule that changing `field` would satisfy."""
+    message = f"In these, {text}. Change `{field}`"
+    if field == "search":
+        message += "."
+    else:
+        message += ", or allow other values in `search`."
+    return Reason(code="no-setting", constraint=field, where=where, message=message)
 
 
 def _remedies(recipe: Recipe) -> str:
     """Return a sentence on the options that would save memory, to append to another one."""
     has_large_state = recipe.adapter is None and recipe.offload == "none"
     has_adamw = has_large_state and recipe.optimizer == "adamw"
-    options = {
+    would_help = {
         "a lower `training.expert_load`": (recipe.expert_load or 1) > 1,
         "`training.loss: fused`": recipe.loss not in (None, "fused"),
         "`training.offload: optimizer`": has_adamw and recipe.master_weights,
@@ -162,50 +205,58 @@ def _remedies(recipe: Recipe) -> str:
         ),
         "a shorter `model.sequence`": True,
     }
-    return f" Or change the job: {', '.join(text for text, helps in options.items() if helps)}."
+    options = [text for text, helps in would_help.items() if helps]
+    return f" Or change the job: {', '.join(options)}."
 
 
-def _out_of_memory(view: View, lacking: float, config: object, remedies: str = "") -> Reason:
-    # Results from before `limits.reserved` give it in GB.
+def _out_of_memory(view: View, shortfall: float, config: object, remedies: str = "") -> Reason:
+    """Return the reason if even the closest `config` lacks `shortfall` bytes per GPU."""
+    # Without `limits.reserved`, as in stored results, the shortfall is in GB; otherwise in GiB.
     unit = SIZE if view.given.limits.reserved is None else MEMORY
     message = (
         "Every configuration runs out of memory; the closest is short by at least "
-        f"{readable(lacking, unit)} per GPU. Add nodes, or allow more values in `search`.{remedies}"
+        f"{readable(shortfall, unit)} per GPU. Add nodes, or allow more values in `search`."
+        f"{remedies}"
     )
     return Reason(code="nothing-fits", constraint="clusters", where=str(config), message=message)
 
 
 def _missing_fabrics(view: View) -> Iterator[Reason]:
-    """Yield the clusters, and pairs of them, whose nodes share no fabric."""
-    groups = [(cluster,) for cluster in view.alive if view.clusters[cluster].nodes > 1]
-    for members in [] if view.sailor_fits else [*groups, *combinations(view.alive, 2)]:
+    """Yield a reason for each cluster, and each pair of clusters, whose nodes share no fabric."""
+    if view.sailor_fits:  # Sailor's bandwidth curves replace the fabrics.
+        return
+
+    single_clusters = [(cluster,) for cluster in view.alive if view.clusters[cluster].nodes > 1]
+    for members in [*single_clusters, *combinations(view.alive, 2)]:
         if view.network.hop(members) is None:
             yield Reason(
                 code="no-common-fabric",
                 constraint=f"clusters[{members[-1]}].nics",
                 where=" and ".join(view.clusters[cluster].name for cluster in members),
-                message="Their nodes have no working fabric in common, and every plan needs "
-                "one. Give "
-                "them all a NIC on the same fabric, such as Ethernet.",
+                message="Their nodes have no working fabric in common, and every plan needs one. "
+                "Give them all a NIC on the same fabric, such as Ethernet.",
             )
 
 
-def _no_placement(view: View) -> Reason:
-    """Return the reason if some degrees pass the memory bound but cannot be placed."""
+def _placement_reasons(view: View) -> tuple[Reason, ...]:
+    """Return the reasons if some configuration passes the memory bound but cannot be placed."""
+    if missing_fabrics := tuple(_missing_fabrics(view)):
+        return missing_fabrics
+
     if view.search.every_cluster:
-        message = (
-            "No feasible plan uses all clusters. Set `search.every_cluster: false`, or allow more "
-            "stages."
-        )
-        return Reason(
+        reason = Reason(
             code="no-setting",
             constraint="search.every_cluster",
             where="all clusters",
-            message=message,
+            message="No feasible plan uses all clusters. Set `search.every_cluster: false`, or "
+            "allow more stages.",
         )
-    message = (
-        "Too few GPUs have enough memory for a stage. Add nodes, or allow more values in `search`."
-    )
-    return Reason(
-        code="nothing-fits", constraint="clusters", where="all configurations", message=message
-    )
+    else:
+        reason = Reason(
+            code="nothing-fits",
+            constraint="clusters",
+            where="all configurations",
+            message="Too few GPUs have enough memory for a stage. Add nodes, or allow more values "
+            "in `search`.",
+        )
+    return (reason,)

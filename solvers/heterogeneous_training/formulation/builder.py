@@ -105,7 +105,7 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     hosted: dict[tuple[int, str], list[Any]] = defaultdict(list)
     for stage, (candidates, binaries) in enumerate(zip(program.stages, program.picks, strict=True)):
         for index, binary in enumerate(binaries):
-            parts = graph.tables.graph.states[candidates.state[index]].place.parts
+            parts = graph.tables.placements.states[candidates.state[index]].place.parts
             clusters = [view.clusters[part.cluster].name for part in parts]
             first, end = int(candidates.start[index]), int(candidates.end[index])
             picks[stage, ".".join(clusters), first, end, index] = binary
@@ -153,7 +153,7 @@ def _full_stage_graph(view: View, around: PipelinePlan) -> StageGraph:
             if not graph.has_plans:
                 continue
             if (
-                graph.size + sum(len(crossing.busy) for crossing in graph.crossings)
+                graph.size + sum(len(arcs.busy) for arcs in graph.boundaries)
                 <= MOST_VARIABLES
             ):
                 return graph

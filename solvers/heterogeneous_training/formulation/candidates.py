@@ -12,7 +12,10 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_grap
     Boundaries,
     StageGraph,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import Candidates
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import (
+    Candidates,
+    Edges,
+)
 from planner.solvers.heterogeneous_training.formulation.durations import Duration, Durations
 
 
@@ -21,7 +24,7 @@ def with_warmup(
 ) -> tuple[list[IntArray], list[Candidates]]:
     """Return each stage's candidates with a given extra warm-up, after their rows in the graph."""
     rows = [
-        np.flatnonzero(candidates.extra == extra)
+        np.flatnonzero(candidates.extra_warmup == extra)
         for candidates, extra in zip(graph.stages, extras, strict=True)
     ]
     stages = [
@@ -34,12 +37,12 @@ def with_warmup(
 def wraparound(graph: StageGraph, stages: list[Candidates]) -> Boundaries:
     """Return the boundaries from the last stage to the first, which interleaving crosses."""
     pairs = product(np.unique(stages[-1].state).tolist(), np.unique(stages[0].state).tolist())
-    edges = np.array([(*pair, *graph.tables.graph.send(*pair)) for pair in pairs])
-    edges = edges[np.isfinite(edges).all(axis=1)]
+    rows = np.array([(*pair, *graph.tables.placements.send(*pair)) for pair in pairs])
+    edges = Edges.from_rows(rows[np.isfinite(rows).all(axis=1)])
 
-    layers = np.full(len(edges), graph.tables.view.layers)
-    source, target = edges[:, :2].astype(np.int64).T
-    return Boundaries(source, target, *graph.paths.boundary(len(stages) - 1, edges, layers))
+    layers = np.full(len(edges.source), graph.tables.view.layers)
+    busy, delay = graph.paths.boundary(len(stages) - 1, edges, layers)
+    return Boundaries(edges.source, edges.target, busy, delay)
 
 
 def candidate_durations(
@@ -58,7 +61,7 @@ def candidate_durations(
             layers = candidates.end - candidates.start
             end = starts[index] + (layers + chunks - 1 - turn) // chunks
             forward_times, backward_times, *_ = tables.seconds(
-                candidates.recompute, tables.graph.kind[candidates.state], starts[index], end
+                candidates.recompute, tables.placements.kind[candidates.state], starts[index], end
             )
             forward.append(Duration(forward_times.tolist(), picks))
             backward.append(Duration(backward_times.tolist(), picks))

@@ -65,7 +65,7 @@ def stage_assignment_ilp(
     problem = pulp.LpProblem("stages", pulp.LpMinimize)
     rows, stages = with_warmup(graph, extras)
     last = len(stages) - 1
-    arcs = list(graph.crossings[:last])
+    arcs = list(graph.boundaries[:last])
     if graph.config.interleave > 1:
         arcs.append(wraparound(graph, stages))
     picks = [_binaries(problem, f"pick_{stage}", len(x)) for stage, x in enumerate(rows)]

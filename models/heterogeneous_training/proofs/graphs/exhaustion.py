@@ -1,13 +1,18 @@
 """Verification of a bound for a layer graph, by dynamic programming over its downsets.
 
-A stage holds the layers between two nested downsets (cuts). All its combinations of layer variants
-are enumerated. The program minimises the devices needed if every stage is faster than the claimed
-bound; the claim holds if these are more than the graph has. No search code is used.
+The model is Piper's (Tarnawski et al. 2021): the slowest stage sets the time per micro-batch. Each
+stage has its own data and tensor degree, and each layer runs in one of several *variants*, which
+trade time against memory.
+
+A downset, or *cut*, is a set of layers that contains the inputs of all its members. A stage holds
+the layers between two nested cuts. The program computes the fewest devices with which every stage
+is faster than the claimed bound. The claim holds if the graph has fewer devices than that. No code
+of the search is used.
 """
 
 import math
 from collections.abc import Iterator
-from itertools import combinations, product
+from itertools import combinations
 
 import numpy as np
 
@@ -16,46 +21,86 @@ from planner.models.heterogeneous_training.input.graph_fields import LayerGraph
 from planner.models.heterogeneous_training.proofs.effort import Effort
 
 
-def _feasible_data_degrees(
-    graph: LayerGraph, names: frozenset[str], tensor: int, value: float, effort: Effort
-) -> Iterator[tuple[int, float]]:
-    """Yield each data degree that beats `value`, with the most micro-batches in flight."""
-    # The least time for each total of weights, activations and fixed memory.
-    sums = {(0.0, 0.0, 0.0): 0.0}
-    for name in sorted(names):
-        before, sums = sums, {}
-        for variant in graph.variants.get((name, tensor), {}).values():
-            effort.spend(2 + len(before))
-            seconds = layer_seconds(graph, name, variant, names)
-            for (weights, kept, held), time in before.items():
-                key = weights + variant.weights, kept + variant.activations, held + variant.memory
-                if key[1] + key[2] <= graph.memory_limit and time + seconds < sums.get(
-                    key, math.inf
-                ):
-                    sums[key] = time + seconds
-    if sums:
-        total_weights, activations, fixed = np.array(list(sums)).T
-        times = np.array(list(sums.values()))
-        depths = np.floor((graph.memory_limit - fixed) / np.maximum(activations, 1e-30))
-        for data in (data for data in graph.datas if data * tensor <= graph.devices):
-            effort.spend(6 + len(sums) // 100)
-            feasible_depths = depths[
-                (times + sync_seconds(graph, data) * total_weights) / data < value
-            ]
-            if len(feasible_depths):
-                yield data, float(feasible_depths.max())
-
-
 def has_faster_graph(graph: LayerGraph, value: float, effort: Effort) -> bool:
-    """Return whether a plan takes less than `value` per micro-batch."""
-    cuts, tensors = graph.cuts(), {tensor for _, tensor in graph.variants}
-    size = min(graph.devices, graph.micro_batches) + 1
-    # The fewest devices for the layers behind a cut, by the replicas of all their stages.
-    fewest = {cut: np.full(size, np.inf) for cut in cuts}
-    fewest[cuts[-1]][0] = 0
-    for (end, start), tensor in product(combinations(reversed(cuts), 2), tensors):
-        if start < end and fewest[end].min() + tensor <= graph.devices:
-            for data, depth in _feasible_data_degrees(graph, end - start, tensor, value, effort):
-                devices = fewest[start][data : int(min(data * depth + 1, size))]
-                np.minimum(devices, fewest[end][: len(devices)] + data * tensor, out=devices)
-    return bool(fewest[cuts[0]].min() <= graph.devices)
+    """Return whether a plan takes less than `value` seconds per micro-batch."""
+    cuts = graph.cuts()
+    tensors = {tensor for _, tensor in graph.variants}
+    max_replicas = min(graph.devices, graph.micro_batches)
+
+    # `min_devices[cut][r]` is the fewest devices for the layers after a cut, if the data degrees
+    # of their stages add up to r. The last cut contains all layers, and the first cut none.
+    min_devices = {cut: np.full(max_replicas + 1, np.inf) for cut in cuts}
+    min_devices[cuts[-1]][0] = 0
+
+    # Prepend the stage with the layers `end - start` to the best stages after `end`.
+    for end, start in combinations(reversed(cuts), 2):
+        if not start < end:
+            continue
+
+        for tensor in tensors:
+            if min_devices[end].min() + tensor > graph.devices:
+                continue
+
+            for data, max_in_flight in _data_degrees(graph, end - start, tensor, value, effort):
+                # Each replica holds ceil(r / data) micro-batches, so its memory limits r.
+                stop = int(min(data * max_in_flight + 1, max_replicas + 1))
+                best = min_devices[start][data:stop]
+                with_stage = min_devices[end][: len(best)] + data * tensor
+                np.minimum(best, with_stage, out=best)
+
+    return bool(min_devices[cuts[0]].min() <= graph.devices)
+
+
+def _data_degrees(
+    graph: LayerGraph, layers: frozenset[str], tensor: int, value: float, effort: Effort
+) -> Iterator[tuple[int, float]]:
+    """Yield each data degree at which a stage with these layers is faster than `value`.
+
+    Each comes with the most micro-batches that a replica can then hold in flight.
+    """
+    time_by_memory = _variant_combinations(graph, layers, tensor, effort)
+    if not time_by_memory:
+        return
+
+    # These arrays have one entry for each combination of variants.
+    weights, activations, fixed_memory = np.array(list(time_by_memory)).T
+    times = np.array(list(time_by_memory.values()))
+    in_flight = np.floor((graph.memory_limit - fixed_memory) / np.maximum(activations, 1e-30))
+
+    for data in graph.datas:
+        if data * tensor > graph.devices:
+            continue
+
+        effort.spend(6 + len(time_by_memory) // 100)
+        is_fast_enough = (times + sync_seconds(graph, data) * weights) / data < value
+        feasible_in_flight = in_flight[is_fast_enough]
+        if len(feasible_in_flight):
+            yield data, float(feasible_in_flight.max())
+
+
+def _variant_combinations(
+    graph: LayerGraph, layers: frozenset[str], tensor: int, effort: Effort
+) -> dict[tuple[float, float, float], float]:
+    """Return the shortest time of a stage, by its bytes of weights, activations and fixed memory.
+
+    This covers all combinations of the layers' variants that leave memory for one micro-batch.
+    """
+    time_by_memory = {(0.0, 0.0, 0.0): 0.0}
+    for layer in sorted(layers):
+        without_layer = time_by_memory
+        time_by_memory = {}
+
+        for variant in graph.variants.get((layer, tensor), {}).values():
+            effort.spend(2 + len(without_layer))
+            layer_time = layer_seconds(graph, layer, variant, layers)
+
+            for (weights, activations, fixed_memory), time in without_layer.items():
+                activations += variant.activations
+                fixed_memory += variant.memory
+                if activations + fixed_memory > graph.memory_limit:
+                    continue
+
+                key = weights + variant.weights, activations, fixed_memory
+                if time + layer_time < time_by_memory.get(key, math.inf):
+                    time_by_memory[key] = time + layer_time
+    return time_by_memory

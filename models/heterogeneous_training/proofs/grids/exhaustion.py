@@ -1,8 +1,14 @@
 """Verification of a bound for scattered devices, by dynamic programming over pipeline stages.
 
-Devices of one region are interchangeable, so a stage is a multiset of regions. A state is the last
-stage, the devices left and the slowest gradient exchange so far. The boundary between two stages
-costs their bottleneck matching. No search code is used.
+In DT-FM's model (Yuan et al. 2022), a plan is a grid that assigns a device to each replica of each
+stage. Its time is that of the slowest gradient exchange of any stage, plus that of all boundaries
+between stages. A boundary is as slow as its slowest pair of devices, so the best pairing of two
+stages is a bottleneck matching.
+
+Devices of one region are interchangeable, so a stage is a multiset of regions. The program appends
+one stage at a time. Its state is the last stage, the unused devices of each region and the slowest
+gradient exchange so far. Its value is the smallest total time of the boundaries. No code of the
+search is used.
 """
 
 import functools
@@ -15,60 +21,93 @@ from planner.models.heterogeneous_training.costs.grid import pair_costs
 from planner.models.heterogeneous_training.input.machines import Scattered
 from planner.models.heterogeneous_training.proofs.effort import Effort
 
-Row = tuple[int, ...]
+_Stage = tuple[int, ...]
 """The regions of a stage's devices, sorted."""
+_State = tuple[_Stage, tuple[int, ...], float]
+"""The last stage, the unused devices of each region, and the slowest gradient exchange."""
+
 _MAX_REPLICAS = 200
-"""Matching recurses once for each."""
+"""Limits the depth of the matching's recursion, which has one level for each replica."""
 
 
 def faster_grid(scattered: Scattered, value: float, effort: Effort) -> float | None:
-    """Return the seconds of a grid that takes less than `value`, or `None`."""
-    sync, send = (each.tolist() for each in pair_costs(scattered))
-    regions, cheapest = range(len(sync)), min(map(min, send))
+    """Return the seconds of the best grid if it takes less than `value`, or else `None`.
+
+    Raises `SpentError` if the search exceeds `effort`.
+    """
     if scattered.replicas > _MAX_REPLICAS:
         raise SpentError
+
+    # The seconds of gradients and of activations between two devices, as `[region][region]`.
+    sync, send = (matrix.tolist() for matrix in pair_costs(scattered))
+    fastest_send = min(map(min, send))
     effort.spend(100 * math.comb(len(sync) + scattered.replicas - 1, scattered.replicas))
-    rows = {
-        row: (
-            [row.count(at) for at in regions],
-            max(sum(sync[a][b] for b in row) - sync[a][a] for a in set(row)),
-        )
-        for row in combinations_with_replacement(regions, scattered.replicas)
-    }
+    stages = _all_stages(sync, scattered.replicas)
 
     @functools.cache
-    def boundary(one: Row, other: Row) -> float:
-        """Return the slowest pair in the best matching of two stages."""
+    def boundary_time(senders: _Stage, receivers: _Stage) -> float:
+        """Return the time of the slowest pair in the best matching of two stages."""
         effort.spend(6)
-        partners = map(other.index, set(other))
-        return min(
-            (
-                max(send[one[0]][other[at]], boundary(one[1:], other[:at] + other[at + 1 :]))
-                for at in partners
-            ),
-            default=0.0,
-        )
+        if not senders:
+            return 0.0
+
+        # Try each region for the partner of the first sender, and match the others recursively.
+        best = math.inf
+        for region in set(receivers):
+            partner = receivers.index(region)
+            others_time = boundary_time(senders[1:], receivers[:partner] + receivers[partner + 1 :])
+            best = min(best, max(send[senders[0]][region], others_time))
+        return best
 
     @functools.cache
-    def after(last: Row) -> list[tuple[float, Row]]:
-        return sorted((boundary(last, row) if last else 0.0, row) for row in rows)
+    def successors(last: _Stage) -> list[tuple[float, _Stage]]:
+        """Return every stage with the time of its boundary to `last`, the fastest first."""
+        if not last:  # The first stage has no boundary before it.
+            return sorted((0.0, stage) for stage in stages)
+        return sorted((boundary_time(last, stage), stage) for stage in stages)
 
-    # The least time of the boundaries, by last stage, devices left and slowest gradients.
-    reached: dict[tuple[Row, Row, float], float]
-    reached = {((), tuple(region.devices for region in scattered.regions), 0.0): 0.0}
-    for stages_left in reversed(range(scattered.stages)):
-        previous, reached, cutoff = reached, {}, value - stages_left * cheapest
-        for (last, free, slowest), seconds in previous.items():
-            for boundary_time, row in after(last):
+    all_devices = tuple(region.devices for region in scattered.regions)
+    states: dict[_State, float] = {((), all_devices, 0.0): 0.0}
+
+    for later_stages in reversed(range(scattered.stages)):
+        cutoff = value - later_stages * fastest_send
+        next_states: dict[_State, float] = {}
+
+        for (last, unused, slowest_sync), send_time in states.items():
+            for next_send, stage in successors(last):
                 effort.spend(1)
-                if slowest + seconds + boundary_time >= cutoff:
-                    break
-                taken, sync_time = rows[row]
-                if (
-                    sync_time + seconds + boundary_time < cutoff
-                    and min(left := tuple(map(sub, free, taken))) >= 0
-                ):
-                    effort.spend(4)
-                    key = row, left, max(slowest, sync_time)
-                    reached[key] = min(reached.get(key, math.inf), seconds + boundary_time)
-    return min((key[2] + seconds for key, seconds in reached.items()), default=None)
+                if slowest_sync + send_time + next_send >= cutoff:
+                    break  # The remaining successors have even slower boundaries.
+
+                devices, sync_time = stages[stage]
+                if sync_time + send_time + next_send >= cutoff:
+                    continue
+                still_unused = tuple(map(sub, unused, devices))
+                if min(still_unused) < 0:
+                    continue
+
+                effort.spend(4)
+                state = stage, still_unused, max(slowest_sync, sync_time)
+                next_states[state] = min(next_states.get(state, math.inf), send_time + next_send)
+        states = next_states
+
+    totals = (slowest_sync + send_time for (_, _, slowest_sync), send_time in states.items())
+    return min(totals, default=None)
+
+
+def _all_stages(sync: list[list[float]], replicas: int) -> dict[_Stage, tuple[list[int], float]]:
+    """Return for every possible stage its devices in each region, and its gradient exchange time.
+
+    A device exchanges gradients with the other devices of its stage, one after the other.
+    """
+    regions = range(len(sync))
+
+    stages = {}
+    for stage in combinations_with_replacement(regions, replicas):
+        devices = [stage.count(region) for region in regions]
+        sync_time = max(
+            sum(sync[region][other] for other in stage) - sync[region][region]
+            for region in set(stage)
+        )
+        stages[stage] = devices, sync_time
+    return stages

@@ -1,4 +1,18 @@
-"""A lower bound on the communication time of a grid, from each device's nearest neighbours."""
+"""A lower bound on the communication time of a grid, from each device's nearest neighbours.
+
+In DT-FM's model (Yuan et al. 2022), a plan is a grid of devices with one row per stage and one
+column per pipeline. Its time is the sum of two terms, which are first bounded separately:
+
+- The slowest gradient exchange. A device exchanges with the D - 1 other replicas of its stage in
+  sequence, which takes at least as long as with its D - 1 nearest neighbours.
+- The total time of the boundaries between stages, each as slow as its slowest pair of devices. The
+  pairs of any k boundaries are a forest of k D edges, so the slowest of them is no faster than the
+  (k D)-th shortest edge of a minimum spanning tree.
+
+If the grid needs every device, a joint bound is tried too. For any two devices x and y, the
+pipeline of x meets the stage of y in some device z. So the time is at least the minimum over z of
+the boundary time of a pipeline with x and z, plus the gradient time of a stage with z and y.
+"""
 
 import math
 from itertools import product
@@ -9,82 +23,118 @@ from planner.models.base.arrays import FloatArray
 from planner.models.heterogeneous_training.costs.grid import device_regions, pair_costs
 from planner.models.heterogeneous_training.input.machines import Scattered
 
-_SHARES = (0.01, 0.25, 0.5, 0.75, 0.99)
-"""Weights of the means that `_ring_seconds` tries."""
+_MEAN_WEIGHTS = (0.01, 0.25, 0.5, 0.75, 0.99)
+"""Weights of the means that `_stage_bounds` tries. Any are valid; these are tuning values."""
 
 _MAX_WORK = 3e8
-"""Array entries of the bound that joins gradients and boundaries; about a second."""
+"""The joint bound is skipped above this many array entries, which take about a second."""
 
 
 def neighbour_bound(scattered: Scattered) -> float:
-    """Return a bound from each device's nearest neighbours; infinite with too few devices.
-
-    With D replicas, the pairs of any k boundaries are a forest of k D edges, so the slowest of them
-    is no faster than edge k D of a minimum spanning tree.
-    """
-    region_of, replicas, needed = (
-        device_regions(scattered),
-        scattered.replicas,
-        scattered.stages * scattered.replicas,
-    )
-    if len(region_of) < needed:
+    """Return a lower bound in seconds on every grid; infinite if there are too few devices."""
+    region_of = device_regions(scattered)
+    replicas = scattered.replicas
+    needed_devices = scattered.stages * replicas
+    if len(region_of) < needed_devices:
         return math.inf
-    sync, send = (each[np.ix_(region_of, region_of)] for each in pair_costs(scattered))
+
+    # The seconds of gradients and of activations, as `[device, device]`.
+    sync, send = (matrix[np.ix_(region_of, region_of)] for matrix in pair_costs(scattered))
+
+    # At best, the grid uses the devices whose nearest neighbours are closest.
     np.fill_diagonal(sync, np.inf)
-    nearest = np.sort(np.sort(sync, axis=1)[:, : replicas - 1].sum(axis=1))[needed - 1]
-    # Prim's algorithm.
-    tree, distance, device = [], np.full(len(region_of), np.inf), 0
-    for _ in range(len(region_of) - 1):
-        send[:, device] = distance[device] = np.inf
-        distance = np.minimum(distance, send[device])
-        device = int(distance.argmin())
-        tree.append(distance[device])
-    boundaries = sorted(tree)[replicas - 1 :: replicas][: scattered.stages - 1]
-    separate_bound = float(nearest + sum(boundaries))
-    work = len(scattered.regions) ** 2 * (
-        scattered.stages * len(scattered.regions) + len(_SHARES) * len(region_of)
-    )
-    if len(region_of) > needed or work > _MAX_WORK:
+    neighbour_times = np.sort(sync, axis=1)[:, : replicas - 1].sum(axis=1)
+    sync_bound = np.sort(neighbour_times)[needed_devices - 1]
+
+    tree_edges = sorted(_spanning_tree_edges(send))
+    boundary_bounds = tree_edges[replicas - 1 :: replicas][: scattered.stages - 1]
+    separate_bound = float(sync_bound + sum(boundary_bounds))
+
+    regions = len(scattered.regions)
+    work = regions**2 * (scattered.stages * regions + len(_MEAN_WEIGHTS) * len(region_of))
+    if len(region_of) > needed_devices or work > _MAX_WORK:
         return separate_bound
-    # With no device to spare, the pipeline of any x meets the stage of any y in some device z.
-    present = np.ix_(np.unique(region_of), np.unique(region_of))
-    pipeline = _walk_seconds(scattered, boundaries)[present]
-    stage = _ring_seconds(scattered, float(nearest))[present]
-    return max(
-        separate_bound, *(float((row[:, None] + stage).min(axis=0).max()) for row in pipeline)
-    )
+
+    # The joint bound, over the regions that have devices: max over x and y of min over z.
+    with_devices = np.ix_(np.unique(region_of), np.unique(region_of))
+    pipeline_times = _pipeline_bounds(scattered, boundary_bounds)[with_devices]  # [x, z]
+    stage_times = _stage_bounds(scattered, float(sync_bound))[with_devices]  # [z, y]
+    joint_bound = float(_min_plus_product(pipeline_times, stage_times).max())
+    return max(separate_bound, joint_bound)
 
 
-def _walk_seconds(scattered: Scattered, boundaries: list[float]) -> FloatArray:
-    """Return the least time of all boundaries if a pipeline has devices of two regions.
+def _spanning_tree_edges(lengths: FloatArray) -> list[float]:
+    """Return the edge lengths of a minimum spanning tree (Prim); overwrites the matrix."""
+    edges = []
+    distance_to_tree = np.full(len(lengths), np.inf)
+    newest = 0
 
-    `boundaries` are rising lower bounds on the sorted boundaries; the result is `[region, region]`.
+    for _ in range(len(lengths) - 1):
+        # Infinite distances keep a device of the tree from being chosen again.
+        lengths[:, newest] = np.inf
+        distance_to_tree[newest] = np.inf
+
+        distance_to_tree = np.minimum(distance_to_tree, lengths[newest])
+        newest = int(distance_to_tree.argmin())
+        edges.append(distance_to_tree[newest])
+    return edges
+
+
+def _min_plus_product(first: FloatArray, second: FloatArray) -> FloatArray:
+    """Return the matrix whose entry i, j is the minimum over k of `first[i, k] + second[k, j]`."""
+    return np.array([(row[:, None] + second).min(axis=0) for row in first])
+
+
+def _pipeline_bounds(scattered: Scattered, boundary_bounds: list[float]) -> FloatArray:
+    """Return a bound on the total boundary time if one pipeline has devices of two given regions.
+
+    The result is `[region, region]`. `boundary_bounds` are lower bounds on the fastest boundary,
+    the second fastest, and so on.
     """
-    send = pair_costs(scattered)[1]
+    _, send = pair_costs(scattered)
+    is_same_region = np.eye(len(send), dtype=bool)
+
+    # A hop needs a device in the region that it enters, or a second one to stay in its region.
     devices = np.array([region.devices for region in scattered.regions])
-    # A hop needs a second device.
-    send[devices <= np.eye(len(send))] = np.inf
-    walk = np.where(np.eye(len(send), dtype=bool), 0.0, np.inf)
-    least = walk + sum(boundaries)
-    for others in reversed(range(len(boundaries))):
-        walk = np.array([(row[:, None] + send).min(axis=0) for row in walk])
-        on_walk = np.maximum(walk, sum(boundaries[others:]))
-        least = np.minimum(least, on_walk + sum(boundaries[:others]))
-    return least
+    send[devices < np.where(is_same_region, 2, 1)] = np.inf
+
+    # `walk` is the shortest walk between two regions with 0, 1, 2, ... hops. Each hop is a
+    # boundary, and the boundaries off the walk are at best the fastest ones.
+    walk = np.where(is_same_region, 0.0, np.inf)
+    bounds = walk + sum(boundary_bounds)
+    for off_walk in reversed(range(len(boundary_bounds))):
+        walk = _min_plus_product(walk, send)
+        on_walk = np.maximum(walk, sum(boundary_bounds[off_walk:]))
+        bounds = np.minimum(bounds, on_walk + sum(boundary_bounds[:off_walk]))
+    return bounds
 
 
-def _ring_seconds(scattered: Scattered, base_bound: float) -> FloatArray:
-    """Return the least time of gradients if a stage has devices of two regions.
+def _stage_bounds(scattered: Scattered, sync_bound: float) -> FloatArray:
+    """Return a bound on the gradient time if one stage has devices of two given regions.
 
-    The slower of the two devices takes at least any weighted mean of their times.
+    The result is `[region, region]`, and is at least the general `sync_bound`. The slower of the
+    two devices takes at least any weighted mean of their times.
     """
-    sync, region_of = pair_costs(scattered)[0], device_regions(scattered)
-    least = np.full(sync.shape, base_bound if scattered.replicas > 1 else np.inf)
-    first = np.minimum(region_of.searchsorted(np.arange(len(sync))), len(region_of) - 1)
-    for region, share in product(range(len(sync)), _SHARES if scattered.replicas > 1 else ()):
-        means = share * sync[region, region_of] + (1 - share) * sync[:, region_of]
-        means[:, first[region]] = means[np.arange(len(sync)), first] = np.inf
-        others = np.sort(means, axis=1)[:, : scattered.replicas - 2].sum(axis=1)
-        least[region] = np.maximum(least[region], sync[region] + others)
-    np.fill_diagonal(least, base_bound)
-    return least
+    sync, _ = pair_costs(scattered)
+    if scattered.replicas == 1:  # A stage of one device cannot be in two regions.
+        return np.where(np.eye(len(sync), dtype=bool), sync_bound, np.inf)
+
+    regions = np.arange(len(sync))
+    region_of = device_regions(scattered)
+    first_device = np.minimum(region_of.searchsorted(regions), len(region_of) - 1)
+
+    bounds = np.full(sync.shape, sync_bound)
+    for region, weight in product(range(len(sync)), _MEAN_WEIGHTS):
+        # The mean time from the two devices to a third, as `[second region, third device]`.
+        means = weight * sync[region, region_of] + (1 - weight) * sync[:, region_of]
+
+        # The third device is neither of the two, which are taken to be the first of their regions.
+        means[:, first_device[region]] = np.inf
+        means[regions, first_device] = np.inf
+
+        to_others = np.sort(means, axis=1)[:, : scattered.replicas - 2].sum(axis=1)
+        bounds[region] = np.maximum(bounds[region], sync[region] + to_others)
+
+    # Within one region, the two devices may be the same.
+    np.fill_diagonal(bounds, sync_bound)
+    return bounds

@@ -1,7 +1,12 @@
 """Lower bounds on the transfers of a pipeline that is too long for one NVLink domain.
 
-The costs of a slot let every stage send over NVLink if two stages fit into a domain. By the
-pigeonhole principle, some boundaries must use NICs or uplinks anyway, wherever the stages lie.
+The period bound (see `period`) treats each stage separately, and so lets every stage send over
+NVLink if two stages fit into a domain. By the pigeonhole principle, some stage boundaries must use
+NICs or switch uplinks anyway, wherever the stages lie. `least_crossings` bounds the time of these
+*crossings*, and `Crossings.added_to` tightens the input of the period bound with it.
+
+All arrays have one entry per configuration. With v chunks per stage, a micro-batch crosses each
+boundary v times, and the boundary from the last stage back to the first v - 1 times.
 """
 
 from dataclasses import replace
@@ -21,29 +26,36 @@ from planner.models.heterogeneous_training.search_space.families import Configur
 
 
 class Crossings(NamedTuple):
-    """What each configuration sends over NICs at least."""
+    """Lower bounds in seconds on the transfers that each configuration makes over NICs."""
 
     excess: FloatArray
-    """Seconds by which these transfers lengthen the way from the first stage to the last."""
+    """The time that they add to the way from the first stage to the last."""
     busy: FloatArray
-    """Seconds for which a transfer occupies the slowest boundary, if sends do not block."""
+    """The time for which one transfer occupies the slowest boundary, if sends do not block."""
     wait: FloatArray
-    """Seconds per micro-batch for which some stage waits, if sends block."""
+    """The time per micro-batch for which some stage waits, if sends block."""
     exchange: FloatArray
-    """Seconds of the all-reduce of a tied embedding."""
+    """The time of the all-reduce of a tied embedding between the first and the last stage."""
 
     def added_to(
         self, relaxation: Relaxation, blocks_sends: BoolArray, layer_time: FloatArray
     ) -> Relaxation:
-        """Return a tighter relaxation; `layer_time` is the work of the fastest layer."""
+        """Return the relaxation with these transfers included.
+
+        `layer_time` is the forward and backward time of the fastest layer.
+        """
+        # Blocking sends lengthen the round trip, and slow down the stage that waits. That stage
+        # also has at least one layer, and its load paces the pipeline (inequality 2 of `period`).
         round_trip = relaxation.min_round_trip + np.where(blocks_sends, 2 * self.excess, 0)
         period = self.wait + layer_time
-        # Inequality 2 of `period`, and all micro-batches on the stage that waits.
         blocked_time = relaxation.round_trips * round_trip + relaxation.periods * period
         blocked_time = np.maximum(blocked_time, relaxation.batches * period)
+
+        # Other sends overlap with compute, but the slowest boundary carries them one by one.
         overlapped_time = relaxation.batches * relaxation.chunks * self.busy
+
         fixed_closing = relaxation.fixed_closing.copy()
-        fixed_closing[:, :, :, 0] += self.exchange  # The position of the first stage.
+        fixed_closing[:, :, :, 0] += self.exchange  # Position 0 is the first stage.
         return replace(
             relaxation,
             min_round_trip=round_trip,
@@ -59,33 +71,50 @@ def least_crossings(
     stage_gpus: IntArray,
     sent: FloatArray,
 ) -> Crossings:
-    """Return the crossings of pipelines, given the GPUs of a stage and the bytes that all send."""
-    view, stages, chunks = best_case.view, configs.stages, configs.interleave
+    """Return the crossings that each configuration has under any placement.
+
+    `times` has the minimum time of each type of boundary, as `[cluster, configuration]`. `sent` is
+    the bytes that all replicas of a stage together send per micro-batch.
+    """
+    view = best_case.view
+    stages = configs.stages
+    chunks = configs.interleave
     clusters = [view.clusters[index] for index in best_case.clusters]
-    widths = [cluster.gpus_per_domain for cluster in clusters]
-    # Mixed stages avoid the NICs if they stay in one domain of each cluster.
-    width = sum(widths) if best_case.may_mix else max(widths)
-    stages_per_domain = np.maximum(width // stage_gpus, 1)
-    boundaries = (stages - 1) // stages_per_domain
-    nearest = times.sharing if best_case.may_mix else times.inner
-    excess = boundaries * (times.nic.min(axis=0) - nearest.min(axis=0))
-    busy = np.where(boundaries > 0, times.nic_busy.min(axis=0), 0)
-    wait = np.where(boundaries > 0, times.nic.min(axis=0), 0)
-    if len(clusters) == 1 and width == clusters[0].gpus_per_node:
-        # Beyond the nodes of the two ends, some run of stages sends both ways through one node.
-        has_middle_node = stages > 2 * np.ceil(width / stage_gpus)
+
+    # A stage that spans clusters avoids the NICs if it stays in one domain of each cluster.
+    domain_sizes = [cluster.gpus_per_domain for cluster in clusters]
+    domain_gpus = sum(domain_sizes) if best_case.may_mix else max(domain_sizes)
+    stages_per_domain = np.maximum(domain_gpus // stage_gpus, 1)
+    nic_boundaries = (stages - 1) // stages_per_domain
+
+    nic_time = times.nic.min(axis=0)
+    assumed_times = times.sharing if best_case.may_mix else times.inner
+    excess = nic_boundaries * (nic_time - assumed_times.min(axis=0))
+    busy = np.where(nic_boundaries > 0, times.nic_busy.min(axis=0), 0)
+    wait = np.where(nic_boundaries > 0, nic_time, 0)
+
+    if len(clusters) == 1 and domain_gpus == clusters[0].gpus_per_node:
+        # A node in the middle of the pipeline sends forward and backward through the same NICs.
+        has_middle_node = stages > 2 * np.ceil(domain_gpus / stage_gpus)
         wait += np.where(has_middle_node, busy, 0)
-        # An interleaved pipeline is a ring, whose last boundary is idle in one of the turns.
+
+        # An interleaved pipeline is a ring, whose last boundary is crossed once less than the rest.
         busy *= np.where(_ring_shares_nics(clusters[0], stage_gpus, stages), 2 - 1 / chunks, 1)
+
     if len(clusters) == 1:
+        # Each tier of switches has some GPUs under each switch, and a total uplink rate.
         for switch_gpus, total_rate in view.network.uplink_cuts(best_case.clusters[0]):
-            # A replica's stages are a stage apart at least, so it visits this many switches.
+            # The stages of a replica are at least `stage_gpus` apart, so it visits this many
+            # switches.
             switches = np.ceil(stages / np.ceil(switch_gpus / stage_gpus))
             hops = np.where(switches > 1, switches - 1 / chunks, 0)
-            # Each hop loads two switches, and the busiest has at least the mean load.
+
+            # Each hop loads two switches, and the busiest switch has at least the mean load.
             mean_load = 2 * hops * sent / total_rate
-            busy, wait = np.maximum(busy, mean_load), np.maximum(wait, mean_load)
-    # Ends without a common fabric get a warning instead of a time.
+            busy = np.maximum(busy, mean_load)
+            wait = np.maximum(wait, mean_load)
+
+    # If the end stages have no common fabric, the evaluator warns instead of counting the exchange.
     is_connected = all(map(view.network.hop, combinations(best_case.clusters, 2)))
     has_distant_ends = (stages > 1) & (stages_per_domain == 1) & is_connected
     exchange = np.where(has_distant_ends, times.exchange.min(axis=0), 0)
@@ -93,11 +122,16 @@ def least_crossings(
 
 
 def _ring_shares_nics(cluster: Cluster, stage_gpus: IntArray, stages: IntArray) -> BoolArray:
-    """Return whether, in every placement of a ring, some node carries two full boundaries."""
-    width = cluster.gpus_per_node
-    fills_a_node = stage_gpus >= 2 * width
-    # There are too few borders between nodes for every stage to straddle one.
-    has_whole_stage = (stage_gpus <= width) & (stages >= cluster.nodes)
-    # A replica stays in that stage's node only if all stages reach into it, and two at most partly.
+    """Return whether some node's NICs carry two full boundaries in every placement of a ring."""
+    node_gpus = cluster.gpus_per_node
+
+    # A stage of two nodes' size fills a node, however it is aligned.
+    fills_a_node = stage_gpus >= 2 * node_gpus
+
+    # A small stage lies within one node if there are too few node borders for all to straddle one.
+    has_stage_in_node = (stage_gpus <= node_gpus) & (stages >= cluster.nodes)
+
+    # One of its replicas avoids the NICs only if all stages reach into that node, and at most two
+    # of them partly. That takes this many GPUs.
     gpus_to_stay = np.maximum((stages - 2) * stage_gpus + 2, stage_gpus + 1)
-    return np.asarray(fills_a_node | (has_whole_stage & (gpus_to_stay > width)))
+    return np.asarray(fills_a_node | (has_stage_in_node & (gpus_to_stay > node_gpus)))

@@ -1,10 +1,17 @@
 """Exhaustive search of the plans with contiguous stage placement, pruned by lower bounds.
 
-For each configuration that the period bound leaves open, placements are enumerated depth first,
-then warm-up depths and layer partitions. A partition is simulated only if it fits into memory and
-its critical paths beat the cutoff. This both finds and verifies an `ExhaustionCertificate`.
+A configuration fixes the parallelism degrees and the number of stages. For each configuration that
+the lower bounds of `table` cannot rule out, three choices are enumerated, one inside the other:
 
-The arguments of `effort.spend` estimate the microseconds of the work beside them.
+1. The placement: the GPUs of each stage, taken consecutively from one cluster after another.
+2. The extra warm-up: the forward passes that each stage adds before its first backward pass.
+3. The partition: the number of layers of each stage.
+
+A partition is simulated only if it fits into memory and its critical paths beat the cutoff. This
+search both finds and verifies an `ExhaustionCertificate`.
+
+The arguments of `effort.spend` are tuning values that estimate the microseconds of the work beside
+them. The search raises `SpentError` when the effort is used up.
 """
 
 from collections.abc import Iterator
@@ -26,14 +33,20 @@ from planner.models.heterogeneous_training.view import View
 COST_MODEL_STEPS = 500
 """Effort of one call of the cost formulas."""
 _CHUNKS_PER_BATCH = 20_000
-"""Limits the size of the arrays."""
+"""Partitions are evaluated in batches with about this many chunks, to keep the arrays small."""
+_MIN_BATCH_SIZE = 64
+_ROUNDING = 1 - 1e-12
+"""Lowers a bound, so that rounding errors cannot prune the best plan."""
 
 
 def faster_layout(view: View, value: float, effort: Effort) -> float | None:
-    """Return the seconds of a plan that takes less than `value`, or `None`; raises `SpentError`."""
-    table, factory = table_of(view), PipelineFactory(view)
+    """Return the seconds of some plan that takes less than `value`, or `None` if there is none."""
+    table = table_of(view)
+    factory = PipelineFactory(view)
+
     for degrees in table.degrees(table.open_configurations(value)):
-        if faster := fastest_plan(factory, degrees, value, effort):
+        faster = fastest_plan(factory, degrees, value, effort)
+        if faster is not None:
             return faster.time
     return None
 
@@ -41,64 +54,94 @@ def faster_layout(view: View, value: float, effort: Effort) -> float | None:
 def fastest_plan(
     factory: PipelineFactory, degrees: Degrees, cutoff: float, effort: Effort
 ) -> Candidate | None:
-    """Return the best plan of a configuration below a cutoff, or `None`; raises `SpentError`."""
-    best, seen = None, set[bytes]()
+    """Return the best plan of a configuration if it takes less than `cutoff`, or else `None`."""
+    best = None
+    searched_costs: set[bytes] = set()
+
+    # The extra warm-up never rises along the pipeline, and the last stage has none.
     max_extra_warmup = factory.view.search.extra_warmup if degrees.interleave == 1 else 0
-    extra_depths = range(max_extra_warmup, -1, -1)  # Non-increasing along the pipeline.
+    descending_warmups = range(max_extra_warmup, -1, -1)
+
     for places in _placements(factory.view, degrees, effort):
-        for extras in combinations_with_replacement(extra_depths, len(places) - 1):
+        for warmups in combinations_with_replacement(descending_warmups, len(places) - 1):
             calls_before = factory.cost_model_calls
-            pipeline = factory.build(degrees, places, (*extras, 0))
+            pipeline = factory.build(degrees, places, (*warmups, 0))
             calls = factory.cost_model_calls - calls_before
             effort.spend(100 + 15 * len(places) + COST_MODEL_STEPS * calls)
             if pipeline is None:
-                break
+                break  # The placement cannot run with any warm-up.
+
             # Symmetric placements have identical costs, and only one of them is searched.
-            transfers = pipeline.busy, pipeline.delay
-            arrays = pipeline.part_costs, pipeline.memory_limit, *transfers, pipeline.depths
-            if (signature := b"".join(array.tobytes() for array in arrays)) not in seen:
-                seen.add(signature)
-                best = _fastest_partition(pipeline, best.time if best else cutoff, effort) or best
+            signature = _cost_signature(pipeline)
+            if signature in searched_costs:
+                continue
+            searched_costs.add(signature)
+
+            faster = _fastest_partition(pipeline, cutoff, effort)
+            if faster is not None:
+                best = faster
+                cutoff = faster.time
     return best
 
 
+def _cost_signature(pipeline: PlacedPipeline) -> bytes:
+    """Return a key that is equal for pipelines with the same costs."""
+    transfers = pipeline.busy, pipeline.delay
+    arrays = pipeline.part_costs, pipeline.memory_limit, *transfers, pipeline.depths
+    return b"".join(array.tobytes() for array in arrays)
+
+
 def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[Place]]:
-    """Yield every contiguous stage placement, depth first."""
+    """Yield every contiguous stage placement, by depth-first search over its first stages."""
     rules = Placements(view, degrees.tensors, degrees.data * degrees.context)
     min_stage_gpus = degrees.tensors[0] * rules.data
+
     stack: list[list[PlacementState]] = [[]]
     while stack:
-        states = stack.pop()
-        if len(states) == degrees.stages:
-            if not (view.search.every_cluster and rules.unused(states[-1].entered)):
-                yield [state.place for state in states]
+        placed = stack.pop()
+        if len(placed) == degrees.stages:
+            omits_required_cluster = view.search.every_cluster and rules.unused(placed[-1].entered)
+            if not omits_required_cluster:
+                yield [state.place for state in placed]
             continue
-        for state in rules.after(states[-1]) if states else rules.first(degrees.stages):
+
+        next_states = rules.after(placed[-1]) if placed else rules.first(degrees.stages)
+        later_stages = degrees.stages - len(placed) - 1
+        for state in next_states:
             effort.spend(15)
-            tensor, parts, _ = state.place
+
+            # Later stages can use the clusters not yet entered, and the rest of this stage's.
             free_gpus = sum(rules.gpus[cluster] for cluster in rules.unused(state.entered))
-            for cluster, first, replicas in parts:
-                free_gpus += rules.gpus[cluster] - first - replicas * tensor
-            if free_gpus >= min_stage_gpus * (degrees.stages - len(states) - 1):
-                stack.append([*states, state])
+            for cluster, first_gpu, replicas in state.place.parts:
+                free_gpus += rules.gpus[cluster] - first_gpu - replicas * state.place.tensor
+
+            if free_gpus >= min_stage_gpus * later_stages:
+                stack.append([*placed, state])
 
 
 def _fastest_partition(pipeline: PlacedPipeline, cutoff: float, effort: Effort) -> Candidate | None:
-    """Return the best layer partition of a pipeline below a cutoff, or `None`."""
+    """Return the best layer partition of a pipeline if it is below `cutoff`, or else `None`."""
     effort.spend(150 + 20 * pipeline.handoff.size)
-    partitions, best = partitions_below(pipeline, cutoff), None
-    batch_size = max(_CHUNKS_PER_BATCH // (pipeline.stages * pipeline.chunks), 64)
+    partitions = partitions_below(pipeline, cutoff)
+
+    batch_size = max(_CHUNKS_PER_BATCH // (pipeline.stages * pipeline.chunks), _MIN_BATCH_SIZE)
+    recomputations, clusters, _ = pipeline.handoff.shape
+    best = None
+
     for start in range(0, len(partitions), batch_size):
         layers = partitions[start : start + batch_size]
-        variants = pipeline.handoff[:, :, 0].size
-        effort.spend(300 + layers.size * (3 + pipeline.chunks) * variants // 16)
+        effort.spend(300 + layers.size * (3 + pipeline.chunks) * recomputations * clusters // 16)
+
         costs = pipeline.stage_costs(layers)
-        survives = (costs.overflow <= 0).all(axis=0)
-        survives &= pipeline.path_bounds(costs).max(axis=0) * (1 - 1e-12) < cutoff
-        if survives.any():
-            effort.spend(pipeline.simulation_steps(int(survives.sum())))
-            times = pipeline.simulate(costs.take(survives), lambda: effort.spend(0))
-            if times.min() < cutoff:
-                cutoff = float(times.min())
-                best = Candidate(cutoff, pipeline, layers[survives][times.argmin()])
+        fits_memory = (costs.overflow <= 0).all(axis=0)
+        may_be_faster = pipeline.path_bounds(costs).max(axis=0) * _ROUNDING < cutoff
+        survives = fits_memory & may_be_faster
+        if not survives.any():
+            continue
+
+        effort.spend(pipeline.simulation_steps(int(survives.sum())))
+        times = pipeline.simulate(costs.take(survives), tick=lambda: effort.spend(0))
+        if times.min() < cutoff:
+            cutoff = float(times.min())
+            best = Candidate(cutoff, pipeline, layers[survives][times.argmin()])
     return best

@@ -1,7 +1,12 @@
 """Diagnosis of an infeasible `model`: memory shortfall, broken framework rules, empty ranges.
 
-The shortfall of a configuration is found by bisection on the memory added to every GPU, until a
-relaxation of the stage placement can hold all layers. It is therefore a lower bound.
+A *configuration* fixes the parallelism degrees and the numbers of stages and chunks; a *family*
+leaves these two numbers open. The *shortfall* of a configuration is the memory that every GPU would
+need in addition. It is found by bisection, until a relaxation of the stage placement can hold all
+layers, and is therefore a lower bound.
+
+`closest` finds the configuration with the smallest shortfall. If no configuration can run at all,
+`out_of_range` and `obstacles` name the input fields that are responsible.
 """
 
 import math
@@ -30,7 +35,9 @@ from planner.models.heterogeneous_training.search_space.families import (
 from planner.models.heterogeneous_training.view import View
 
 _MAX_BYTES = 2.0**53
+"""The upper end of the bisection, far above any real shortfall."""
 _SAMPLED_FAMILIES = 300
+"""The number of families in the first, coarse pass of `closest`; a tuning value."""
 
 
 def shortfalls(
@@ -38,21 +45,31 @@ def shortfalls(
 ) -> tuple[Configurations, FloatArray]:
     """Return the configurations, reordered, and the shortfall of each in bytes per GPU.
 
-    It is 0 where the model may fit, and infinite above `max_bytes`. `precision` is relative.
+    The shortfall is 0 where the model may fit, and infinite where it exceeds `max_bytes`.
+    `precision` is relative; if it is infinite, only these two cases are detected.
     """
-    ordered, missing_bytes = [], [np.zeros(0)]
+    batches = []
+    batch_shortfalls = [np.zeros(0)]
+
     for batch in table.batches(configs):
-        inputs = table.costs(batch.family)
-        fits = partial(_fits, table, batch, inputs)
-        overflows, can_fit = ~fits(0.0), fits(max_bytes)
-        low, high = np.ones(len(overflows)), np.full(len(overflows), max_bytes)
+        fits_with = partial(_fits, table, batch, table.costs(batch.family))
+        overflows = ~fits_with(0.0)
+        can_fit = fits_with(max_bytes)
+
+        # The range covers many orders of magnitude, so it is split at its geometric mean.
+        low = np.ones(len(overflows))
+        high = np.full(len(overflows), max_bytes)
         while (overflows & can_fit & (high > low * (1 + precision))).any():
             middle = np.sqrt(low * high)
-            is_enough = fits(middle)
-            low, high = np.where(is_enough, low, middle), np.where(is_enough, middle, high)
-        ordered.append(batch)
-        missing_bytes.append(np.where(can_fit, np.where(overflows, low, 0), np.inf))
-    return Configurations.concatenate(ordered), np.concatenate(missing_bytes)
+            is_enough = fits_with(middle)
+            low = np.where(is_enough, low, middle)
+            high = np.where(is_enough, middle, high)
+
+        shortfall = np.where(overflows, low, 0)
+        batches.append(batch)
+        batch_shortfalls.append(np.where(can_fit, shortfall, np.inf))
+
+    return Configurations.concatenate(batches), np.concatenate(batch_shortfalls)
 
 
 def _fits(
@@ -62,67 +79,94 @@ def _fits(
     extra_bytes: FloatArray | float,
 ) -> BoolArray:
     """Return whether each configuration may fit if every GPU has `extra_bytes` more memory."""
-    larger = inputs._replace(costs=inputs.costs._replace(free=inputs.costs.free + extra_bytes))
-    return fits_memory(build_relaxation(table.best_case, table.families, configs, larger, FINE))
+    costs = inputs.costs._replace(free_memory=inputs.costs.free_memory + extra_bytes)
+    with_more_memory = inputs._replace(costs=costs)
+    relaxation = build_relaxation(table.best_case, table.families, configs, with_more_memory, FINE)
+    return fits_memory(relaxation)
 
 
 def closest(table: FamilyTable) -> tuple[float, Degrees] | None:
-    """Return the smallest shortfall and its configuration; `None` if none can run."""
+    """Return the smallest shortfall and its configuration; `None` if no configuration can run."""
     if table.closest is not None:
         return table.closest
+
+    # `table.shortfall` is a cheaper lower bound on the shortfall of each family.
     families = np.flatnonzero(np.isfinite(table.bounds))
     families = families[np.argsort(table.shortfall[families], kind="stable")]
-    # A coarse pass over the likeliest families limits the precise pass over all of them.
+
+    # A coarse pass over the likeliest families gives an upper limit on the smallest shortfall. The
+    # margin of 3 % covers the precision of 2 %.
     sample = table.configurations(families[:_SAMPLED_FAMILIES])
-    _, sampled = shortfalls(table, sample, precision=0.02)
-    max_bytes = min(1.03 * sampled.min(initial=math.inf) + 1, _MAX_BYTES)
+    _, sampled_shortfall = shortfalls(table, sample, precision=0.02)
+    max_bytes = min(1.03 * sampled_shortfall.min(initial=math.inf) + 1, _MAX_BYTES)
+
+    # Discard the configurations above that limit, and bisect the others precisely.
     configs = table.configurations(families[table.shortfall[families] <= max_bytes])
-    configs, shortfall = shortfalls(table, configs, math.inf, max_bytes)
-    configs, shortfall = shortfalls(table, configs.take(np.isfinite(shortfall)), 1e-3, max_bytes)
+    configs, shortfall = shortfalls(table, configs, precision=math.inf, max_bytes=max_bytes)
+    configs = configs.take(np.isfinite(shortfall))
+    configs, shortfall = shortfalls(table, configs, precision=1e-3, max_bytes=max_bytes)
+
     if len(shortfall):
-        least = float(shortfall.min())
-        table.closest = least, next(table.degrees(configs.take(shortfall == least)))
+        smallest = float(shortfall.min())
+        table.closest = smallest, next(table.degrees(configs.take(shortfall == smallest)))
     return table.closest
 
 
 def obstacles(view: View) -> list[tuple[str, str, int]]:
-    """Return the field and text of the rules that most families break, and how many do.
+    """Return up to three framework rules that the most families break.
 
-    Where all break the same rule, the others do not matter.
+    Each is given by its input field, its text, and the number of families that break it.
     """
-    counts, total = Counter[tuple[str, str]](), 0
+    breaking_families = Counter[tuple[str, str]]()
+    family_count = 0
     for style, families in candidates(view):
-        total += len(families.data)
+        family_count += len(families.data)
         layout = variants(view, style, families)[0]
         for rule in broken_rules(view.transformer, view.prices.sequence, layout):
             is_broken = np.broadcast_to(rule.is_broken, families.data.shape)
-            counts[rule.field, rule.text] += int(is_broken.sum())
-    min_count = total if total and total in counts.values() else 1
-    return [(*rule, count) for rule, count in counts.most_common(3) if count >= min_count]
+            breaking_families[rule.field, rule.text] += int(is_broken.sum())
+
+    # If all families break the same rule, the rules that only some break do not matter.
+    min_count = 1
+    if family_count > 0 and family_count in breaking_families.values():
+        min_count = family_count
+
+    commonest = breaking_families.most_common(3)
+    return [(field, text, count) for (field, text), count in commonest if count >= min_count]
 
 
 def out_of_range(view: View) -> Iterator[tuple[str, str]]:
     """Yield the fields whose every value is too large or indivisible, each with the reason."""
-    ranges, stages, chunks = view.ranges, view.pipelines[0], view.interleaves[0]
+    # The allowed values of each degree are sorted, so the first is the smallest.
+    ranges = view.ranges
+    stages = view.pipelines[0]
+    chunks = view.interleaves[0]
+
     if not view.gpus:
         yield "clusters", "no cluster has a node"
         return
-    gpus = view.tensors[0] * ranges.contexts[0] * view.datas[0] * stages
-    if gpus > view.most_gpus:
+
+    min_gpus = view.tensors[0] * ranges.contexts[0] * view.datas[0] * stages
+    if min_gpus > view.most_gpus:
         degrees = "the smallest TP, CP, DP and PP degrees"
-        yield "search", f"{degrees} need {gpus:,} GPUs of {view.most_gpus:,}"
-    if (gpus := ranges.experts[0] * ranges.expert_tensors[0]) > max(view.usable):
-        yield "search.expert", f"the experts need {gpus:,} GPUs in one cluster"
-    batches = product(view.datas, view.micro_batches)
-    if all(view.indivisible(data, micro_batch, 1, 1) for data, micro_batch in batches):
+        yield "search", f"{degrees} need {min_gpus:,} GPUs of {view.most_gpus:,}"
+
+    min_expert_gpus = ranges.experts[0] * ranges.expert_tensors[0]
+    if min_expert_gpus > max(view.usable):
+        yield "search.expert", f"the experts need {min_expert_gpus:,} GPUs in one cluster"
+
+    batch_splits = product(view.datas, view.micro_batches)
+    if all(view.indivisible(data, micro_batch, 1, 1) for data, micro_batch in batch_splits):
         yield "training.global_batch", "no DP x micro-batch size divides the global batch"
-    stages = max(stages, min(chunks, 2))
-    empty_chunks = 2 if chunks > 1 else 0  # The embedding and the loss need no layers.
+
+    empty_chunks = 0
+    if chunks > 1:
+        stages = max(stages, 2)  # Interleaving needs a pipeline.
+        empty_chunks = 2  # The embedding and the loss need no layers.
     if stages * chunks - empty_chunks > view.layers:
         field = "search.interleave" if chunks > 1 else "search.pipeline"
         yield field, f"{view.layers} layers are too few for {stages * chunks:,} chunks"
+
     if view.search.every_cluster and not view.may_mix and view.pipelines[-1] < len(view.alive):
-        yield (
-            "search.every_cluster",
-            "there are fewer stages than clusters, and no stage spans clusters",
-        )
+        reason = "there are fewer stages than clusters, and no stage spans clusters"
+        yield "search.every_cluster", reason

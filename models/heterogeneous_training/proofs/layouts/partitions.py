@@ -1,8 +1,14 @@
 """Enumeration of the layer partitions of a pipeline that may beat a given iteration time.
 
-Time and memory limit how far a stage can extend from each first layer. A backward pass finds the
-earliest layer at which each stage may start; a forward pass then extends all partial partitions,
-one stage at a time.
+The GPUs of each stage are fixed, and a *partition* gives each stage its number of layers. A stage
+holds the layers from its *start* to before its *end*. `partitions_below` has three steps:
+
+1. Time and memory limit the end that each stage can reach from each start.
+2. A backward pass over the stages finds the earliest start from which the rest can be covered.
+3. A forward pass extends all partial partitions within these limits, one stage at a time.
+
+A stage's *load* is its time per micro-batch, and its *closing* time is its gradient synchronisation
+and optimizer step.
 """
 
 import numpy as np
@@ -21,79 +27,128 @@ from planner.models.heterogeneous_training.search_space.pipeline import (
 )
 
 MAX_PARTITIONS = 100_000
+"""The enumeration gives up above this many partial partitions; a tuning value."""
 _ROUNDING = 1 + 1e-11
+"""Limits are widened by this factor, so that rounding errors exclude no partition."""
 
 
 def partitions_below(pipeline: PlacedPipeline, seconds: float) -> IntArray:
-    """Return layer counts as `[plan, stage]`; raises `SpentError` if there are too many."""
-    total = pipeline.view.layers
+    """Return the partitions that may take less than `seconds`, as layer counts `[plan, stage]`.
+
+    Raises `SpentError` if there are too many.
+    """
+    layer_count = pipeline.view.layers
+    no_partitions = np.zeros((0, pipeline.stages), np.int64)
+
     # Whatever the partition, the first stage closes only after the slowest boundary's transfers.
-    slowest = pipeline.busy[: pipeline.stages - 1].max(initial=0)
-    sending_time = pipeline.batches * pipeline.chunks * slowest
+    slowest_transfer = pipeline.busy[: pipeline.stages - 1].max(initial=0)
+    sending_time = pipeline.batches * pipeline.chunks * slowest_transfer
     if sending_time + pipeline.fixed[:, :, 0, SYNC].min() > seconds * _ROUNDING:
-        return np.zeros((0, pipeline.stages), np.int64)
-    if pipeline.chunks == 1:
-        latest_ends = IntervalCosts(pipeline).latest_ends(seconds)
-    else:
-        # Where the chunks of a stage lie depends on all other stages, so only their sizes count.
-        load, closing = pipeline.costs_by_layer_count()
-        max_layers = (pipeline.batches * load + closing < seconds * _ROUNDING).sum(axis=1) - 1
-        latest_ends = np.minimum(np.arange(total + 1) + max_layers[:, None], total)
-    # The fewest layers before each stage that leave no more than it and the later ones can hold.
-    earliest = [total]
-    for row in latest_ends[::-1]:
-        earliest.insert(0, int(row.searchsorted(earliest[0])))
-    if earliest[0] > 0:
-        return np.zeros((0, pipeline.stages), np.int64)
-    ends, cuts = np.arange(total + 1), np.zeros((1, 1), np.int64)
+        return no_partitions
+
+    latest_ends = _latest_ends(pipeline, seconds)
+
+    # The latest end rises with the start, so a binary search finds the earliest start from which
+    # a stage reaches the earliest start of the next one.
+    earliest_starts = [layer_count]
+    for ends_by_start in latest_ends[::-1]:
+        earliest_starts.insert(0, int(ends_by_start.searchsorted(earliest_starts[0])))
+    if earliest_starts[0] > 0:
+        return no_partitions
+
+    # Each row of `cuts` is a partial partition: 0, followed by the end of each stage so far.
+    cuts = np.zeros((1, 1), np.int64)
+    ends = np.arange(layer_count + 1)
     for stage in range(pipeline.stages):
-        start, latest = cuts[:, -1:], total - pipeline.min_layers[stage + 1 :].sum()
-        is_end = (ends >= start + pipeline.min_layers[stage]) & (ends <= latest_ends[stage, start])
-        plan, end = np.nonzero(is_end & (ends >= earliest[stage + 1]) & (ends <= latest))
-        if len(plan) > MAX_PARTITIONS:
+        starts = cuts[:, -1:]
+        has_enough_layers = ends >= starts + pipeline.min_layers[stage]
+        is_within_limits = ends <= latest_ends[stage, starts]
+
+        # The later stages must be able to hold the remaining layers, and each needs some.
+        max_end = layer_count - pipeline.min_layers[stage + 1 :].sum()
+        suits_later_stages = (ends >= earliest_starts[stage + 1]) & (ends <= max_end)
+
+        parents, new_ends = np.nonzero(has_enough_layers & is_within_limits & suits_later_stages)
+        if len(parents) > MAX_PARTITIONS:
             raise SpentError
-        cuts = np.column_stack([cuts[plan], end])
+        cuts = np.column_stack([cuts[parents], new_ends])
+
     return np.diff(cuts, axis=1)
 
 
+def _latest_ends(pipeline: PlacedPipeline, seconds: float) -> IntArray:
+    """Return the latest end of each stage within an iteration time, as `[stage, start]`."""
+    if pipeline.chunks == 1:
+        return IntervalCosts(pipeline).latest_ends(seconds)
+
+    # With interleaving, the layers of a stage depend on all other stages. So only their number is
+    # limited, by the time of the cheapest layers.
+    load, closing = pipeline.costs_by_layer_count()
+    is_in_time = pipeline.batches * load + closing < seconds * _ROUNDING
+    max_layers = is_in_time.sum(axis=1) - 1  # The layer counts start at 0.
+
+    starts = np.arange(pipeline.view.layers + 1)
+    return np.asarray(np.minimum(starts + max_layers[:, None], pipeline.view.layers))
+
+
 class IntervalCosts:
-    """Prefix sums of the time and memory of layers, on each stage of a plain 1F1B pipeline."""
+    """Prefix sums of the time and memory of layers, on each stage of a plain 1F1B pipeline.
+
+    The sums are `[recomputation, cluster, stage, layers before]`, where `cluster` runs over the
+    clusters that a stage spans. Costs that do not depend on the layers lack the last axis.
+    """
 
     def __init__(self, pipeline: PlacedPipeline) -> None:
         self.pipeline = pipeline
-        # `[recomputation, cluster, stage, layers before, metric]`
+
         sums = pipeline.kind_prefix_sums @ pipeline.part_costs[:, :, :, :OVERHEAD]
-        fixed = pipeline.fixed
         self._work = sums[..., FORWARD] + sums[..., BACKWARD]
         self._total_time = pipeline.batches * self._work + sums[..., SYNC] + sums[..., UPDATE]
+
+        fixed = pipeline.fixed
         self._fixed_load = fixed[..., FORWARD] + fixed[..., BACKWARD] + pipeline.boundary_wait
         self._fixed_closing = fixed[..., SYNC] + fixed[..., UPDATE]
+
         memory = sums[..., RESIDENT] + pipeline.depths[:, None] * sums[..., ACTIVATIONS]
         free_memory = pipeline.memory_limit * _ROUNDING - fixed[..., RESIDENT]
-        self._ends_in_memory = _farthest(memory, free_memory)
-        # A mixed stage takes at least as long as its slowest cluster.
-        slowest, stages = self._work[0, :, :, -1].argmax(axis=0), np.arange(pipeline.stages)
-        fastest_layer_times = np.diff(self._work[:, slowest, stages]).min(axis=(0, 1))
-        fixed_loads = self._fixed_load[:, slowest, stages].min(axis=0)
-        self._round_trip = fastest_layer_times.sum() + fixed_loads.sum()
+        self._ends_within_memory = _ends_within_budget(memory, free_memory)
+
+        # The round trip of a micro-batch is at least the sum of all fixed loads, plus each layer
+        # on its fastest stage. A stage takes at least as long as its slowest cluster.
+        stages = np.arange(pipeline.stages)
+        slowest_cluster = self._work[0, :, :, -1].argmax(axis=0)
+        fastest_layer_times = np.diff(self._work[:, slowest_cluster, stages]).min(axis=(0, 1))
+        fixed_loads = self._fixed_load[:, slowest_cluster, stages].min(axis=0)
+        self._min_round_trip = fastest_layer_times.sum() + fixed_loads.sum()
 
     def latest_ends(self, seconds: float) -> IntArray:
-        """Return the latest end of each stage within a time, as `[stage, first layer]`."""
-        pipeline, seconds = self.pipeline, seconds * _ROUNDING
+        """Return the latest end of each stage within an iteration time, as `[stage, start]`."""
+        pipeline = self.pipeline
+        seconds = seconds * _ROUNDING
+
+        # A stage must process all micro-batches and close within the time.
         time_budget = seconds - pipeline.batches * self._fixed_load - self._fixed_closing
-        ends = np.minimum(self._ends_in_memory, _farthest(self._total_time, time_budget))
-        if (cycles := pipeline.batches - pipeline.depths[0] - 1) > 0:
-            # The first and last micro-batch make a round trip; the slowest stage cycles between.
+        ends_within_time = _ends_within_budget(self._total_time, time_budget)
+        ends = np.minimum(self._ends_within_memory, ends_within_time)
+
+        # The first and the last micro-batch each make a round trip. In between, the slowest stage
+        # processes `cycles` micro-batches, which limits every load.
+        cycles = pipeline.batches - pipeline.depths[0] - 1
+        if cycles > 0:
             passes_end = seconds - self._fixed_closing[:, :, 0].min()
-            period = (passes_end - 2 * self._round_trip) / cycles
-            ends = np.minimum(ends, _farthest(self._work, period - self._fixed_load))
+            max_load = (passes_end - 2 * self._min_round_trip) / cycles
+            ends = np.minimum(ends, _ends_within_budget(self._work, max_load - self._fixed_load))
+
+        # All clusters of a stage must keep the limits, under its best recomputation.
         return np.asarray(ends.min(axis=1).max(axis=0))
 
 
-def _farthest(prefix_sums: FloatArray, budget: FloatArray) -> IntArray:
-    """Return for each first layer the last end at which the interval's sum is within the budget."""
-    length = prefix_sums.shape[-1]
-    rows = prefix_sums.reshape(-1, length)
+def _ends_within_budget(prefix_sums: FloatArray, budget: FloatArray) -> IntArray:
+    """Return for each start the last end with `prefix_sums[end] - prefix_sums[start] <= budget`.
+
+    The layers are the last axis of `prefix_sums` and of the result; `budget` has the other axes.
+    """
+    rows = prefix_sums.reshape(-1, prefix_sums.shape[-1])
     limits = rows + budget.reshape(-1, 1)
-    ends = [row.searchsorted(limit, "right") for row, limit in zip(rows, limits, strict=True)]
-    return np.asarray(np.concatenate(ends).reshape(prefix_sums.shape) - 1)
+    counts = [row.searchsorted(limit, "right") for row, limit in zip(rows, limits, strict=True)]
+    return np.asarray(np.concatenate(counts).reshape(prefix_sums.shape) - 1)

@@ -1,7 +1,8 @@
 """The period bound: a vectorised proof that no 1F1B pipeline of a configuration takes T seconds.
 
 Critical paths of the schedule limit the layers that each stage can hold. If no assignment of stages
-to GPUs then holds the model (see `relaxation`), T is a lower bound for every placement.
+to GPUs then holds the model (see `relaxation`), T is a lower bound for every placement. A
+configuration for which this proof fails is *open*.
 
 There are p stages, m micro-batches and v chunks per stage. The *load* of a stage is the forward and
 backward time of one micro-batch, including its two transfers if sends block. Further:
@@ -12,18 +13,24 @@ backward time of one micro-batch, including its two transfers if sends block. Fu
 - z is the closing time of a stage: gradient synchronisation and optimizer step.
 - E is a lower bound on the end of the last backward pass.
 
+The limits follow from four inequalities:
+
 1. A stage waits for the first chunks upstream, forward and backward: T >= P/v + m load. Its own
    passes start after the forward share of P/v, and are followed by z.
 2. In plain 1F1B, the first and the last micro-batch make a round trip, and the slowest stage cycles
-   in between: E = 2 R + (m - p - 1) q. The last micro-batch passes each stage on its way back, so T
-   >= E - (backward share of P) + z.
+   in between: E = 2 R + (m - p - 1) q. The last micro-batch passes each stage on its way back, so
+   T >= E - (backward share of P) + z.
 3. With interleaving, E is the largest right-hand side of 1. The last stage computes the loss of p
    micro-batches in a row, while a stage k places upstream completes little more than its own last
    chunk and 2 k others. So E includes the loss of all micro-batches and the rest of that stage.
 4. The first stage ends its passes only when all micro-batches have crossed the slowest boundary
    (see `crossings`). Its z includes the exchange of a tied embedding.
 
-A small E limits the loads and a large E limits z, so `is_open` refutes E interval by interval.
+E depends on the plan. A small E limits the loads and a large E limits z, so `is_open` divides the
+range of E into intervals, and refutes each separately.
+
+Arguments have one entry per configuration. The limits of a stage also depend on its GPUs and on its
+position in the pipeline; they have the axes that `relaxation` describes.
 """
 
 from collections.abc import Callable
@@ -40,122 +47,220 @@ from planner.models.heterogeneous_training.proofs.layouts.relaxation import (
     usable_limits,
 )
 
+# These three are tuning values. They affect the strength and speed of the bound, not its validity.
 _MIN_WIDTH = 0.002
-"""A configuration stays open if an interval of E of this share of T is not refuted."""
+"""A configuration stays open if an interval of E that is this share of T cannot be refuted."""
 _MAX_INTERVALS = 60
+"""It also stays open after this many intervals."""
 _ZOOM = 4
-"""Factor by which an interval is narrowed or widened."""
+"""The factor by which an interval is narrowed or widened."""
+
 _TINY = 1e-30
+"""Keeps divisors positive."""
 
 
 def is_open(
     relaxation: Relaxation, seconds: FloatArray, tick: Callable[[], None], precision: float = 0.0
 ) -> BoolArray:
-    """Return for each configuration whether a plan within its `seconds` cannot be ruled out.
+    """Return for each configuration whether a plan within its time T cannot be ruled out.
 
     Intervals of E are swept from T down to 0. A refuted interval is followed by a wider one below
-    it. Any other is retried with a better bound on R if there is one, or else narrowed. A coarse
-    relative `precision` gives up sooner, and so leaves more configurations open.
+    it. An interval that is not refuted is retried with a better bound on R if the test has found
+    one, and is otherwise narrowed.
+
+    Parameters
+    ----------
+    relaxation
+        The best-case costs of the configurations.
+    seconds
+        The time T of each configuration.
+    tick
+        Called before each interval; it may raise to stop the computation.
+    precision
+        The relative precision that the caller needs. A coarse one gives up sooner, and so leaves
+        more configurations open.
     """
     min_width = max(_MIN_WIDTH, precision / 2)
     may_have_plan = np.ones(len(seconds), bool)
-    index = np.arange(len(seconds))
-    high, width = seconds, seconds
-    # A tightened bound on R holds only for E from `trip_valid_from` upwards.
-    trip, trip_valid_from = relaxation.min_round_trip, np.zeros(len(seconds))
+
+    # The state of the undecided configurations. All values of E above `high` are refuted. The
+    # bound `round_trip` on R holds only for E from `valid_from` upwards.
+    undecided = np.arange(len(seconds))
+    high = seconds
+    width = seconds
+    round_trip = relaxation.min_round_trip
+    valid_from = np.zeros(len(seconds))
+
     for _ in range(_MAX_INTERVALS):
         tick()
-        low = np.maximum(high - width, trip_valid_from)
-        holds, longer_trip = _holds_model(relaxation, seconds, low, high, trip)
-        tightens_trip = holds & (longer_trip > trip * (1 + min_width))
-        is_refuted = ~holds & (low == 0)
-        stays_open = holds & ~tightens_trip & (high - low <= min_width * seconds)
-        may_have_plan[index[is_refuted]] = False
-        if not (is_active := ~is_refuted & ~stays_open).any():
+        low = np.maximum(high - width, valid_from)
+        may_hold, new_round_trip = _test_interval(relaxation, seconds, low, high, round_trip)
+        is_refuted = ~may_hold
+        is_retried = may_hold & (new_round_trip > round_trip * (1 + min_width))
+
+        is_ruled_out = is_refuted & (low == 0)
+        stays_open = may_hold & ~is_retried & (high - low <= min_width * seconds)
+        may_have_plan[undecided[is_ruled_out]] = False
+        continues = ~is_ruled_out & ~stays_open
+        if not continues.any():
             break
-        forgets_trip = ~holds & (low <= trip_valid_from)
-        trip = np.where(forgets_trip, relaxation.min_round_trip, trip)
-        trip = np.where(tightens_trip, longer_trip, trip)
-        trip_valid_from = np.where(tightens_trip, low, np.where(forgets_trip, 0.0, trip_valid_from))
-        width = np.where(tightens_trip, width, np.where(holds, (high - low) / _ZOOM, _ZOOM * width))
-        high = np.where(holds, high, low)
-        if not is_active.all():
-            relaxation = relaxation.take(is_active)
-            index, seconds, high = index[is_active], seconds[is_active], high[is_active]
-            width = width[is_active]
-            trip, trip_valid_from = trip[is_active], trip_valid_from[is_active]
+
+        # Drop a tightened bound on R when the sweep leaves its range, and adopt a better one.
+        leaves_range = is_refuted & (low <= valid_from)
+        round_trip = np.where(leaves_range, relaxation.min_round_trip, round_trip)
+        valid_from = np.where(leaves_range, 0.0, valid_from)
+        round_trip = np.where(is_retried, new_round_trip, round_trip)
+        valid_from = np.where(is_retried, low, valid_from)
+
+        # Choose the next interval.
+        zoomed_width = np.where(is_refuted, _ZOOM * width, (high - low) / _ZOOM)
+        width = np.where(is_retried, width, zoomed_width)
+        high = np.where(is_refuted, low, high)
+
+        if not continues.all():
+            relaxation = relaxation.take(continues)
+            undecided = undecided[continues]
+            seconds = seconds[continues]
+            high = high[continues]
+            width = width[continues]
+            round_trip = round_trip[continues]
+            valid_from = valid_from[continues]
+
     return may_have_plan
 
 
 def fits_memory(relaxation: Relaxation) -> BoolArray:
     """Return for each configuration whether memory alone lets its stages hold the model."""
     limits = (weighting.memory_capacity for weighting in relaxation.weightings)
-    return covers_model(relaxation, list(usable_limits(relaxation, limits, np.True_)))
+    return covers_model(relaxation, list(usable_limits(relaxation, limits, can_leave=np.True_)))
 
 
-def _holds_model(
-    relaxation: Relaxation, seconds: FloatArray, low: FloatArray, high: FloatArray, trip: FloatArray
+def _test_interval(
+    relaxation: Relaxation,
+    seconds: FloatArray,
+    low: FloatArray,
+    high: FloatArray,
+    round_trip: FloatArray,
 ) -> tuple[BoolArray, FloatArray]:
-    """Return whether the stages may hold the model with E in an interval, and a bound on R."""
-    batches, is_plain = relaxation.batches, relaxation.chunks == 1
+    """Return whether the stages may hold the model within `seconds`, if `low` <= E <= `high`.
+
+    `round_trip` is a lower bound on R. The second result is a bound on R that is at least as good,
+    but is valid for this interval only.
+    """
+    batches = relaxation.batches
+    is_plain = relaxation.chunks == 1
     passes_end = np.where(is_plain, seconds, high)
-    # Inequality 2 limits the period.
-    max_period = (high - relaxation.round_trips * trip) / np.maximum(relaxation.periods, _TINY)
-    period = np.clip(np.where(is_plain, max_period, np.inf), -1.0, passes_end / batches)
 
-    # Inequality 1: the time left for layers after waiting for the stages upstream.
-    remaining_load = (relaxation.max_downstream + 1) * np.maximum(period, 0)
-    upstream = np.maximum(trip - remaining_load, 0) / relaxation.chunks
-    lead = np.maximum(relaxation.lead_share * upstream, upstream - relaxation.lead_deficit)
-    lead = np.maximum(lead - np.minimum(relaxation.empty_chunk, period / relaxation.chunks), 0)
+    # Inequality 2 limits the period. A negative limit rules out every stage.
+    time_between_trips = high - relaxation.round_trips * round_trip
+    max_plain_period = time_between_trips / np.maximum(relaxation.periods, _TINY)
+    period = np.clip(np.where(is_plain, max_plain_period, np.inf), -1.0, passes_end / batches)
+
+    # A budget is the time that a stage may spend on its layers: on their passes per micro-batch,
+    # on their passes and closing together (both by inequality 1), and on their closing alone.
+    lead = _upstream_wait(relaxation, round_trip, period)
     work_budget = np.minimum(period, (passes_end - lead) / batches) - relaxation.fixed_load
-    start = relaxation.forward_share * np.maximum(lead - relaxation.embedding, 0)
+    work_budget = np.minimum(work_budget, _work_budget_after_trip(relaxation, seconds, round_trip))
+    start = relaxation.forward_share * np.maximum(lead - relaxation.embedding_work, 0)
     total_budget = (seconds - start) - batches * relaxation.fixed_load - relaxation.fixed_closing
+    closing_budget = _closing_budget(relaxation, seconds, low, period)
 
-    # After the round trip a stage has whole cycles left, and the backward passes of its warm-up.
-    warmup = np.minimum(relaxation.max_downstream + relaxation.extra_warmup, batches - 1)
-    cycles = batches - 1 - warmup
-    after_trip = np.where(is_plain, seconds - trip, np.inf)
-    after_trip = after_trip - cycles * relaxation.fixed_load - warmup * relaxation.transfers
-    passes_after_trip = np.maximum(cycles + warmup * relaxation.backward_share, _TINY)
-    work_budget = np.minimum(work_budget, after_trip / passes_after_trip)
-
-    # How much sooner than E a stage may end its passes.
-    upstream_stages = relaxation.stages - 1 - relaxation.min_downstream
-    drain = (1 - relaxation.forward_share) * upstream_stages * period + relaxation.embedding
-    drain = np.where(upstream_stages == 0, 0.0, np.where(is_plain, drain, np.inf))
-    # Inequality 4.
-    end = np.where(upstream_stages == 0, np.maximum(low, relaxation.sending_time), low)
-    closing_budget = (seconds - end + drain) - relaxation.fixed_closing
-
-    def limit(weighting: LayerWeighting) -> FloatArray:
-        layers = np.minimum(work_budget / weighting.work, closing_budget / weighting.closing)
-        if weighting is relaxation.weightings[0] and not is_plain.all():
-            by_loss = _layer_limit_by_loss(relaxation, weighting.work, high - lead)
-            layers = np.minimum(layers, by_loss)
-        layers = np.minimum(layers, total_budget / weighting.total_time)
-        return np.asarray(np.minimum(layers, weighting.memory_capacity))
+    def max_weight(weighting: LayerWeighting) -> FloatArray:
+        """Return the weight of layers that a stage can hold within all budgets and its memory."""
+        limit = np.minimum(work_budget / weighting.work, closing_budget / weighting.closing)
+        counts_layers = weighting is relaxation.weightings[0]
+        if counts_layers and not is_plain.all():
+            limit = np.minimum(limit, _layer_limit_by_loss(relaxation, weighting.work, high - lead))
+        limit = np.minimum(limit, total_budget / weighting.total_time)
+        return np.asarray(np.minimum(limit, weighting.memory_capacity))
 
     can_leave = relaxation.crossing_time <= seconds
-    limits = list(usable_limits(relaxation, map(limit, relaxation.weightings), can_leave))
-    holds = covers_model(relaxation, limits)
-    if len(relaxation.slots[INNER]) > 1 and holds.any():
-        # The last weighting weighs the layers by their work.
-        trip_bound = round_trip_bound(relaxation, relaxation.weightings[-1], limits[-1])
-        trip = np.maximum(trip, np.where(holds, trip_bound, 0))
-    return holds, trip
+    limits = list(usable_limits(relaxation, map(max_weight, relaxation.weightings), can_leave))
+    may_hold = covers_model(relaxation, limits)
+
+    # The limits may force layers onto slower clusters, which lengthens the round trip. The last
+    # weighting suits this bound best, since it weighs the layers by their time.
+    cluster_count = len(relaxation.slots[INNER])
+    if cluster_count > 1 and may_hold.any():
+        new_round_trip = round_trip_bound(relaxation, relaxation.weightings[-1], limits[-1])
+        round_trip = np.maximum(round_trip, np.where(may_hold, new_round_trip, 0))
+    return may_hold, round_trip
+
+
+def _upstream_wait(
+    relaxation: Relaxation, round_trip: FloatArray, period: FloatArray
+) -> FloatArray:
+    """Return a lower bound on the time of the first chunks of all stages upstream of a stage."""
+    # The stage and those after it each add at most one period to R. The rest of R is P.
+    max_remaining_load = (relaxation.max_downstream + 1) * np.maximum(period, 0)
+    with_equal_chunks = np.maximum(round_trip - max_remaining_load, 0) / relaxation.chunks
+
+    # The first chunks may be faster than P/v: they may have lighter layers, or none at all.
+    wait = np.maximum(
+        relaxation.lead_share * with_equal_chunks, with_equal_chunks - relaxation.lead_deficit
+    )
+    empty_chunk_saving = np.minimum(relaxation.empty_chunk, period / relaxation.chunks)
+    return np.asarray(np.maximum(wait - empty_chunk_saving, 0))
+
+
+def _work_budget_after_trip(
+    relaxation: Relaxation, seconds: FloatArray, round_trip: FloatArray
+) -> FloatArray:
+    """Return a limit on the work of a stage's layers per micro-batch; infinite with interleaving.
+
+    When the first micro-batch has made its round trip, the stage still has the backward passes of
+    its warm-up to run, and both passes of all other micro-batches.
+    """
+    backward_only = relaxation.max_downstream + relaxation.extra_warmup
+    backward_only = np.minimum(backward_only, relaxation.batches - 1)
+    both_passes = relaxation.batches - 1 - backward_only
+
+    after_trip = np.where(relaxation.chunks == 1, seconds - round_trip, np.inf)
+    time_left = after_trip - both_passes * relaxation.fixed_load
+    time_left = time_left - backward_only * relaxation.transfers
+    micro_batches_left = both_passes + backward_only * relaxation.backward_share
+    return np.asarray(time_left / np.maximum(micro_batches_left, _TINY))
+
+
+def _closing_budget(
+    relaxation: Relaxation, seconds: FloatArray, low: FloatArray, period: FloatArray
+) -> FloatArray:
+    """Return a limit on the closing time of a stage's layers, given that E is at least `low`."""
+    upstream_stages = relaxation.stages - 1 - relaxation.min_downstream
+    is_first = upstream_stages == 0
+
+    # A stage ends its passes before E, by at most the backward passes upstream of it (inequality
+    # 2). With interleaving, only the first stage is limited.
+    backward_upstream = (1 - relaxation.forward_share) * upstream_stages * period
+    head_start = backward_upstream + relaxation.embedding_work
+    head_start = np.where(relaxation.chunks == 1, head_start, np.inf)
+    head_start = np.where(is_first, 0.0, head_start)
+
+    # The first stage also waits for the slowest boundary (inequality 4).
+    passes_end = np.where(is_first, np.maximum(low, relaxation.sending_time), low)
+    return np.asarray((seconds - passes_end + head_start) - relaxation.fixed_closing)
 
 
 def _layer_limit_by_loss(
-    relaxation: Relaxation, layer: FloatArray, seconds: FloatArray
+    relaxation: Relaxation, layer_work: FloatArray, seconds: FloatArray
 ) -> FloatArray:
-    """Return the most layers of an interleaved stage by inequality 3; `layer` is the fastest."""
-    stages, batches, chunks = relaxation.stages, relaxation.batches, relaxation.chunks
+    """Return the most layers of an interleaved stage by inequality 3.
+
+    `layer_work` is the work of the fastest layer. `seconds` is the time for all losses, and for
+    the *exposed* layers of the stage, whose passes do not overlap with a loss.
+    """
+    stages = relaxation.stages
+    batches = relaxation.batches
+    chunks = relaxation.chunks
+
+    # Per micro-batch, the stage's last chunk and `hidden_chunks` others overlap with the loss.
     hidden_chunks = 2 * relaxation.max_downstream * (batches - stages) / (batches * stages)
     exposed_share = 1 - (1 + hidden_chunks) / chunks
-    # A chunk has less than one layer above the mean; that of an embedding may have none.
+
+    # A hidden chunk has less than one layer above the mean; the embedding's chunk may have none.
     is_first = relaxation.max_downstream == stages - 1
     spare_layers = hidden_chunks + np.where(is_first, 1 / chunks, 0)
-    exposed_layers = (seconds / batches - relaxation.output) / layer + spare_layers
+    exposed_layers = (seconds / batches - relaxation.output_work) / layer_work + spare_layers
+
     applies = (exposed_share > 0) & (relaxation.min_downstream > 0)
     return np.where(applies, exposed_layers / np.maximum(exposed_share, _TINY), np.inf)

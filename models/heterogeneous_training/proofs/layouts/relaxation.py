@@ -1,13 +1,27 @@
 """Lagrangian relaxation of the assignment of pipeline stages to slots of GPUs.
 
-A *slot* is the GPUs for one stage, and a *position* is a run of consecutive stages. A stage earns a
-profit, such as the layers that it can hold, that depends on its slot, its position and its
-*variant* (TP degree and recomputation). With any multipliers u >= 0 on the supply of slots,
+`period` limits the number of layers that a stage can hold within a given time. This module decides
+whether any assignment of the stages to GPUs could then hold all layers of the model.
+
+A *slot* is the GPUs for one stage in one cluster, and a *position* is a run of consecutive stages.
+A stage earns a profit, such as the layers that it can hold, that depends on its slot, its position
+and its *variant* (TP degree and recomputation). With any multipliers u >= 0 on the supply of slots,
 
     total profit <= sum over slots of u + sum over stages of max over slots of (profit - u)
 
-(Geoffrion 1974). If that is less than the model's layers, the configuration has no plan. Arrays are
-`[type of slot, cluster, variant, position, configuration]`, or broadcast to that.
+(Geoffrion 1974). If that is less than the model's layers, the configuration has no plan.
+
+A stage is *pure* if it lies in one cluster, and *mixed* if its replicas span several. There are
+three types of slot:
+
+- `INNER`: for a pure stage whose neighbours may be in the same cluster.
+- `EDGE`: for a pure stage next to another cluster. A cluster has at most two edge slots, and none
+  if it could hold the whole pipeline.
+- `MIXED_SLOT`: for a mixed stage, from the GPUs that the pure slots leave over. Arrays of costs
+  have two entries for it: without and with a neighbour in the same NVLink domain.
+
+Many configurations are treated at once. Unless noted, arrays are `[type of slot, cluster, variant,
+position, configuration]`, or broadcast to that. The clusters are sorted from fastest to slowest.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,43 +32,54 @@ import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 
+INNER, EDGE, MIXED_SLOT = range(3)
+"""The types of slot."""
+
+_CHOICE_AXES = (0, 1, 2)
+"""The axes over which a stage chooses: type of slot, cluster and variant."""
+_VARIANT_AXIS, _POSITION_AXIS = 2, 3
+
 _SLACK = 1e-9
-"""Layers by which a limit is rounded up."""
+"""A tolerance for rounding errors in counts of layers and slots."""
 _UNUSABLE = -1e7
 """The profit of a forbidden assignment: below any real one, in layers or seconds."""
-INNER, EDGE, MIXED_SLOT = range(3)
-"""The types of slot. A cluster has two edges, whose stages have a neighbour elsewhere."""
 
 
 @dataclass(frozen=True)
 class _Arrays:
-    """Arrays whose last axis is the configuration."""
+    """A record of arrays whose last axis is the configuration, or of tuples of such records."""
 
-    def take(self, which: IntArray | BoolArray) -> Self:
-        """Return the arrays of some configurations."""
-        index = np.flatnonzero(which) if which.dtype == bool else which
+    def take(self, configs: IntArray | BoolArray) -> Self:
+        """Return the record for the given configurations only."""
+        indices = np.flatnonzero(configs) if configs.dtype == bool else configs
 
-        def taken(value: Any) -> Any:
+        selected: dict[str, Any] = {}
+        for field in fields(self):
+            value = getattr(self, field.name)
             if isinstance(value, tuple):
-                return tuple(each.take(index) for each in value)
-            return value.take(index, axis=-1)
-
-        return replace(self, **{x.name: taken(getattr(self, x.name)) for x in fields(self)})
+                selected[field.name] = tuple(record.take(indices) for record in value)
+            else:
+                selected[field.name] = value.take(indices, axis=-1)
+        return replace(self, **selected)
 
 
 @dataclass(frozen=True)
 class LayerWeighting(_Arrays):
-    """A weight for each kind of layer, and the minimum costs per unit of weight."""
+    """A weight for each kind of layer, and the minimum costs per unit of weight.
+
+    Each weighting gives a surrogate constraint: the stages must hold the model's total weight.
+    """
 
     model_weight: FloatArray
     """The total weight of the model's layers."""
     is_integral: BoolArray
     """Whether all weights are 0 or 1, so that limits can be rounded down."""
     min_weight: FloatArray
+    """The weight of the lightest kind of layer."""
     work: FloatArray
     """Forward and backward time of one micro-batch."""
     closing: FloatArray
-    """Gradient synchronisation and optimizer step."""
+    """The time of gradient synchronisation and optimizer step."""
     total_time: FloatArray
     """`work` for all micro-batches, plus `closing`."""
     excess: FloatArray
@@ -65,55 +90,66 @@ class LayerWeighting(_Arrays):
 
 @dataclass(frozen=True)
 class Relaxation(_Arrays):
-    """The slots, positions and best-case seconds of each configuration; symbols as in `period`.
+    """The slots, the positions and the best-case times in seconds of each configuration.
 
-    Types of slot that an instance cannot have are left out.
+    Types of slot that an instance cannot have are left out. A stage's *load* is its time per
+    micro-batch, and its *work* is the forward and backward part of that. The symbols are those of
+    `period`.
     """
 
     stages: IntArray
     batches: IntArray
     chunks: IntArray
+    """The number of stages p, of micro-batches m, and of chunks per stage v."""
     extra_warmup: IntArray
+    """The most forward passes that a stage may add to its warm-up."""
     weightings: tuple[LayerWeighting, ...]
-    """The first gives every layer the weight 1."""
+    """The first weighting gives every layer the weight 1."""
+
     slots: FloatArray
     """The number of slots, as `[type of slot, cluster, configuration]`."""
-    size: FloatArray
+    slots_per_stage: FloatArray
     """The slots that a stage of each variant takes, as `[variant, configuration]`."""
-    positions: IntArray
+    stage_counts: IntArray
     """The number of stages at each position. The first stage is a position of its own."""
     min_downstream: IntArray
     max_downstream: IntArray
-    """Range of the number of stages that follow a stage at each position."""
+    """The range of the number of stages that follow a stage at each position."""
     min_layers: IntArray
+    """The fewest layers that a stage at each position may have."""
+
     fixed_load: FloatArray
-    """Time per micro-batch of a stage without layers."""
+    """The load of a stage without layers."""
     transfers: FloatArray
-    """The part of that for which it waits at its boundaries."""
+    """The part of `fixed_load` for which the stage waits at its boundaries."""
     fixed_closing: FloatArray
+    """The gradient synchronisation and optimizer step of a stage without layers."""
     crossing_time: FloatArray
     """Minimum time per iteration of the transfers that leave a cluster's pure stages."""
     sending_time: FloatArray
     """Minimum time until the first stage ends its passes, at the pace of the slowest boundary."""
+
     layers_work: FloatArray
     """The work of all layers, each on its fastest slot."""
     min_round_trip: FloatArray
+    """A lower bound on the round trip R, which is the sum of all loads."""
     round_trips: FloatArray
     periods: FloatArray
-    """For plain 1F1B, E is `round_trips` R + `periods` q."""
+    """Plain 1F1B takes at least `round_trips` times R plus `periods` times the largest load."""
     forward_share: FloatArray
-    """Minimum share of the forward pass in any load, the embedding apart."""
+    """Minimum share of the forward pass in any load, apart from the embedding's."""
     backward_share: FloatArray
     """Minimum share of the backward pass in the work of any layer."""
-    embedding: FloatArray
+    embedding_work: FloatArray
     """Maximum work of the embedding."""
-    output: FloatArray
+    output_work: FloatArray
     """Minimum work of the output layer and the loss."""
     lead_share: FloatArray
     lead_deficit: FloatArray
     empty_chunk: FloatArray
-    """The first chunks upstream take at least max(`lead_share` P/v, P/v - `lead_deficit`), minus
-    `empty_chunk` if the embedding is a chunk of its own."""
+    """If the loads upstream of a stage add up to P, their first chunks take at least
+    max(`lead_share` P/v, P/v - `lead_deficit`). From this, `empty_chunk` is subtracted, since the
+    first chunk may hold only the embedding."""
 
 
 class _Assignment(NamedTuple):
@@ -121,126 +157,182 @@ class _Assignment(NamedTuple):
 
     stages: IntArray
     slots: FloatArray
-    size: FloatArray
-    positions: IntArray
+    slots_per_stage: FloatArray
+    stage_counts: IntArray
 
 
 def usable_limits(
     relaxation: Relaxation, limits: Iterator[FloatArray], can_leave: BoolArray | np.bool_
 ) -> Iterator[FloatArray]:
-    """Yield the limits of each weighting, rounded down; `_UNUSABLE` where no stage is possible."""
+    """Round down the weight that a stage can hold, and mark impossible stages as `_UNUSABLE`.
+
+    `limits` and the result have one array for each weighting. `can_leave` says whether a pipeline
+    has the time to send out of each cluster, as `[cluster, configuration]`.
+    """
     is_usable = None
     for weighting, limit in zip(relaxation.weightings, limits, strict=True):
         limit = np.minimum(limit + _SLACK, weighting.model_weight)
         limit = np.where(weighting.is_integral, np.floor(limit), limit)
+
+        # The first weighting counts layers, and decides for all which stages are possible.
         if is_usable is None:
             is_usable = limit >= relaxation.min_layers
             if len(limit) > EDGE:
-                # Pure stages with a neighbour elsewhere need an edge that holds a layer.
+                # If a cluster has edges and any pure stage, one of its edges must hold a layer.
                 has_edge = is_usable[EDGE].any(axis=(1, 2)) | (relaxation.slots[EDGE] == 0)
                 is_usable[: EDGE + 1] &= (has_edge & can_leave)[:, None, None]
+
         yield np.where(is_usable, limit, _UNUSABLE)
 
 
 def covers_model(relaxation: Relaxation, limits: list[FloatArray]) -> BoolArray:
-    """Return whether the stages may hold the model's weight under every weighting."""
+    """Return for each configuration whether its stages may hold the model within `limits`.
+
+    `limits` is the result of `usable_limits`. The test must pass under every weighting.
+    """
     # One call bounds all weightings, as if they were further configurations.
     repeated: dict[str, Any] = {
         name: np.concatenate([getattr(relaxation, name)] * len(limits), axis=-1)
         for name in _Assignment._fields
     }
-    held = _max_profit(_Assignment(**repeated), np.concatenate(limits, axis=-1))
-    needed = np.array([weighting.model_weight for weighting in relaxation.weightings])
-    return np.asarray(np.all(held.reshape(needed.shape) >= needed * (1 - _SLACK), axis=0))
+    max_weight = _max_profit(_Assignment(**repeated), np.concatenate(limits, axis=-1))
 
-
-def _max_profit(relaxation: Relaxation | _Assignment, profit: FloatArray) -> FloatArray:
-    """Return a Lagrangian upper bound on the total profit of assigning all stages to slots."""
-    profit = _merge_mixed(profit, np.max)
-    can_exist = np.array(relaxation.slots > 0)
-    can_exist[MIXED_SLOT:] = True
-    profit = np.where(can_exist[:, :, None, None], profit, _UNUSABLE)
-    sizes_differ = relaxation.size.max() > 1
-    if profit.shape[:2] == (1, 1) and not sizes_differ:
-        return np.asarray((relaxation.positions * profit.max(axis=(0, 1, 2))).sum(axis=0))
-    upper_bound = np.full(len(relaxation.stages), np.inf)
-    for multiplier in _multipliers(relaxation, profit, sizes_differ):
-        reduced_profit = profit - (multiplier[:, :, None] * relaxation.size)[:, :, :, None]
-        stage_total = (relaxation.positions * reduced_profit.max(axis=(0, 1, 2))).sum(axis=0)
-        dual_value = stage_total + _supply(relaxation.slots, multiplier)
-        upper_bound = np.minimum(upper_bound, dual_value)
-    return upper_bound
-
-
-def _multipliers(
-    relaxation: Relaxation | _Assignment, profit: FloatArray, sizes_differ: bool
-) -> Iterator[FloatArray]:
-    """Yield heuristic multipliers, as `[type of slot, cluster, configuration]`; all are valid.
-
-    A slot's typical profit is its mean over the positions, or its best at a middle position. Its
-    multiplier is the excess of that over the marginal slot of a greedy assignment.
-    """
-    at_best = np.maximum(profit.max(axis=3), _UNUSABLE / 2)
-    lowest = np.where(profit > _UNUSABLE, profit, 0).min(axis=(0, 1, 2, 3), initial=0)
-    mean = (relaxation.positions * np.maximum(profit, lowest)).sum(axis=3) / relaxation.stages
-    mean = np.minimum(mean, at_best)
-    at_best_between = np.maximum(profit[:, :, :, 1:-1].max(axis=3, initial=_UNUSABLE), mean)
-    for typical in (mean, at_best_between):
-        slot_profit = typical.max(axis=2)
-        if len(slot_profit) > MIXED_SLOT:
-            # A mixed stage can take any slot.
-            slot_profit = np.maximum(slot_profit, slot_profit[MIXED_SLOT])
-        order = np.argsort(-slot_profit.reshape(-1, len(relaxation.stages)), axis=0)
-        reached = _in_order(relaxation.slots, order).cumsum(axis=0) >= relaxation.stages - _SLACK
-        marginal = _in_order(slot_profit, _in_order(order, reached.argmax(axis=0)[None]))[0]
-        marginal = np.where(reached[-1], marginal, _UNUSABLE / 2)
-        for share in (1.0, 0.5, 0.0) if sizes_differ else (1.0,):
-            yield np.maximum(((typical - share * marginal) / relaxation.size).max(axis=2), 0)
-
-
-def _merge_mixed(values: FloatArray, best: Callable[..., FloatArray]) -> FloatArray:
-    """Reduce the two kinds of mixed stage to one entry, since they use the same slots."""
-    if len(values) <= MIXED_SLOT:
-        return values
-    return np.concatenate([values[:MIXED_SLOT], best(values[MIXED_SLOT:], axis=0, keepdims=True)])
-
-
-def _supply(slots: FloatArray, multiplier: FloatArray) -> FloatArray:
-    """Return the maximum sum of multipliers over the slots that one pipeline can occupy.
-
-    A mixed stage takes a free pure slot of one of its clusters if there is one, but no edge that a
-    pure stage needs. The others use GPUs that pure slots leave over: each takes a mixed slot of its
-    slowest cluster or of a faster one.
-    """
-    if len(slots) <= MIXED_SLOT:
-        return np.asarray((slots * multiplier).sum(axis=(0, 1)))
-    inner, edge, mixed = multiplier
-    with_pure_stages = slots[INNER] * np.maximum(inner, mixed) + slots[EDGE] * edge
-    without = (slots[INNER] + slots[EDGE]) * mixed
-    of_slower = np.maximum.accumulate(mixed[::-1], axis=0)[::-1]
-    per_cluster = np.maximum(with_pure_stages, without) + slots[MIXED_SLOT] * of_slower
-    return np.asarray(per_cluster.sum(axis=0))
-
-
-def _in_order(values: FloatArray | IntArray, order: IntArray) -> Any:
-    """Return the values of each configuration's slots in an order, as `[slot, configuration]`."""
-    return values.take(order * order.shape[1] + np.arange(order.shape[1]))
+    model_weight = np.array([weighting.model_weight for weighting in relaxation.weightings])
+    is_enough = max_weight.reshape(model_weight.shape) >= model_weight * (1 - _SLACK)
+    return np.asarray(np.all(is_enough, axis=0))
 
 
 def round_trip_bound(
     relaxation: Relaxation, weighting: LayerWeighting, limit: FloatArray
 ) -> FloatArray:
-    """Return a lower bound on the round trip R, by dualising the need to hold all layers.
+    """Return a lower bound on the round trip R, if no stage holds more weight than `limit`.
 
-    The multiplier, `reward`, is the excess work on the marginal slot when the fastest fill first.
+    R is `layers_work` plus the excess work and the fixed loads of all stages. The constraint that
+    the stages hold the model is dualised: a stage earns a `reward` for each unit of its weight.
     """
-    layers = _merge_mixed((np.maximum(limit.max(axis=3), 0) / relaxation.size).max(axis=2), np.max)
-    excess = _merge_mixed(weighting.excess.min(axis=(2, 3)), np.min)
-    order = np.argsort(excess.reshape(-1, len(relaxation.stages)), axis=0)
-    filled = _in_order(layers * relaxation.slots, order).cumsum(axis=0)
-    reached = filled >= weighting.model_weight - _SLACK
-    reward = _in_order(excess, _in_order(order, reached.argmax(axis=0)[None]))[0]
-    held = np.where(weighting.excess < reward, limit, weighting.min_weight * relaxation.min_layers)
-    gain = (reward - weighting.excess) * held - relaxation.fixed_load
-    max_gain = _max_profit(relaxation, np.where(limit > _UNUSABLE, gain, _UNUSABLE))
-    return np.asarray(relaxation.layers_work + reward * weighting.model_weight - max_gain)
+    # The reward is the excess work on the last slot that is needed if the fastest fill up first.
+    stage_capacity = np.maximum(limit.max(axis=_POSITION_AXIS), 0)
+    slot_capacity = (stage_capacity / relaxation.slots_per_stage).max(axis=_VARIANT_AXIS)
+    slot_capacity = _merge_mixed(slot_capacity, np.max)
+    slot_excess = _merge_mixed(weighting.excess.min(axis=(_VARIANT_AXIS, _POSITION_AXIS)), np.min)
+
+    order = np.argsort(slot_excess.reshape(-1, len(relaxation.stages)), axis=0)
+    cumulative_capacity = _in_order(slot_capacity * relaxation.slots, order).cumsum(axis=0)
+    is_enough = cumulative_capacity >= weighting.model_weight - _SLACK
+    reward = _at_marginal_slot(slot_excess, order, is_enough)
+
+    # A stage takes all the weight that it can if that pays, and otherwise as little as it may.
+    min_weight = weighting.min_weight * relaxation.min_layers
+    weight = np.where(weighting.excess < reward, limit, min_weight)
+    profit = (reward - weighting.excess) * weight - relaxation.fixed_load
+    max_profit = _max_profit(relaxation, np.where(limit > _UNUSABLE, profit, _UNUSABLE))
+    return np.asarray(relaxation.layers_work + reward * weighting.model_weight - max_profit)
+
+
+def _max_profit(problem: Relaxation | _Assignment, profit: FloatArray) -> FloatArray:
+    """Return a Lagrangian upper bound on the total profit of assigning all stages to slots."""
+    profit = _merge_mixed(profit, np.max)
+    has_slot = np.array(problem.slots > 0)
+    has_slot[MIXED_SLOT:] = True  # A mixed stage can also take a pure slot.
+    profit = np.where(has_slot[:, :, None, None], profit, _UNUSABLE)
+
+    def best_total(stage_profit: FloatArray) -> FloatArray:
+        """Return the total if every stage takes its best slot and variant, whatever the supply."""
+        by_position = stage_profit.max(axis=_CHOICE_AXES)
+        return np.asarray((problem.stage_counts * by_position).sum(axis=0))
+
+    sizes_differ = problem.slots_per_stage.max() > 1
+    slots_are_alike = profit.shape[:2] == (1, 1)
+    if slots_are_alike and not sizes_differ:
+        return best_total(profit)
+
+    upper_bound = np.full(len(problem.stages), np.inf)
+    for multiplier in _multipliers(problem, profit, sizes_differ):
+        slot_cost = multiplier[:, :, None] * problem.slots_per_stage
+        reduced_profit = profit - slot_cost[:, :, :, None]
+        dual_value = best_total(reduced_profit) + _supply_value(problem.slots, multiplier)
+        upper_bound = np.minimum(upper_bound, dual_value)
+    return upper_bound
+
+
+def _multipliers(
+    problem: Relaxation | _Assignment, profit: FloatArray, sizes_differ: bool
+) -> Iterator[FloatArray]:
+    """Yield heuristic multipliers, as `[type of slot, cluster, configuration]`.
+
+    Any multipliers give a valid bound. These come from a greedy assignment, which takes slots in
+    descending order of a typical profit until every stage has one. The multiplier of a slot is
+    the amount by which its typical profit exceeds that of the *marginal* slot, the last one taken.
+    """
+    # The first typical profit is the mean over the stages. In it, a forbidden position counts as
+    # the lowest real profit (at most 0), unless all positions are forbidden.
+    best_profit = np.maximum(profit.max(axis=_POSITION_AXIS), _UNUSABLE / 2)
+    lowest_profit = np.where(profit > _UNUSABLE, profit, 0).min(axis=(0, 1, 2, 3), initial=0)
+    position_profit = problem.stage_counts * np.maximum(profit, lowest_profit)
+    mean_profit = np.minimum(position_profit.sum(axis=_POSITION_AXIS) / problem.stages, best_profit)
+
+    # The second is the best profit of a stage other than the first and the last.
+    middle_profit = profit[:, :, :, 1:-1].max(axis=_POSITION_AXIS, initial=_UNUSABLE)
+    middle_profit = np.maximum(middle_profit, mean_profit)
+
+    # If stages take different numbers of slots, the greedy order is rough. Then fractions of the
+    # marginal profit are tried as well.
+    marginal_shares = (1.0, 0.5, 0.0) if sizes_differ else (1.0,)
+
+    for typical_profit in (mean_profit, middle_profit):
+        slot_profit = typical_profit.max(axis=_VARIANT_AXIS)
+        if len(slot_profit) > MIXED_SLOT:
+            # A mixed stage can take any slot.
+            slot_profit = np.maximum(slot_profit, slot_profit[MIXED_SLOT])
+
+        order = np.argsort(-slot_profit.reshape(-1, len(problem.stages)), axis=0)
+        is_enough = _in_order(problem.slots, order).cumsum(axis=0) >= problem.stages - _SLACK
+        marginal_profit = _at_marginal_slot(slot_profit, order, is_enough)
+        marginal_profit = np.where(is_enough[-1], marginal_profit, _UNUSABLE / 2)
+
+        for share in marginal_shares:
+            surplus = (typical_profit - share * marginal_profit) / problem.slots_per_stage
+            yield np.maximum(surplus.max(axis=_VARIANT_AXIS), 0)
+
+
+def _merge_mixed(values: FloatArray, best: Callable[..., FloatArray]) -> FloatArray:
+    """Reduce the two entries for mixed stages to the `best` one, since they use the same slots."""
+    if len(values) <= MIXED_SLOT:
+        return values
+    return np.concatenate([values[:MIXED_SLOT], best(values[MIXED_SLOT:], axis=0, keepdims=True)])
+
+
+def _supply_value(slots: FloatArray, multiplier: FloatArray) -> FloatArray:
+    """Return the maximum sum of multipliers over the slots that one pipeline can occupy.
+
+    A mixed stage takes an unused pure slot of one of its clusters if there is one, but no edge
+    that a pure stage needs. The other mixed stages use the GPUs that pure slots leave over: each
+    takes a mixed slot of its slowest cluster or of a faster one.
+    """
+    if len(slots) <= MIXED_SLOT:
+        return np.asarray((slots * multiplier).sum(axis=(0, 1)))
+
+    inner, edge, mixed = multiplier
+    with_pure_stages = slots[INNER] * np.maximum(inner, mixed) + slots[EDGE] * edge
+    without_pure_stages = (slots[INNER] + slots[EDGE]) * mixed
+    pure_slot_value = np.maximum(with_pure_stages, without_pure_stages)
+
+    # A mixed slot has the largest multiplier of its own cluster and all slower ones.
+    mixed_slot_value = np.maximum.accumulate(mixed[::-1], axis=0)[::-1]
+    return np.asarray((pure_slot_value + slots[MIXED_SLOT] * mixed_slot_value).sum(axis=0))
+
+
+def _in_order(values: FloatArray | IntArray, order: IntArray) -> Any:
+    """Return the array whose entry i, c is the value of slot `order[i, c]` in configuration c.
+
+    Slots are numbered by flattening all axes of `values` but the last.
+    """
+    config_count = order.shape[1]
+    return values.take(order * config_count + np.arange(config_count))
+
+
+def _at_marginal_slot(values: FloatArray, order: IntArray, is_enough: BoolArray) -> Any:
+    """Return each configuration's value at the first slot in `order` at which `is_enough` holds."""
+    marginal_rank = is_enough.argmax(axis=0)[None]
+    marginal_slot = _in_order(order, marginal_rank)
+    return _in_order(values, marginal_slot)[0]

@@ -1,12 +1,19 @@
-"""Builds the relaxation behind the period bound: pipeline stages assigned to slots of GPUs.
+"""Construction of the relaxation behind the period bound: pipeline stages assigned to GPU slots.
 
 Each cluster is divided into *slots* with the GPUs of one stage, and the stages are grouped into
-*positions*: the first, runs of middle stages, and the last. For each slot and position,
+*positions*: the first stage, runs of middle stages, and the last stage. For each slot and position,
 `build_relaxation` computes the best-case fixed time of a stage, its time per layer, and the layers
 that fit into memory. Where layers differ, it does so under several weightings of their kinds.
 
-Arrays are `[type of slot, cluster, variant, part or position, configuration]`. `relaxation`
-describes the resulting fields, and `period` the inequalities that use them.
+A stage is *pure* if it lies in one cluster, and *mixed* if its replicas span several. A pure stage
+takes an *edge* slot if it must send to another cluster, and otherwise an *inner* slot. A *variant*
+is a stage's TP degree and recomputation, and a *part* is a kind of layer, the embedding or the
+output layer. *Work* is the forward and backward time of one micro-batch, and *closing* is the time
+of gradient synchronisation and optimizer step.
+
+Unless noted, arrays are `[type of slot, cluster, variant, part or position, configuration]`, in
+seconds or bytes. `relaxation` describes the resulting fields, and `period` the inequalities that
+use them.
 """
 
 from collections.abc import Iterator
@@ -34,15 +41,17 @@ from planner.models.heterogeneous_training.proofs.layouts.relaxation import (
 )
 from planner.models.heterogeneous_training.search_space.families import Configurations, Families
 
+COARSE, FINE = 2, 24
+"""Numbers of middle positions. More give a tighter but slower bound; both are tuning values."""
+
 _TINY = 1e-30
+"""Keeps divisors positive."""
 _LAYERS = np.s_[:, :, :, :EMBEDDING]
 """Selects the kinds of layer on the `part` axis."""
-COARSE, FINE = 2, 24
-"""Numbers of middle positions: more give a tighter but slower bound."""
 
 
 class ConfigurationCosts(NamedTuple):
-    """The best-case costs of some configurations, which are the last axis."""
+    """The best-case costs of some configurations, which are the last axis of every array."""
 
     costs: BestCaseCosts
     boundaries: BoundaryTimes
@@ -51,208 +60,20 @@ class ConfigurationCosts(NamedTuple):
 
 
 class _Positions(NamedTuple):
-    """Runs of stages as `[position, configuration]`: the first, the middle ones, the last."""
+    """Runs of consecutive stages, as `[position, configuration]`."""
 
-    stages: IntArray
+    stage_counts: IntArray
     min_downstream: IntArray
     max_downstream: IntArray
+    """The range of the number of stages that follow a stage of the run."""
     is_first: BoolArray
     is_last: BoolArray
 
 
-def _positions(stages: IntArray, middle: int) -> _Positions:
-    """Return at most `middle` runs between the ends, and no more than there are stages."""
-    middle = min(middle, max(int(stages.max()) - 2, 0))
-    between = np.maximum(stages - 2, 0) * np.arange(middle + 1)[:, None] // max(middle, 1)
-    starts = np.vstack([0 * stages, 1 + between, stages])
-    max_downstream = stages - 1 - starts[:-1]
-    counts = np.diff(starts, axis=0)
-    is_first = np.arange(len(counts))[:, None] == 0 * stages
-    min_downstream = np.maximum(max_downstream - counts + 1, 0)
-    return _Positions(counts, min_downstream, max_downstream, is_first, max_downstream <= 0)
-
-
-def _stage_kinds(best_case: BestCaseModel) -> list[int]:
-    """Return the kind of stage in each type of slot that the instance has: inner, edge, mixed."""
-    if len(best_case.clusters) <= 1:
-        return [PURE]
-    return [PURE, PURE, MIXED, SHARING] if best_case.may_mix else [PURE, PURE]
-
-
-def _count_slots(
-    best_case: BestCaseModel, inputs: ConfigurationCosts, gpus: IntArray, stages: IntArray
-) -> FloatArray:
-    """Return the inner, edge and mixed slots of each cluster, for stages of `gpus` GPUs."""
-    is_possible = np.asarray(inputs.costs.is_possible.any(axis=2))
-    available = best_case.gpus[:, None]
-    if "tensor" in best_case.view.search.per_stage:
-        # Stages of several sizes share the GPUs, and a mixed one counts by its parts.
-        stage_count = available / gpus if best_case.may_mix else available // gpus
-        inner = np.where(is_possible.any(axis=0), stage_count, 0)
-        return np.array([inner, 0 * inner, 0 * inner], float)
-    pure = np.where(is_possible[PURE], available // gpus, 0)
-    edges = np.where(pure < stages, np.minimum(pure, 2), 0)
-    can_mix = is_possible[MIXED:].any(axis=0)
-    left_over = np.where(can_mix, available // inputs.block * inputs.block - pure * gpus, 0)
-    mixed = np.diff(left_over.cumsum(axis=0) // gpus, axis=0, prepend=0)
-    return np.array([pure - edges, edges, mixed], float)
-
-
-def _transfers(boundaries: BoundaryTimes, slots: FloatArray, position: _Positions) -> FloatArray:
-    """Return the seconds of a stage's two boundaries, as `[type of slot, cluster, position, _]`."""
-    is_alone = slots[INNER] + slots[EDGE] < 2
-    mixed = boundaries.mixed, boundaries.sharing
-    near_of_edge = np.where(is_alone, boundaries.outer, boundaries.inner)
-    near = np.array([boundaries.inner, near_of_edge, *mixed])[:, :, None]
-    far = np.array([boundaries.inner, boundaries.outer, *mixed])[:, :, None]
-    has_neighbour = ~(position.is_first & position.is_last)
-    has_two = ~(position.is_first | position.is_last)
-    return np.asarray(np.where(has_neighbour, near, 0) + np.where(has_two, far, 0))
-
-
-def _layer_weights(
-    work: FloatArray, total_time: FloatArray, memory: FloatArray, *, is_thorough: bool
-) -> Iterator[tuple[FloatArray, bool]]:
-    """Yield weights as `[kind of layer, configuration]`, and whether they are all 0 or 1.
-
-    Each is a surrogate constraint: the stages must hold the model's total weight. The first counts
-    layers, the next count only the slower kinds, and the last are proportional to memory and time.
-    """
-    yield np.ones_like(work), True
-    if len(work) == 1:
-        return
-    for threshold in np.sort(work, axis=0)[1 if is_thorough else -1 :]:
-        yield (work >= threshold).astype(float), True
-    for values in (memory, total_time, work) if is_thorough else (memory, total_time):
-        yield values / values.max(axis=0), False
-
-
-def build_relaxation(
-    best_case: BestCaseModel,
-    families: Families,
-    configs: Configurations,
-    inputs: ConfigurationCosts,
-    positions: int,
-) -> Relaxation:
-    """Return the relaxation of each configuration, with at most `positions` middle positions."""
-    view, selected = best_case.view, families.take(configs.family)
-    stages, chunks = configs.stages, configs.interleave
-    batches = view.batches(selected.data, selected.micro_batch)
-    sizes_differ = "tensor" in view.search.per_stage
-    types = _stage_kinds(best_case)
-    slots = _count_slots(best_case, inputs, selected.stage_gpus, stages)
-    position = _positions(stages, positions)
-    blocks_sends = (chunks == 1) & view.blocks_sends(1) & (not sizes_differ)
-    transfers = _transfers(inputs.boundaries, slots, position)[: len(types), :, None]
-    transfers = np.where(blocks_sends, transfers, 0)
-    costs = BestCaseCosts._make(values[types] for values in inputs.costs)
-    is_possible = costs.is_possible
-
-    def min_over_slots(values: FloatArray) -> FloatArray:
-        """Return the minimum over all possible slots and variants, as `[part, configuration]`."""
-        return np.asarray(np.where(is_possible[:, :, :, None], values, NEVER).min(axis=(0, 1, 2)))
-
-    def max_over_slots(values: FloatArray) -> FloatArray:
-        return np.asarray(np.where(is_possible[:, :, :, None], values, 0).max(axis=(0, 1, 2, 3)))
-
-    def end_costs(values: FloatArray, embeddings: IntArray | int = 1) -> FloatArray:
-        """Return what the embedding and the output add at each position."""
-        first = values[:, :, :, EMBEDDING, None] * np.where(position.is_first, embeddings, 0)
-        return np.asarray(first + np.where(position.is_last, values[:, :, :, OUTPUT, None], 0))
-
-    # Memory for layers, given the micro-batches in flight at each position.
-    interleaved_depth = 2 * position.min_downstream + (chunks - 1) * stages + 1
-    depth = np.where(chunks == 1, position.min_downstream + 1, interleaved_depth)
-    depth = np.minimum(depth, batches * chunks)
-    free = np.where(is_possible, costs.free, -1)[:, :, :, None] - end_costs(costs.resident)
-    free -= end_costs(costs.activations, np.minimum(depth, batches))
-
-    # Costs per unit of each weighting.
-    layers = np.bincount(view.prices.kinds)[:, None]
-    work = costs.work[_LAYERS]
-    fastest = min_over_slots(costs.work)
-    memory = _Memory(free, costs.resident[_LAYERS], costs.activations[_LAYERS], depth)
-    weightings = []
-    total_time = batches * work + costs.closing[_LAYERS]
-    mean_in_flight = depth.mean(axis=0) / chunks
-    typical_bytes = min_over_slots(memory.resident + mean_in_flight * memory.activations)
-    layer_costs = fastest[:EMBEDDING], min_over_slots(total_time), typical_bytes
-    for weights, is_integral in _layer_weights(*layer_costs, is_thorough=positions > COARSE):
-        weightings.append(
-            LayerWeighting(
-                model_weight=(layers * weights).sum(axis=0),
-                is_integral=np.full(len(stages), is_integral),
-                min_weight=weights.min(axis=0),
-                work=np.maximum(_per_weight(work, weights), _TINY),
-                closing=np.maximum(_per_weight(costs.closing[_LAYERS], weights), _TINY),
-                total_time=np.maximum(_per_weight(total_time, weights), _TINY),
-                excess=np.maximum(_per_weight(work - fastest[:EMBEDDING], weights), 0),
-                memory_capacity=memory.capacity(weights, chunks, is_integral=is_integral),
-            )
-        )
-
-    # Coefficients of the schedule's inequalities.
-    handoffs = 2 * chunks * costs.handoff[:, :, :, None]
-    boundary = inputs.boundaries.sharing if best_case.may_mix else inputs.boundaries.inner
-    layers_work = (layers * fastest[:EMBEDDING]).sum(axis=0)
-    min_round_trip = layers_work + fastest[EMBEDDING:].sum(axis=0)
-    blocking_sends = np.where(blocks_sends, 2 * (stages - 1), 0)
-    min_round_trip += stages * min_over_slots(handoffs)[0] + blocking_sends * boundary.min(axis=0)
-    shares = np.delete(costs.forward / np.maximum(costs.work, _TINY), EMBEDDING, axis=3)
-    forward_share = np.minimum(min_over_slots(shares).min(axis=0), 0.5)
-    in_flight = stages + view.search.extra_warmup
-    slowest = work.max(axis=3, keepdims=True)
-    sizes = np.repeat(view.tensors, work.shape[2] // len(view.tensors)) / view.tensors[0]
-    may_have_empty_chunk = position.is_first | position.is_last | (stages * chunks > view.layers)
-    relaxation = Relaxation(
-        stages=stages,
-        batches=batches,
-        chunks=chunks,
-        extra_warmup=np.full_like(stages, view.search.extra_warmup),
-        weightings=tuple(weightings),
-        slots=slots[: len(types)],
-        size=np.outer(sizes if sizes_differ else np.ones(work.shape[2]), np.ones(len(stages))),
-        positions=position.stages,
-        min_downstream=position.min_downstream,
-        max_downstream=position.max_downstream,
-        min_layers=np.maximum(np.where(may_have_empty_chunk, chunks - 1, chunks), 1),
-        fixed_load=end_costs(costs.work) + handoffs + transfers,
-        transfers=transfers,
-        fixed_closing=end_costs(costs.closing) + costs.sync_latency[:, :, :, None],
-        crossing_time=np.where(slots[EDGE] > 0, batches * chunks * inputs.boundaries.outer_busy, 0),
-        sending_time=np.zeros(len(stages)),
-        layers_work=layers_work,
-        min_round_trip=min_round_trip,
-        round_trips=np.where(batches > in_flight, 2.0, 1.0),
-        periods=np.where(
-            batches > in_flight, batches - in_flight - 1, (batches - 1) * forward_share
-        ),
-        forward_share=forward_share,
-        backward_share=1 - max_over_slots(shares[:, :, :, :OUTPUT]),
-        embedding=max_over_slots(costs.work[:, :, :, EMBEDDING, None]),
-        output=fastest[OUTPUT],
-        lead_share=np.where(chunks == 1, 1.0, min_over_slots(work / slowest).min(axis=0)),
-        lead_deficit=max_over_slots((layers * (slowest - work)).sum(axis=3, keepdims=True)),
-        empty_chunk=np.where(chunks > 1, max_over_slots(slowest), 0),
-    )
-    # Spread stages can all send over NVLink, however long the pipeline is.
-    if not view.training.shared_nics or sizes_differ or best_case.covers_spread:
-        return relaxation
-    sent = costs.sent.min(axis=(0, 1, 2)) * selected.data * selected.context
-    crossings = least_crossings(best_case, inputs.boundaries, configs, selected.stage_gpus, sent)
-    return crossings.added_to(relaxation, blocks_sends, fastest[:EMBEDDING].min(axis=0))
-
-
-def _per_weight(values: FloatArray, weights: FloatArray) -> FloatArray:
-    """Return the minimum value per unit weight over the kinds of layer, keeping that axis."""
-    shares = np.where(weights > 0, values / np.maximum(weights, _TINY), np.inf)
-    return np.asarray(shares.min(axis=3, keepdims=True))
-
-
 class _Memory(NamedTuple):
-    """Bytes that are `free` at each position, and that each kind of layer needs."""
+    """The memory for layers at each position, and the bytes that each kind of layer needs."""
 
-    free: FloatArray
+    available: FloatArray
     resident: FloatArray
     activations: FloatArray
     depth: IntArray
@@ -260,16 +81,331 @@ class _Memory(NamedTuple):
 
     def capacity(self, weights: FloatArray, chunks: IntArray, *, is_integral: bool) -> FloatArray:
         """Return the maximum weight of layers that fits at each position."""
+        # At best, the weight is divided evenly among the chunks. `layer_bytes` has both a `part`
+        # and a `position` axis.
         mean_activations = self.depth / chunks * self.activations[:, :, :, :, None]
-        spread = self.resident[:, :, :, :, None] + mean_activations
-        bytes_per_weight = _per_weight(spread, weights[:, None])[:, :, :, 0]
-        if_even = self.free / np.maximum(bytes_per_weight, _TINY)
+        layer_bytes = self.resident[:, :, :, :, None] + mean_activations
+        bytes_per_weight = _per_weight(layer_bytes, weights[:, None])[:, :, :, 0]
+        with_even_chunks = self.available / np.maximum(bytes_per_weight, _TINY)
         if not is_integral:
-            return np.asarray(if_even)
+            return np.asarray(with_even_chunks)
+
+        # Whole layers are added in rounds of one per chunk. The first layer of a round enlarges
+        # the largest chunk, and so brings all the round's activations.
         resident = np.maximum(_per_weight(self.resident, weights), _TINY)
-        in_flight = self.depth * _per_weight(self.activations, weights)
-        one_round = chunks * resident + in_flight  # one more layer in every chunk
-        rounds = np.floor(self.free / one_round + 1e-9)
-        rest = self.free - rounds * one_round - in_flight
-        partial_round = np.clip(rest / resident, 0, chunks - 1)
-        return np.asarray(np.minimum(chunks * rounds + partial_round, if_even))
+        round_activations = self.depth * _per_weight(self.activations, weights)
+        round_bytes = chunks * resident + round_activations
+        full_rounds = np.floor(self.available / round_bytes + 1e-9)
+
+        spare_bytes = self.available - full_rounds * round_bytes - round_activations
+        partial_round = np.clip(spare_bytes / resident, 0, chunks - 1)
+        return np.asarray(np.minimum(chunks * full_rounds + partial_round, with_even_chunks))
+
+
+def build_relaxation(
+    best_case: BestCaseModel,
+    families: Families,
+    configs: Configurations,
+    inputs: ConfigurationCosts,
+    middle_positions: int,
+) -> Relaxation:
+    """Return the relaxation of each configuration.
+
+    Parameters
+    ----------
+    best_case
+        The instance, with its clusters sorted by speed.
+    families
+        The table of parallelism degrees to which `configs.family` refers.
+    configs
+        The configurations.
+    inputs
+        The best-case costs of these configurations.
+    middle_positions
+        The most positions between the first and the last stage, such as `COARSE` or `FINE`.
+    """
+    view = best_case.view
+    degrees = families.take(configs.family)
+    stages = configs.stages
+    chunks = configs.interleave
+    batches = view.batches(degrees.data, degrees.micro_batch)
+    sizes_differ = "tensor" in view.search.per_stage
+
+    # The slots, the positions, and the costs of a stage in each type of slot.
+    stage_kinds = _stage_kinds(best_case)
+    slots = _count_slots(best_case, inputs, degrees.stage_gpus, stages)
+    positions = _positions(stages, middle_positions)
+    costs = BestCaseCosts._make(values[stage_kinds] for values in inputs.costs)
+
+    # Transfers add to a stage's load only if sends block. Their times are known only between
+    # stages of equal size.
+    blocks_sends = (chunks == 1) & view.blocks_sends(1) & (not sizes_differ)
+    transfers = _transfers(inputs.boundaries, slots, positions)[: len(stage_kinds), :, None]
+    transfers = np.where(blocks_sends, transfers, 0)
+    handoffs = 2 * chunks * costs.handoff[:, :, :, None]
+
+    layer_counts = np.bincount(view.prices.kinds)[:, None]
+    min_work = _min_over_slots(costs, costs.work)
+    memory = _stage_memory(costs, positions, configs, batches)
+    weightings = _weightings(
+        costs, memory, min_work, layer_counts, batches, chunks, is_fine=middle_positions > COARSE
+    )
+
+    # The shortest round trip has every part on its fastest slot, and the fastest boundaries.
+    layers_work = (layer_counts * min_work[:EMBEDDING]).sum(axis=0)
+    min_round_trip = layers_work + min_work[EMBEDDING:].sum(axis=0)
+    boundary_times = inputs.boundaries.sharing if best_case.may_mix else inputs.boundaries.inner
+    blocking_sends = np.where(blocks_sends, 2 * (stages - 1), 0)
+    handoff_time = stages * _min_over_slots(costs, handoffs)[0]
+    min_round_trip += handoff_time + blocking_sends * boundary_times.min(axis=0)
+
+    # The forward share of each part but the embedding. That of handoffs and transfers is a half.
+    forward_shares = np.delete(costs.forward / np.maximum(costs.work, _TINY), EMBEDDING, axis=3)
+    forward_share = np.minimum(_min_over_slots(costs, forward_shares).min(axis=0), 0.5)
+
+    # The first and the last micro-batch make separate round trips, unless all are in flight.
+    in_flight = stages + view.search.extra_warmup
+    has_steady_state = batches > in_flight
+    periods = np.where(has_steady_state, batches - in_flight - 1, (batches - 1) * forward_share)
+
+    # With unequal layers, a stage's first chunk may have less than its share of the work.
+    layer_work = costs.work[_LAYERS]
+    slowest_layer = layer_work.max(axis=3, keepdims=True)
+    min_relative_work = _min_over_slots(costs, layer_work / slowest_layer).min(axis=0)
+    work_deficit = (layer_counts * (slowest_layer - layer_work)).sum(axis=3, keepdims=True)
+
+    may_have_empty_chunk = positions.is_first | positions.is_last | (stages * chunks > view.layers)
+    relaxation = Relaxation(
+        stages=stages,
+        batches=batches,
+        chunks=chunks,
+        extra_warmup=np.full_like(stages, view.search.extra_warmup),
+        weightings=weightings,
+        slots=slots[: len(stage_kinds)],
+        slots_per_stage=np.outer(_variant_sizes(best_case, costs), np.ones(len(stages))),
+        stage_counts=positions.stage_counts,
+        min_downstream=positions.min_downstream,
+        max_downstream=positions.max_downstream,
+        min_layers=np.maximum(np.where(may_have_empty_chunk, chunks - 1, chunks), 1),
+        fixed_load=_end_costs(costs.work, positions) + handoffs + transfers,
+        transfers=transfers,
+        fixed_closing=_end_costs(costs.closing, positions) + costs.sync_latency[:, :, :, None],
+        crossing_time=np.where(slots[EDGE] > 0, batches * chunks * inputs.boundaries.outer_busy, 0),
+        sending_time=np.zeros(len(stages)),
+        layers_work=layers_work,
+        min_round_trip=min_round_trip,
+        round_trips=np.where(has_steady_state, 2.0, 1.0),
+        periods=periods,
+        forward_share=forward_share,
+        backward_share=1 - _max_over_slots(costs, forward_shares[:, :, :, :OUTPUT]),
+        embedding_work=_max_over_slots(costs, costs.work[:, :, :, EMBEDDING, None]),
+        output_work=min_work[OUTPUT],
+        lead_share=np.where(chunks == 1, 1.0, min_relative_work),
+        lead_deficit=_max_over_slots(costs, work_deficit),
+        empty_chunk=np.where(chunks > 1, _max_over_slots(costs, slowest_layer), 0),
+    )
+
+    # A long pipeline must send over NICs somewhere. That does not hold for stages that are spread
+    # over the nodes, which can all send over NVLink.
+    if not view.training.shared_nics or sizes_differ or best_case.covers_spread:
+        return relaxation
+    sent = costs.sent.min(axis=(0, 1, 2)) * degrees.data * degrees.context
+    crossings = least_crossings(best_case, inputs.boundaries, configs, degrees.stage_gpus, sent)
+    return crossings.added_to(relaxation, blocks_sends, min_work[:EMBEDDING].min(axis=0))
+
+
+def _positions(stages: IntArray, max_middle: int) -> _Positions:
+    """Group the stages into the first, at most `max_middle` nearly equal runs, and the last."""
+    middle = min(max_middle, max(int(stages.max()) - 2, 0))
+    middle_stages = np.maximum(stages - 2, 0)
+    middle_offsets = middle_stages * np.arange(middle + 1)[:, None] // max(middle, 1)
+
+    # The first stage of each position, followed by the end of the pipeline.
+    starts = np.vstack([np.zeros_like(stages), 1 + middle_offsets, stages])
+    stage_counts = np.diff(starts, axis=0)
+    max_downstream = stages - 1 - starts[:-1]
+
+    is_first = np.zeros(stage_counts.shape, bool)
+    is_first[0] = True
+    return _Positions(
+        stage_counts=stage_counts,
+        min_downstream=np.maximum(max_downstream - stage_counts + 1, 0),
+        max_downstream=max_downstream,
+        is_first=is_first,
+        is_last=max_downstream <= 0,
+    )
+
+
+def _stage_kinds(best_case: BestCaseModel) -> list[int]:
+    """Return the kind of stage whose costs apply to each type of slot that the instance has.
+
+    Inner and edge slots hold pure stages. Mixed slots have an entry for both kinds of mixed stage.
+    """
+    if len(best_case.clusters) <= 1:
+        return [PURE]
+    if best_case.may_mix:
+        return [PURE, PURE, MIXED, SHARING]
+    return [PURE, PURE]
+
+
+def _variant_sizes(best_case: BestCaseModel, costs: BestCaseCosts) -> FloatArray:
+    """Return the slots that a stage of each variant takes; a slot suits the smallest TP degree."""
+    view = best_case.view
+    variant_count = costs.work.shape[2]
+    if "tensor" not in view.search.per_stage:
+        return np.ones(variant_count)
+
+    variant_tensors = np.repeat(view.tensors, variant_count // len(view.tensors))
+    return np.asarray(variant_tensors / view.tensors[0])
+
+
+def _count_slots(
+    best_case: BestCaseModel, inputs: ConfigurationCosts, stage_gpus: IntArray, stages: IntArray
+) -> FloatArray:
+    """Return the inner, edge and mixed slots, as `[type of slot, cluster, configuration]`."""
+    is_possible = np.asarray(inputs.costs.is_possible.any(axis=2))  # With any variant.
+    cluster_gpus = best_case.gpus[:, None]
+
+    if "tensor" in best_case.view.search.per_stage:
+        # Stages of several sizes share the GPUs, so all slots count as inner. A mixed stage takes
+        # a fraction of a slot from each of its clusters.
+        slots = cluster_gpus / stage_gpus if best_case.may_mix else cluster_gpus // stage_gpus
+        inner = np.where(is_possible.any(axis=0), slots, 0)
+        return np.array([inner, np.zeros_like(inner), np.zeros_like(inner)], float)
+
+    # A pipeline must leave a cluster that is too small for it, at one end or both.
+    pure = np.where(is_possible[PURE], cluster_gpus // stage_gpus, 0)
+    edges = np.where(pure < stages, np.minimum(pure, 2), 0)
+
+    # The GPUs that are left over are accumulated from the fastest cluster on. Each mixed slot is
+    # credited to the cluster that completes it.
+    can_mix = is_possible[MIXED:].any(axis=0)
+    gpus_in_blocks = cluster_gpus // inputs.block * inputs.block
+    left_over = np.where(can_mix, gpus_in_blocks - pure * stage_gpus, 0)
+    mixed = np.diff(left_over.cumsum(axis=0) // stage_gpus, axis=0, prepend=0)
+    return np.array([pure - edges, edges, mixed], float)
+
+
+def _transfers(boundaries: BoundaryTimes, slots: FloatArray, positions: _Positions) -> FloatArray:
+    """Return the total time of a stage's boundaries; the result has no `variant` axis."""
+    # An edge has one neighbour in another cluster, or both if it is its cluster's only pure slot.
+    is_only_slot = slots[INNER] + slots[EDGE] < 2
+    faster_of_edge = np.where(is_only_slot, boundaries.outer, boundaries.inner)
+    of_mixed = boundaries.mixed, boundaries.sharing
+    faster = np.array([boundaries.inner, faster_of_edge, *of_mixed])[:, :, None]
+    slower = np.array([boundaries.inner, boundaries.outer, *of_mixed])[:, :, None]
+
+    has_neighbour = ~(positions.is_first & positions.is_last)
+    has_two_neighbours = ~(positions.is_first | positions.is_last)
+    return np.asarray(np.where(has_neighbour, faster, 0) + np.where(has_two_neighbours, slower, 0))
+
+
+def _stage_memory(
+    costs: BestCaseCosts, positions: _Positions, configs: Configurations, batches: IntArray
+) -> _Memory:
+    """Return the memory that remains for layers, given the chunks in flight at each position."""
+    chunks = configs.interleave
+    interleaved_depth = 2 * positions.min_downstream + (chunks - 1) * configs.stages + 1
+    depth = np.where(chunks == 1, positions.min_downstream + 1, interleaved_depth)
+    depth = np.minimum(depth, batches * chunks)
+
+    # A negative amount rules out the slots on which a stage cannot run.
+    free_memory = np.where(costs.is_possible, costs.free_memory, -1)[:, :, :, None]
+    available = free_memory - _end_costs(costs.resident, positions)
+    available -= _end_costs(costs.activations, positions, embeddings=np.minimum(depth, batches))
+    return _Memory(available, costs.resident[_LAYERS], costs.activations[_LAYERS], depth)
+
+
+def _weightings(
+    costs: BestCaseCosts,
+    memory: _Memory,
+    min_work: FloatArray,
+    layer_counts: IntArray,
+    batches: IntArray,
+    chunks: IntArray,
+    *,
+    is_fine: bool,
+) -> tuple[LayerWeighting, ...]:
+    """Return the weightings of the kinds of layer, each with its costs per unit of weight.
+
+    `min_work` is the work of each part on its fastest slot, and `layer_counts` is the number of
+    layers of each kind. With `is_fine`, there are more weightings.
+    """
+    work = costs.work[_LAYERS]
+    closing = costs.closing[_LAYERS]
+    total_time = batches * work + closing
+    min_layer_work = min_work[:EMBEDDING]
+
+    mean_in_flight = memory.depth.mean(axis=0) / chunks
+    typical_bytes = _min_over_slots(costs, memory.resident + mean_in_flight * memory.activations)
+    min_total_time = _min_over_slots(costs, total_time)
+    all_weights = _layer_weights(min_layer_work, min_total_time, typical_bytes, is_fine=is_fine)
+
+    return tuple(
+        LayerWeighting(
+            model_weight=(layer_counts * weights).sum(axis=0),
+            is_integral=np.full(len(batches), is_integral),
+            min_weight=weights.min(axis=0),
+            work=np.maximum(_per_weight(work, weights), _TINY),
+            closing=np.maximum(_per_weight(closing, weights), _TINY),
+            total_time=np.maximum(_per_weight(total_time, weights), _TINY),
+            excess=np.maximum(_per_weight(work - min_layer_work, weights), 0),
+            memory_capacity=memory.capacity(weights, chunks, is_integral=is_integral),
+        )
+        for weights, is_integral in all_weights
+    )
+
+
+def _layer_weights(
+    work: FloatArray, total_time: FloatArray, memory: FloatArray, *, is_fine: bool
+) -> Iterator[tuple[FloatArray, bool]]:
+    """Yield weights as `[kind of layer, configuration]`, and whether they are all 0 or 1.
+
+    Each is a surrogate constraint: the stages must hold the model's total weight.
+    """
+    # Count all layers.
+    yield np.ones_like(work), True
+    if len(work) == 1:
+        return
+
+    # Count only the layers that have at least some amount of work.
+    sorted_work = np.sort(work, axis=0)
+    thresholds = sorted_work[1:] if is_fine else sorted_work[-1:]
+    for threshold in thresholds:
+        yield np.where(work >= threshold, 1.0, 0.0), True
+
+    # Weigh the layers in proportion to one of their costs.
+    yield memory / memory.max(axis=0), False
+    yield total_time / total_time.max(axis=0), False
+    if is_fine:
+        yield work / work.max(axis=0), False
+
+
+def _end_costs(
+    values: FloatArray, positions: _Positions, embeddings: IntArray | int = 1
+) -> FloatArray:
+    """Return the cost of the embedding at the first position, and of the output at the last.
+
+    `values` is a cost of each part. That of the embedding counts `embeddings` times.
+    """
+    embedding = values[:, :, :, EMBEDDING, None] * np.where(positions.is_first, embeddings, 0)
+    output = np.where(positions.is_last, values[:, :, :, OUTPUT, None], 0)
+    return np.asarray(embedding + output)
+
+
+def _min_over_slots(costs: BestCaseCosts, values: FloatArray) -> FloatArray:
+    """Return the minimum over all possible slots and variants, as `[part, configuration]`."""
+    possible_values = np.where(costs.is_possible[:, :, :, None], values, NEVER)
+    return np.asarray(possible_values.min(axis=(0, 1, 2)))
+
+
+def _max_over_slots(costs: BestCaseCosts, values: FloatArray) -> FloatArray:
+    """Return for each configuration the maximum over all possible slots, variants and parts."""
+    possible_values = np.where(costs.is_possible[:, :, :, None], values, 0)
+    return np.asarray(possible_values.max(axis=(0, 1, 2, 3)))
+
+
+def _per_weight(values: FloatArray, weights: FloatArray) -> FloatArray:
+    """Return the minimum value per unit weight over the kinds of layer, keeping that axis."""
+    ratios = np.where(weights > 0, values / np.maximum(weights, _TINY), np.inf)
+    return np.asarray(ratios.min(axis=3, keepdims=True))

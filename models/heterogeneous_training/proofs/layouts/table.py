@@ -1,8 +1,16 @@
 """Pruning of parallelism configurations by two lower bounds on their iteration time.
 
-A family is a set of configurations that differ only in their numbers of stages and chunks. Every
-family gets the cheap *work bound*: total work over total GPU capacity. The configurations that
-survive it get the *period bound* (see `period`), a feasibility test that is bisected on the time.
+A *family* is a set of configurations that differ only in their numbers of stages and chunks. The
+families of one *style* share their categorical choices, and are evaluated together as arrays.
+
+1. `FamilyTable` gives every family the cheap *work bound*: total work over total GPU capacity.
+2. `below` selects the families whose work bound beats a cutoff, and `configurations` expands them.
+3. `prune` applies the *period bound* (see `period`), which tests whether the stages could hold all
+   layers within the cutoff. `bisect` turns this test into a bound on the time.
+
+A configuration that survives both bounds is *open*; `open_configurations` runs all three steps.
+Arguments named `positions` give the resolution of the period bound, `COARSE` or `FINE`. Measured
+runs scale the predicted times by a *factor*, which the bounds include.
 """
 
 import copy
@@ -12,7 +20,7 @@ from collections.abc import Callable, Hashable, Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
 from planner.models.heterogeneous_training.proofs.layouts.best_case import (
     NEVER,
@@ -47,123 +55,183 @@ from planner.models.heterogeneous_training.search_space.families import (
 from planner.models.heterogeneous_training.view import View
 
 Tick = Callable[[], None]
+"""A callback that is called at regular intervals, and may raise to stop the computation."""
+
+# Tuning values for speed and memory.
 _FAMILIES_AT_ONCE = 16_384
-_KEPT_BYTES = 32 * 2**20
-"""Of the costs behind the work bounds; the period bound recomputes the rest as it needs them."""
+_MAX_CACHED_BYTES = 32 * 2**20
+"""The costs behind the work bounds are cached up to this size; the others are recomputed."""
 _ENTRIES_AT_ONCE = 25_000
-"""Configurations times clusters times positions, so that the arrays stay small."""
+"""Configurations times clusters times positions in a batch, so that the arrays stay small."""
 _FIRST_GROWTH = 1.2
-"""Factor on a bound in the first probe; it is squared after each."""
-_FREE_PROBES = 32
-"""Testing this many times at once costs little more than testing one."""
+"""The factor by which the first round of a bisection tries to raise a bound."""
+_PROBES_AT_ONCE = 32
+"""Testing this many times in one call costs little more than testing one."""
+
 _ROUNDING = 1 - 1e-12
+"""Lowers a bound, so that rounding errors cannot make it invalid."""
 
 
 class FamilyTable:
-    """The families that the framework can run, with lower bounds on their time and memory."""
+    """The families that the framework can run, with lower bounds on their time and memory.
+
+    Attributes
+    ----------
+    families
+        The degrees of each family, sorted by style. A family is referred to by its row.
+    bounds
+        The work bound of each family in seconds; infinite where no cluster can run it.
+    work
+        For each family, a lower bound on the busy seconds of all stages together.
+    shortfall
+        For each family, a lower bound on the bytes by which some GPU overflows; at most 0 if the
+        model may fit.
+    single_cluster_bounds
+        For each cluster, the work bound of the plans that use no other cluster.
+    closest
+        A cache of `infeasibility.closest`, which the proof and the summary both need.
+    shortlists
+        A cache for the solver. By cutoff, it has the configurations in which to look for
+        runners-up, and a bound on all others.
+    partitions
+        A cache for the solver. By heuristic and placement, it has the score, the layers and the
+        effort of a partition.
+    """
 
     def __init__(self, view: View, tick: Tick) -> None:
-        self.view, self.best_case = view, BestCaseModel(view)
-        parts, bounds, shortfalls, works = [], [], [], []
-        self._kept_costs: dict[Style, BestCaseCosts] = {}
-        self._open: dict[float, Configurations] = {}
-        self.shortlists: dict[float, tuple[Configurations, float]] = {}
-        """By cutoff, the shortlist for runners-up and the bound of all that it leaves out."""
-        self.partitions: dict[Hashable, tuple[float, IntArray, int]] = {}
-        """By heuristic and placement, the score, layers and effort of a partition."""
-        self.alone = dict.fromkeys(self.best_case.clusters, math.inf)
-        """The work bound in seconds of the plans that stay inside each cluster."""
+        self.view = view
+        self.best_case = BestCaseModel(view)
+        self.single_cluster_bounds = dict.fromkeys(self.best_case.clusters, math.inf)
+
         self.closest: tuple[float, Degrees] | None = None
-        """The result of `infeasibility.closest`, which the proof and the summary both need."""
-        priced_bytes = 0
+        self.shortlists: dict[float, tuple[Configurations, float]] = {}
+        self.partitions: dict[Hashable, tuple[float, IntArray, int]] = {}
+        self._cached_costs: dict[Style, BestCaseCosts] = {}
+        self._open_by_cutoff: dict[float, Configurations] = {}
+
+        batches, bounds, shortfalls, works = [], [], [], []
+        cost_bytes = 0
         for style, families in candidates(view):
-            layouts = variants(view, style, families)
-            families = families.take(np.any([is_runnable(view, x) for x in layouts], axis=0))
+            runnable_by_variant = [is_runnable(view, x) for x in variants(view, style, families)]
+            families = families.take(np.any(runnable_by_variant, axis=0))
+            is_one_batch = len(families.data) <= _FAMILIES_AT_ONCE
+
             for start in range(0, len(families.data), _FAMILIES_AT_ONCE):
                 tick()
-                parts.append(families.take(slice(start, start + _FAMILIES_AT_ONCE)))
-                costs = self.best_case.costs(style, parts[-1])
-                priced_bytes += sum(values.nbytes for values in costs)
-                if priced_bytes <= _KEPT_BYTES and len(families.data) <= _FAMILIES_AT_ONCE:
-                    self._kept_costs[style] = costs
-                bound, shortfall, work = self._work_bounds(style, parts[-1], costs)
+                batch = families.take(slice(start, start + _FAMILIES_AT_ONCE))
+                costs = self.best_case.costs(style, batch)
+
+                cost_bytes += sum(values.nbytes for values in costs)
+                if is_one_batch and cost_bytes <= _MAX_CACHED_BYTES:
+                    self._cached_costs[style] = costs
+
+                bound, shortfall, work = self._work_bounds(style, batch, costs)
+                batches.append(batch)
                 bounds.append(bound)
                 shortfalls.append(shortfall)
                 works.append(work)
-        none = Families(*np.zeros((len(Families._fields), 0), np.int64))
-        self.families = Families._make(map(np.concatenate, zip(none, *parts, strict=True)))
+
+        # The empty first entries allow for an instance without any family.
+        empty = Families(*np.zeros((len(Families._fields), 0), np.int64))
+        self.families = Families._make(map(np.concatenate, zip(empty, *batches, strict=True)))
         self.bounds = np.concatenate([[], *bounds]) * view.corrections.least_factor
-        """The work bound of each family in seconds; infinite where no cluster can run it."""
         self.work = np.concatenate([[], *works])
-        """Lower bound on the busy seconds of all stages together."""
         self.shortfall = np.concatenate([[], *shortfalls])
-        """Lower bound on the bytes by which some GPU overflows; at most 0 if the model may fit."""
 
     @functools.cached_property
     def for_all_placements(self) -> "FamilyTable":
-        """The table whose period bound also covers spread stages, if `search` allows these."""
+        """The table whose period bound also covers stages that are spread over nodes."""
         if not self.view.search.spread_stages:
             return self
-        # The work bound has no transfers, so it holds as it is.
+
+        # Spreading can only speed up transfers, which the work bound ignores.
         table = copy.copy(self)
         table.best_case = BestCaseModel(self.view, covers_spread=True)
-        table._open, table.shortlists = {}, {}
+        table._open_by_cutoff = {}
+        table.shortlists = {}
         return table
 
     def _work_bounds(
         self, style: Style, families: Families, costs: BestCaseCosts
     ) -> tuple[FloatArray, ...]:
-        """Return `bounds`, `shortfall` and `work` for families of one style, and update `alone`.
+        """Return the entries of `bounds`, `shortfall` and `work` for families of one style.
 
-        The bound is weak duality for assigning the model's parts to clusters. A GPU second has the
-        dual value 1 / (its cluster's GPU seconds for the model). All parts, each where it is
-        cheapest, cannot cost more than all connected GPUs supply during an iteration.
+        The model's *parts* are its layers, its embedding and its output layer. The bound is weak
+        duality for their assignment to clusters. A GPU second has the dual value 1 / (the GPU
+        seconds that its cluster needs for the whole model). All parts, each where it is cheapest,
+        cannot cost more than all connected GPUs supply during an iteration.
+
+        `costs` are `[kind of stage, cluster, variant, part, family]`; see `best_case`.
         """
-        # A stage that shares its NICs is never cheaper than another mixed one.
-        view, costs = self.view, BestCaseCosts._make(values[:SHARING] for values in costs)
-        layouts = variants(view, style, families)
-        batches = view.batches(families.data, families.micro_batch)
-        max_stages = min(view.pipelines[-1], view.layers) if style.has_pipeline else 1
-        stages = np.minimum(view.most_gpus // families.stage_gpus, max_stages)
-        counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]  # Embedding, output.
-        is_possible = costs.is_possible
+        view = self.view
 
-        def model_minimum(values: FloatArray) -> FloatArray:
+        # A `SHARING` stage is never cheaper than another mixed one, so that kind is dropped.
+        costs = BestCaseCosts._make(values[:SHARING] for values in costs)
+        is_possible = costs.is_possible
+        part_counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]
+
+        def cheapest_total(values: FloatArray) -> FloatArray:
             """Return the sum over the model's parts of their minimum over all stages."""
             minimum = np.where(is_possible[:, :, :, None], values, NEVER).min(axis=(0, 1, 2))
-            return np.asarray((counts * minimum).sum(axis=0))
+            return np.asarray((part_counts * minimum).sum(axis=0))
 
+        # The time of each part in one iteration, and that times the GPUs of its stage.
+        batches = view.batches(families.data, families.micro_batch)
         seconds = batches * costs.work + costs.closing
-        gpu_seconds = seconds * np.array([x.stage_gpus for x in layouts])[:, None]
-        model_gpu_seconds = np.where(is_possible, (counts * gpu_seconds).sum(axis=3), np.inf)
+        stage_gpus = np.array([layout.stage_gpus for layout in variants(view, style, families)])
+        gpu_seconds = seconds * stage_gpus[:, None]
+        self._lower_single_cluster_bounds(gpu_seconds[PURE], is_possible[PURE], part_counts)
+
+        # The dual values are `[cluster, family]`. A plan lies within one island, which is a
+        # connected set of clusters, so the island with the largest supply counts.
+        model_gpu_seconds = np.where(is_possible, (part_counts * gpu_seconds).sum(axis=3), np.inf)
         dual = 1 / model_gpu_seconds.min(axis=(0, 2))
-        pure = np.where(is_possible[PURE, :, :, None], gpu_seconds[PURE], np.inf).min(axis=1)
-        for index, needed in zip(self.alone, (counts * pure).sum(axis=1).min(axis=1), strict=True):
-            least = view.corrections.least_factor * needed / view.clusters[index].gpus
-            self.alone[index] = min(self.alone[index], least)
         is_in_island = np.array([np.isin(self.best_case.clusters, list(x)) for x in view.islands])
-        supply = (is_in_island * self.best_case.gpus @ dual).max(axis=0, initial=1 / NEVER)
-        dual_bound = model_minimum(gpu_seconds * dual[:, None, None]) / supply
-        work = model_minimum(seconds) * _ROUNDING
-        bound = np.maximum(dual_bound * _ROUNDING, work / stages)
-        max_free = np.where(is_possible, costs.free, -NEVER).max(axis=(0, 1, 2))
-        shortfall = model_minimum(costs.resident + costs.activations) / stages - max_free
-        return np.where(is_possible.any(axis=(0, 1, 2)), bound, np.inf), shortfall, work
+        island_gpus = np.where(is_in_island, self.best_case.gpus, 0)
+        supply = (island_gpus @ dual).max(axis=0, initial=1 / NEVER)
+        dual_bound = cheapest_total(gpu_seconds * dual[:, None, None]) / supply
+
+        # Some stage has at least the mean of the work, and some stage the mean of the memory.
+        allowed_stages = min(view.pipelines[-1], view.layers) if style.has_pipeline else 1
+        max_stages = np.minimum(view.most_gpus // families.stage_gpus, allowed_stages)
+        work = cheapest_total(seconds) * _ROUNDING
+        bound = np.maximum(dual_bound * _ROUNDING, work / max_stages)
+        max_memory = np.where(is_possible, costs.free_memory, -NEVER).max(axis=(0, 1, 2))
+        shortfall = cheapest_total(costs.resident + costs.activations) / max_stages - max_memory
+
+        can_run = is_possible.any(axis=(0, 1, 2))
+        return np.where(can_run, bound, np.inf), shortfall, work
+
+    def _lower_single_cluster_bounds(
+        self, gpu_seconds: FloatArray, is_possible: BoolArray, part_counts: IntArray
+    ) -> None:
+        """Include more families, whose `gpu_seconds` are `[cluster, variant, part, family]`."""
+        view = self.view
+        best_variant = np.where(is_possible[:, :, None], gpu_seconds, np.inf).min(axis=1)
+        best_family = (part_counts * best_variant).sum(axis=1).min(axis=1)
+
+        bounds = self.single_cluster_bounds
+        for cluster, model_gpu_seconds in zip(self.best_case.clusters, best_family, strict=True):
+            bound = view.corrections.least_factor * model_gpu_seconds / view.clusters[cluster].gpus
+            bounds[cluster] = min(bounds[cluster], bound)
 
     def below(self, seconds: float) -> IntArray:
-        """Return the families that may have a plan below a time, the most promising first."""
+        """Return the families that may fit and beat `seconds`, the lowest work bound first."""
         families = np.flatnonzero((self.bounds < seconds) & (self.shortfall <= 0))
         return families[np.argsort(self.bounds[families], kind="stable")]
 
     def configurations(self, families: IntArray) -> Configurations:
         """Return the configurations of some families, with bounds from their work alone."""
         configs = configurations_of(self.view, self.families, families, self.bounds[families])
+
+        # Now that the number of stages is known, the mean work of a stage is a tighter bound, and
+        # the configuration's own factor can replace the smallest one.
         work_per_stage = self.work[configs.family] / configs.stages
         predicted = np.maximum(configs.bound / self.view.corrections.least_factor, work_per_stage)
         return configs._replace(bound=predicted * self._factors(configs))
 
     def _factors(self, configs: Configurations) -> FloatArray:
-        """Return the least factor that the measurements put on the time of each configuration."""
+        """Return the smallest factor that measured runs put on the time of each configuration."""
         corrections = self.view.corrections
         if not corrections.timed:
             return np.full(len(configs.bound), corrections.least_factor)
@@ -175,40 +243,51 @@ class FamilyTable:
 
     def batches(self, configs: Configurations, positions: int = FINE) -> Iterator[Configurations]:
         """Yield the configurations in batches of a suitable size and order for `relaxation`."""
-        size = _ENTRIES_AT_ONCE // (max(len(self.best_case.clusters), 1) * (positions + 2))
-        configs = configs.take(np.argsort(configs.family, kind="stable"))  # and so by style
+        entries_per_config = max(len(self.best_case.clusters), 1) * (positions + 2)
+        size = _ENTRIES_AT_ONCE // entries_per_config
+
+        # Sorting by family also sorts by style, so a batch needs few calls of the cost formulas.
+        configs = configs.take(np.argsort(configs.family, kind="stable"))
         for start in range(0, len(configs.family), size):
             yield configs.take(slice(start, start + size))
 
-    def costs(self, which: IntArray) -> ConfigurationCosts:
-        """Return the costs of some families, of any styles and with repetitions."""
-        distinct, inverse = np.unique(which, return_inverse=True)
-        numbers, all_styles = self.families.style[distinct], styles(self.view)
+    def costs(self, family_rows: IntArray) -> ConfigurationCosts:
+        """Return the best-case costs of some families, of any styles and with repetitions."""
+        distinct_rows, inverse = np.unique(family_rows, return_inverse=True)
+        style_indices = self.families.style[distinct_rows]
+        all_styles = styles(self.view)
+
+        # Families are sorted by style, so the results are in the order of `distinct_rows`.
         costs, boundaries, blocks = [], [], []
-        for number in dict.fromkeys(numbers.tolist()):  # Families are sorted by style.
-            style, rows = all_styles[number], distinct[numbers == number]
+        for style_index in dict.fromkeys(style_indices.tolist()):
+            style = all_styles[style_index]
+            rows = distinct_rows[style_indices == style_index]
             families = self.families.take(rows)
-            if kept := self._kept_costs.get(style):
-                in_style = rows - self.families.style.searchsorted(number)
-                costs.append(BestCaseCosts._make(values.take(in_style, axis=-1) for values in kept))
+
+            cached = self._cached_costs.get(style)
+            if cached is None:
+                style_costs = self.best_case.costs(style, families)
             else:
-                costs.append(self.best_case.costs(style, families))
-            sent = costs[-1].sent.min(axis=(0, 1, 2))
+                offsets = rows - self.families.style.searchsorted(style_index)
+                style_costs = BestCaseCosts._make(array.take(offsets, axis=-1) for array in cached)
+
+            sent = style_costs.sent.min(axis=(0, 1, 2))
+            costs.append(style_costs)
             boundaries.append(self.best_case.boundary_times(families, sent, style.is_interleaved))
             blocks.append(block_gpus(variants(self.view, style, families)[0]))
 
-        def concatenate(*arrays: FloatArray) -> FloatArray:
-            return np.concatenate(arrays, axis=-1).take(inverse, axis=-1)
+        def in_requested_order(*arrays_by_style: FloatArray) -> FloatArray:
+            return np.concatenate(arrays_by_style, axis=-1).take(inverse, axis=-1)
 
         return ConfigurationCosts(
-            BestCaseCosts._make(map(concatenate, *costs)),
-            BoundaryTimes._make(map(concatenate, *boundaries)),
+            BestCaseCosts._make(map(in_requested_order, *costs)),
+            BoundaryTimes._make(map(in_requested_order, *boundaries)),
             np.concatenate(blocks)[inverse],
         )
 
     def release_costs(self) -> None:
-        """Free the kept costs, which reference cycles would hold until a full collection."""
-        self._kept_costs.clear()
+        """Free the cached costs, which reference cycles would hold until a full collection."""
+        self._cached_costs.clear()
 
     def relaxation(self, configs: Configurations, positions: int = FINE) -> Relaxation:
         """Return the input of the period bound for a batch of configurations."""
@@ -225,18 +304,20 @@ class FamilyTable:
     ) -> Configurations:
         """Return the configurations for which the period bound allows a plan below `seconds`.
 
-        With a finite relative `precision`, their bounds are also raised by bisection.
+        If `seconds` is infinite, only memory is tested. With a finite relative `precision`, the
+        bounds of the survivors are also raised by bisection.
         """
-        batches = []
+        surviving_batches = []
         for batch in self.batches(configs.take(configs.bound < seconds), positions):
             tick()
-            relaxation, factors = self.relaxation(batch, positions), self._factors(batch)
+            relaxation = self.relaxation(batch, positions)
             if math.isinf(seconds):
                 survives = fits_memory(relaxation)
             else:
-                survives = is_open(relaxation, seconds / factors, tick)
-            batches.append(batch.take(survives))
-        survivors = Configurations.concatenate(batches)
+                survives = is_open(relaxation, seconds / self._factors(batch), tick)
+            surviving_batches.append(batch.take(survives))
+
+        survivors = Configurations.concatenate(surviving_batches)
         if math.isinf(precision):
             return survivors
         return self.bisect(survivors, seconds, tick, precision, positions)
@@ -249,10 +330,12 @@ class FamilyTable:
         precision: float,
         positions: int = COARSE,
     ) -> Configurations:
-        """Return configurations that are open at `seconds`, with their period bounds."""
+        """Raise the bounds of configurations that are open at `seconds` to their period bounds."""
         batches = []
         for batch in self.batches(configs, positions):
             relaxation = self.relaxation(batch, positions)
+
+            # The relaxation has predicted times, without the factors of measured runs.
             factors = self._factors(batch)
             low = batch.bound / factors
             bounds = _bisect_bounds(relaxation, low, seconds / factors, precision, tick)
@@ -260,34 +343,47 @@ class FamilyTable:
         return Configurations.concatenate(batches)
 
     def open_configurations(self, seconds: float, tick: Tick = lambda: None) -> Configurations:
-        """Return all configurations for which no bound rules out a plan below a time."""
-        if seconds not in self._open:
-            configs = self.prune(self.configurations(self.below(seconds)), seconds, tick)
-            self._open[seconds] = self.prune(configs, seconds, tick, positions=FINE)
-        return self._open[seconds]
+        """Return all configurations for which no bound rules out a plan below `seconds`."""
+        if seconds not in self._open_by_cutoff:
+            configs = self.configurations(self.below(seconds))
+            configs = self.prune(configs, seconds, tick, positions=COARSE)
+            self._open_by_cutoff[seconds] = self.prune(configs, seconds, tick, positions=FINE)
+        return self._open_by_cutoff[seconds]
 
 
 def _bisect_bounds(
     relaxation: Relaxation, low: FloatArray, cutoff: FloatArray, precision: float, tick: Tick
 ) -> FloatArray:
-    """Return period bounds between `low` and `cutoff`, by galloping and geometric multisection."""
-    low, high = low.copy(), np.minimum(cutoff, NEVER)
+    """Return the period bound of each configuration, which lies between `low` and `cutoff`.
+
+    Each round tests geometrically spaced times above `low`. Their range starts small, and grows
+    from round to round until it reaches a time that is open (galloping search).
+    """
+    # The time `low` is a valid bound, and at `high` the configuration is open.
+    low = low.copy()
+    high = np.minimum(cutoff, NEVER)
     growth = _FIRST_GROWTH
-    while len(index := np.flatnonzero(high > low * (1 + precision))):
-        probes = max(_FREE_PROBES // len(index), 1)
-        span = np.minimum(high[index] / low[index], growth**2)
-        shares = np.arange(1, probes + 1)[:, None] / (probes + 1)
-        times = low[index] * span**shares  # [probe, configuration]
-        probed = relaxation.take(np.tile(index, probes))
-        survives = is_open(probed, times.ravel(), tick, precision).reshape(times.shape)
-        high[index] = np.where(survives, times, high[index]).min(axis=0)
-        low[index] = np.where(times < high[index], times, low[index]).max(axis=0)
+
+    while True:
+        unsettled = np.flatnonzero(high > low * (1 + precision))
+        if len(unsettled) == 0:
+            return low
+
+        probes = max(_PROBES_AT_ONCE // len(unsettled), 1)
+        range_ratio = np.minimum(high[unsettled] / low[unsettled], growth**2)
+        exponents = np.arange(1, probes + 1)[:, None] / (probes + 1)
+        times = low[unsettled] * range_ratio**exponents  # [probe, configuration]
+
+        repeated = relaxation.take(np.tile(unsettled, probes))
+        survives = is_open(repeated, times.ravel(), tick, precision).reshape(times.shape)
+
+        high[unsettled] = np.where(survives, times, high[unsettled]).min(axis=0)
+        low[unsettled] = np.where(times < high[unsettled], times, low[unsettled]).max(axis=0)
         growth = min(growth**2, NEVER)
-    return low
 
 
 def table_of(view: View, tick: Tick = lambda: None) -> FamilyTable:
-    """Return the table of a view, built on first use."""
+    """Return the table of a view, which is built on first use and then cached in the view."""
     if view.table is None:
         view.table = FamilyTable(view, tick)
     table: FamilyTable = view.table

@@ -1,200 +1,280 @@
 """Lower bounds on the iteration time from total work, pipeline bubble and memory.
 
-They are valid for every placement. Let T be the iteration time, m the micro-batches, v the chunks
-per stage and a_j the time of stage j per micro-batch.
+They are for per-layer costs, and are valid for every placement. Let T be the iteration time, m the
+number of micro-batches, v the chunks per stage, and a_j the time of stage j per micro-batch.
 
-Bubble: stage j waits for the first chunks of all earlier stages, forwards and backwards, so T >=
-(a_0 + ... + a_(j-1)) / v + m a_j. Any k stages therefore work at most v T (1 - (1 - 1/(m v))^k) per
-micro-batch, and the fastest GPUs are best placed first.
+- Bubble: stage j waits for the first chunks of all earlier stages, forward and backward, so
+  T >= (a_0 + ... + a_(j-1)) / v + m a_j. Any k stages therefore work for at most
+  v T (1 - (1 - 1/(m v))^k) per micro-batch, and the fastest GPUs are best placed first.
+- Work: no GPU is busy for longer than T. Give the GPUs of each cluster any weight (a dual
+  variable). Then T is at least the smallest weighted GPU time of m passes through all layers,
+  divided by the total weight of a pipeline's GPUs.
+- Memory: a configuration has no plan if its stages cannot hold as many of the smallest layers as
+  the model has layers.
 
-Work: no GPU is busy for longer than T. For any weights on the GPUs of each cluster (dual
-variables), T is at least the least weighted GPU time of m passes through all layers, divided by the
-total weight of a pipeline's GPUs.
-
-A runner is a pair of a cluster and a TP degree on which a stage can run.
+A *configuration* fixes the parallelism degrees and the number of stages; a *family* leaves that
+number open. A *runner* is a pair of a cluster and a TP degree on which a stage can run.
 """
 
 import functools
 import math
 from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.heterogeneous_training.view import Configuration, View
 
-
-def runners(view: View, config: Configuration) -> list[tuple[int, int]]:
-    """Return each cluster and tensor degree on which a replica of a stage can run."""
-    least = 1 if view.may_mix else config.data
-    return [
-        (cluster, tensor)
-        for cluster in view.alive
-        for tensor in config.tensors
-        if tensor * least <= view.clusters[cluster].gpus
-        and not view.cannot_run(cluster, tensor, config.micro_batch)
-    ]
+Runners = tuple[tuple[int, int], ...]
+"""Pairs of a cluster and a TP degree."""
 
 
-def layer_seconds(view: View, config: Configuration, pairs: list[tuple[int, int]]) -> FloatArray:
-    """Return the least forward and backward time as `[runner, layer]`."""
-    costs = (view.layer_costs(*pair, config.micro_batch, config.recomputes[0]) for pair in pairs)
-    return np.array([each.forward + each.backward for each in costs])
+def runners_of(view: View, config: Configuration) -> Runners:
+    """Return each cluster and TP degree on which a replica of a stage can run."""
+    min_replicas = 1 if view.may_mix else config.data
+
+    runners = []
+    for cluster in view.alive:
+        for tensor in config.tensors:
+            has_gpus = tensor * min_replicas <= view.clusters[cluster].gpus
+            if has_gpus and not view.cannot_run(cluster, tensor, config.micro_batch):
+                runners.append((cluster, tensor))
+    return tuple(runners)
 
 
-Pairs = tuple[tuple[int, int], ...]
+def layer_seconds(view: View, config: Configuration, runners: Runners) -> FloatArray:
+    """Return the time of both passes under the lightest recomputation, as `[runner, layer]`."""
+    times = []
+    for cluster, tensor in runners:
+        costs = view.layer_costs(cluster, tensor, config.micro_batch, config.recomputes[0])
+        times.append(costs.forward + costs.backward)
+    return np.array(times)
+
+
+class _Speeds(NamedTuple):
+    """How fast the runners of a family process one micro-batch."""
+
+    model_time: float
+    """The time of all layers, each on its fastest runner."""
+    relative_speeds: list[float]
+    """The speed of each runner relative to the fastest, on the layer that suits it best."""
+    gpu_weights: FloatArray
+    """The weight of a GPU in each cluster: 1 / (its GPU seconds for the whole model)."""
+    weighted_time: float
+    """The weighted GPU time of all layers, each on its cheapest runner."""
 
 
 class _WorkBounds:
-    """The bounds of one instance, with caches for what does not depend on the DP degree."""
+    """The bounds of one instance, with caches for the values that do not depend on the DP degree.
+
+    The caches are keyed by the family with its DP degree set to 0.
+    """
 
     def __init__(self, view: View) -> None:
         self.view = view
-        self._speeds = functools.cache(self._speeds_of)
-        self._memory = functools.cache(self._memory_of)
+        self._cached_speeds = functools.cache(self._speeds)
+        self._cached_layer_memory = functools.cache(self._layer_memory)
 
-    def _speeds_of(
-        self, pairs: Pairs, family: Configuration
-    ) -> tuple[float, list[float], FloatArray, float]:
-        """Return the model's least time, each runner's speed, GPU weights and least weighted time.
-
-        The speed of a runner is relative to the fastest one, on the layer that suits it best.
-        """
-        seconds = layer_seconds(self.view, family, list(pairs))
-        least = seconds.min(axis=0)
-        speeds = np.maximum((least / np.maximum(seconds, 1e-300)).max(axis=1), 1e-300)
-        clusters, tensors = np.array(pairs).T
-        weights = np.zeros(len(self.view.clusters))
-        np.maximum.at(weights, clusters, 1 / (tensors * seconds.sum(axis=1)))
-        cheapest = ((weights[clusters] * tensors)[:, None] * seconds).min(axis=0).sum()
-        return float(least.sum()), speeds.tolist(), weights, float(cheapest)
-
-    def work(self, family: Configuration, pairs: Pairs) -> FloatArray:
-        """Return the bound for 1, 2, ... stages on these runners, as far as the GPUs go."""
-        view, data = self.view, family.data
-        if not pairs:
+    def time_bounds(self, family: Configuration, runners: Runners) -> FloatArray:
+        """Return the bound in seconds for 1, 2, ... stages, as far as GPUs and layers suffice."""
+        if not runners:
             return np.zeros(0)
-        least, speeds, weights, cheapest = self._speeds(pairs, family._replace(data=0))
-        best, replicas, throughput, usable = np.zeros((4, len(view.clusters)))
-        for (cluster, tensor), speed in zip(pairs, speeds, strict=True):
-            gpus = view.clusters[cluster].gpus
-            count = gpus // tensor if view.may_mix else gpus // tensor // data * data
-            best[cluster] = max(best[cluster], speed)
-            replicas[cluster] = max(replicas[cluster], count)
-            throughput[cluster] = max(throughput[cluster], speed * gpus / (tensor * data))
-            usable[cluster] = gpus / data if view.may_mix else gpus // data
-        order = np.argsort(-best)
-        stage = np.arange(min(int(replicas.sum()) // data, view.layers, view.pipelines[-1]))
-        slowest = best[order[np.searchsorted(replicas[order].cumsum(), (stage + 1) * data)]]
-        batches = view.batches(data, family.micro_batch)
-        shares = (1 - 1 / (batches * family.interleave)) ** stage
-        by_bubble = least / np.minimum((slowest * shares).cumsum(), throughput.sum())
-        return np.asarray(batches * np.maximum(by_bubble, cheapest / (weights @ usable)))
 
-    def _memory_of(self, pairs: Pairs, family: Configuration) -> FloatArray:
-        """Return a layer's least parameters and activations, and free bytes: `[3, option, 1]`."""
-        view, rows = self.view, []
-        for pair in pairs:
-            for recompute in family.recomputes:
-                costs = view.layer_costs(*pair, family.micro_batch, recompute)
-                parameters = costs.parameters.min() - (costs.tied if view.layers <= 2 else 0)
-                rows.append(
-                    (parameters, costs.kept.min(), view.memory_limit(*pair) - costs.workspace)
-                )
-        return np.array(rows).T[..., None]
-
-    def most_layers(self, family: Configuration, pairs: Pairs, stages: int) -> FloatArray:
-        """Return how many of the smallest layers the last 1, 2, ... stages can hold."""
         view = self.view
-        parameters, kept, free = self._memory(pairs, family._replace(data=0))
-        depth = np.minimum(np.arange(1, stages + 1), view.batches(family.data, family.micro_batch))
-        layer_bytes = parameters * view.state_bytes(family.data, family.sharded) + depth * kept
-        most = np.floor(free / np.maximum(layer_bytes, 1e-30) + 1e-9).max(axis=0, initial=0)
-        return np.where(most > 0, most.cumsum(), 0)
+        data = family.data
+        batches = view.batches(data, family.micro_batch)
+        speeds = self._cached_speeds(runners, family._replace(data=0))
+
+        # For each cluster, the best of its runners. `total_speed` is the sum over the stages that
+        # it can host, and `pipeline_gpus` is the GPUs that it gives each of the `data` pipelines.
+        top_speed, replicas, total_speed, pipeline_gpus = np.zeros((4, len(view.clusters)))
+        for (cluster, tensor), speed in zip(runners, speeds.relative_speeds, strict=True):
+            gpus = view.clusters[cluster].gpus
+            if view.may_mix:
+                replica_count = gpus // tensor
+                pipeline_gpus[cluster] = gpus / data
+            else:  # Only whole stages count.
+                replica_count = gpus // tensor // data * data
+                pipeline_gpus[cluster] = gpus // data
+
+            top_speed[cluster] = max(top_speed[cluster], speed)
+            replicas[cluster] = max(replicas[cluster], replica_count)
+            total_speed[cluster] = max(total_speed[cluster], speed * gpus / (tensor * data))
+
+        # Fill the stages from the fastest cluster on. Each runs at the speed of its last replica.
+        stage = np.arange(min(int(replicas.sum()) // data, view.layers, view.pipelines[-1]))
+        by_speed = np.argsort(-top_speed)
+        last_cluster = by_speed[np.searchsorted(replicas[by_speed].cumsum(), (stage + 1) * data)]
+        stage_speed = top_speed[last_cluster]
+
+        # The bubble leaves each later stage a smaller share of the iteration.
+        busy_share = (1 - 1 / (batches * family.interleave)) ** stage
+        pipeline_speed = np.minimum((stage_speed * busy_share).cumsum(), total_speed.sum())
+        by_bubble = speeds.model_time / pipeline_speed
+
+        by_work = speeds.weighted_time / (speeds.gpu_weights @ pipeline_gpus)
+        return np.asarray(batches * np.maximum(by_bubble, by_work))
+
+    def max_layers(self, family: Configuration, runners: Runners, stages: int) -> FloatArray:
+        """Return how many of the smallest layers 1, 2, ..., `stages` stages can hold in memory."""
+        view = self.view
+        without_data = family._replace(data=0)
+        parameters, activations, free_memory = self._cached_layer_memory(runners, without_data)
+
+        # The k-th stage from the end holds k micro-batches in flight.
+        batches = view.batches(family.data, family.micro_batch)
+        in_flight = np.minimum(np.arange(1, stages + 1), batches)
+        state = parameters * view.state_bytes(family.data, family.sharded)
+        layer_bytes = state + in_flight * activations
+
+        by_option = np.floor(free_memory / np.maximum(layer_bytes, 1e-30) + 1e-9)
+        stage_layers = by_option.max(axis=0, initial=0)
+        return np.where(stage_layers > 0, stage_layers.cumsum(), 0)  # Every stage needs a layer.
+
+    def _speeds(self, runners: Runners, family: Configuration) -> _Speeds:
+        seconds = layer_seconds(self.view, family, runners)
+        fastest = seconds.min(axis=0)
+        relative_speeds = np.maximum((fastest / np.maximum(seconds, 1e-300)).max(axis=1), 1e-300)
+
+        # A cluster takes the weight of its most efficient TP degree.
+        clusters, tensors = np.array(runners).T
+        gpu_weights = np.zeros(len(self.view.clusters))
+        np.maximum.at(gpu_weights, clusters, 1 / (tensors * seconds.sum(axis=1)))
+        weighted_seconds = (gpu_weights[clusters] * tensors)[:, None] * seconds
+
+        return _Speeds(
+            model_time=float(fastest.sum()),
+            relative_speeds=relative_speeds.tolist(),
+            gpu_weights=gpu_weights,
+            weighted_time=float(weighted_seconds.min(axis=0).sum()),
+        )
+
+    def _layer_memory(self, runners: Runners, family: Configuration) -> FloatArray:
+        """Return the smallest layer's parameters, its activation bytes, and the free memory.
+
+        Each of the three is `[option, 1]`, where an option is a runner with a recomputation.
+        """
+        view = self.view
+
+        options = []
+        for cluster, tensor in runners:
+            for recompute in family.recomputes:
+                costs = view.layer_costs(cluster, tensor, family.micro_batch, recompute)
+
+                # A tied embedding counts to both end layers, but one stage would hold it once.
+                parameters = costs.parameters.min()
+                if view.layers <= 2:
+                    parameters -= costs.tied
+
+                free_memory = view.memory_limit(cluster, tensor) - costs.workspace
+                options.append((parameters, costs.kept.min(), free_memory))
+        return np.array(options).T[..., None]
 
 
 def work_bounds(view: View, family: Configuration) -> FloatArray:
-    """Return the bound for 1, 2, ... stages, as far as the GPUs go."""
-    return _WorkBounds(view).work(family, tuple(runners(view, family)))
+    """Return the bound in seconds for 1, 2, ... stages, as far as GPUs and layers suffice."""
+    return _WorkBounds(view).time_bounds(family, runners_of(view, family))
 
 
 def group_of(view: View, family: Configuration) -> Configuration:
-    """Return what the families share that are bounded together: all but the data degree.
+    """Return the key of a *group*: families that are bounded together, and differ only in DP.
 
-    With equally many micro-batches, more replicas save neither work nor unsharded memory.
+    With equally many micro-batches, more replicas save neither work nor unsharded memory. So the
+    smallest DP degree bounds all of them. With a sharded optimizer, each family is its own group.
     """
+    if family.sharded:
+        return family._replace(stages=0)
+
+    # The key has the number of micro-batches, negated to tell it from a DP degree.
     batches = view.batches(family.data, family.micro_batch)
-    # The number of micro-batches is negated to tell it from a DP degree.
-    return family._replace(data=family.data if family.sharded else -batches, stages=0)
+    return family._replace(data=-batches, stages=0)
 
 
 def family_groups(view: View) -> Iterator[tuple[Configuration, list[int]]]:
-    """Yield for each group its family with the least DP degree, and all its DP degrees."""
+    """Yield for each group its family with the smallest DP degree, and all its DP degrees."""
     groups: dict[Configuration, list[Configuration]] = {}
     for family in view.families():
-        if not view.indivisible(family.data, family.micro_batch, 1, 1):
+        if not view.indivisible(family.data, family.micro_batch, interleave=1, stages=1):
             groups.setdefault(group_of(view, family), []).append(family)
     return ((group[0], [family.data for family in group]) for group in groups.values())
 
 
 def least_work_bound(view: View) -> float:
-    """Return a bound on all configurations; infinite where none has a plan."""
-    entries = _with_bounds(view, (family for family, _ in family_groups(view)), lambda: None)
-    return min((bound for bound, _ in entries), default=math.inf)
+    """Return a bound in seconds on all configurations; infinite where none has a plan."""
+    families = (family for family, _ in family_groups(view))
+    bounded = _with_bounds(view, families, tick=lambda: None)
+    return min((bound for bound, _ in bounded), default=math.inf)
 
 
 def bounded_configurations(
     view: View, tick: Callable[[], None] = lambda: None
 ) -> list[tuple[float, Configuration]]:
-    """Return every configuration that may have a plan with its bound, the lowest first."""
+    """Return every configuration that may have a plan with its bound, the lowest bound first."""
     return sorted(_with_bounds(view, view.families(), tick))
 
 
 def _with_bounds(
-    view: View, candidates: Iterable[Configuration], tick: Callable[[], None]
+    view: View, families: Iterable[Configuration], tick: Callable[[], None]
 ) -> list[tuple[float, Configuration]]:
-    entries, calculator = [], _WorkBounds(view)
-    for family in candidates:
+    """Return the configurations of some families that may have a plan, each with its bound."""
+    calculator = _WorkBounds(view)
+    bounded = []
+
+    for family in families:
         tick()
-        degrees = family.data, family.micro_batch, family.interleave
-        if view.indivisible(family.data, family.micro_batch, 1, 1) or not (
-            pairs := tuple(runners(view, family))
-        ):
+        if view.indivisible(family.data, family.micro_batch, interleave=1, stages=1):
             continue
-        bounds = calculator.work(family, pairs).tolist()
-        fits = (calculator.most_layers(family, pairs, len(bounds)) >= view.layers).tolist()
-        entries += [
-            (bounds[stages - 1], family._replace(stages=stages))
-            for stages in view.pipelines
-            if stages <= len(bounds) and fits[stages - 1] and not view.indivisible(*degrees, stages)
-        ]
-    return entries
+        runners = runners_of(view, family)
+        if not runners:
+            continue
+
+        # Both lists have an entry for 1, 2, ... stages.
+        bounds = calculator.time_bounds(family, runners).tolist()
+        may_fit = (calculator.max_layers(family, runners, len(bounds)) >= view.layers).tolist()
+
+        for stages in view.pipelines:
+            if stages > len(bounds) or not may_fit[stages - 1]:
+                continue
+            if not view.indivisible(family.data, family.micro_batch, family.interleave, stages):
+                bounded.append((bounds[stages - 1], family._replace(stages=stages)))
+    return bounded
 
 
 def memory_shortfalls(view: View, family: Configuration, stages: int) -> FloatArray:
-    """Return the bytes that the fullest of 1, 2, ... stages lacks at least, however layers are cut.
+    """Return for 1, 2, ..., `stages` stages a lower bound on the bytes that the fullest GPU lacks.
 
-    A min-max partition by dynamic programming, in which every stage may take the GPUs with the
-    most memory. A negative value proves nothing.
+    This is a min-max partition of the layers by dynamic programming, in which every stage may take
+    the runner and the recomputation that suit it best. A negative value proves nothing.
     """
     batches = view.batches(family.data, family.micro_batch)
-    state = view.state_bytes(family.data, family.sharded)
+    state_bytes = view.state_bytes(family.data, family.sharded)
     start, end = np.ogrid[: view.layers + 1, : view.layers + 1]
-    tables = []
-    for pair in runners(view, family):
+
+    # For each option and each range of layers `[start, end]`: the bytes over the limit without
+    # activations, and the activations of one micro-batch.
+    options = []
+    for cluster, tensor in runners_of(view, family):
         for recompute in family.recomputes:
-            costs = view.layer_costs(*pair, family.micro_batch, recompute)
-            fixed, kept = (
-                np.cumsum([0, *x]) for x in (costs.parameters * state + costs.logits, costs.kept)
-            )
-            excess = fixed[end] - fixed[start] + costs.workspace - view.memory_limit(*pair)
-            excess[0, -1] -= costs.tied * state
-            tables.append((np.where(end > start, excess, np.inf), kept[end] - kept[start]))
-    suffix_excess, shortfalls = np.where(end[0] == view.layers, -np.inf, np.inf), []
-    for depth in range(1, stages + 1):
-        stage_excess = np.min(
-            [excess + min(depth, batches) * kept for excess, kept in tables], axis=0
-        )
-        suffix_excess = np.maximum(stage_excess, suffix_excess).min(axis=1)
+            costs = view.layer_costs(cluster, tensor, family.micro_batch, recompute)
+            resident_sums = np.cumsum([0, *(costs.parameters * state_bytes + costs.logits)])
+            activation_sums = np.cumsum([0, *costs.kept])
+
+            resident = resident_sums[end] - resident_sums[start] + costs.workspace
+            excess = resident - view.memory_limit(cluster, tensor)
+            excess[0, -1] -= costs.tied * state_bytes  # One stage holds a tied embedding once.
+            excess = np.where(end > start, excess, np.inf)
+            options.append((excess, activation_sums[end] - activation_sums[start]))
+
+    # `suffix_excess[layer]` is the smallest possible excess of the fullest stage, if the last
+    # `stage_count` stages hold the layers from this one on. Zero stages must hold no layers.
+    suffix_excess = np.full(view.layers + 1, np.inf)
+    suffix_excess[-1] = -np.inf
+
+    shortfalls = []
+    for stage_count in range(1, stages + 1):
+        in_flight = min(stage_count, batches)
+        by_option = [excess + in_flight * activations for excess, activations in options]
+        suffix_excess = np.maximum(np.min(by_option, axis=0), suffix_excess).min(axis=1)
         shortfalls.append(suffix_excess[0])
     return np.array(shortfalls)

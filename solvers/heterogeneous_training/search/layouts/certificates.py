@@ -100,7 +100,7 @@ class _Exhaustion:
             backoff = parameters.FIRST_BACKOFF
             while bound < (value := min(value, self._cutoff())) and degrees not in self.exhausted:
                 attempt_steps = steps * parameters.CONFIGURATION_EFFORT_SHARE
-                effort.most = min(steps, effort.steps + attempt_steps)
+                effort.max_steps = min(steps, effort.steps + attempt_steps)
                 try:
                     faster = fastest_plan(search.factory, degrees, value, effort)
                 except SpentError:

@@ -45,7 +45,7 @@ def _search_each_cluster(overall: LayoutSearch) -> None:
         if known := instance.view.best_alone.get(frozenset({kept})):
             overall.submit(*known)
         # Only a plan that beats those of the other clusters matters.
-        if known or overall.table.alone[kept] >= overall.objective:
+        if known or overall.table.single_cluster_bounds[kept] >= overall.objective:
             continue
 
         alone = LayoutSearch(on_clusters(instance, {kept}), overall.run.part(), overall.objective)

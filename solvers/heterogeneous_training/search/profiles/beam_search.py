@@ -35,11 +35,11 @@ def beam_search(
     for stage in reversed(range(graph.config.stages)):
         tick()
         parent, head = graph.extensions(trail)
-        candidates, boundaries = graph.stages[stage], graph.crossings[stage]
+        candidates, boundaries = graph.stages[stage], graph.boundaries[stage]
         rows, arcs = head
         work, busy, delay = candidates.work[rows], boundaries.busy[arcs], boundaries.delay[arcs]
         trip, period, tail, run_time, run_length, next_work, next_extra = labels[:, parent]
-        transfer, extra = busy + delay, candidates.extra[rows]
+        transfer, extra = busy + delay, candidates.extra_warmup[rows]
         if tables.view.sailor_fits:
             work, transfer = work + busy, delay / 2
             period = np.maximum(period, next_work + delay)
@@ -69,14 +69,18 @@ def beam_search(
         )
         if stage:
             state = (
-                label(candidates.state[rows], candidates.start[rows]) * (tables.extra + 1) + extra
+                label(candidates.state[rows], candidates.start[rows])
+                * (tables.max_extra_warmup + 1)
+                + extra
             )
             order = np.lexsort((estimate, state))
             rank = np.arange(len(order)) - state[order].searchsorted(state[order])
             order, rank = order[rank < _PER_STATE], rank[rank < _PER_STATE]
             keep = order[np.lexsort((estimate[order], rank))[:_WIDTH]]
         else:
-            keep = np.argsort(estimate, kind="stable")[: _PLANS // (16 if tables.extra else 1)]
+            keep = np.argsort(estimate, kind="stable")[
+                : _PLANS // (16 if tables.max_extra_warmup else 1)
+            ]
         labels = np.array([trip, period, tail, run_time, run_length, work, extra])[:, keep]
         trail = np.concatenate([head[:, None, keep], trail[:, :, parent[keep]]], axis=1)
     return trail, estimate[keep]

@@ -31,7 +31,7 @@ class _IlpSearch(ProfileSearch):
     def search_graph(self, graph: StageGraph) -> None:
         """Solve one program for each extra warm-up that all stages but the last can have."""
         earlier_stages = graph.config.stages - 1
-        for extra in range(graph.tables.extra + 1 if earlier_stages else 1):
+        for extra in range(graph.tables.max_extra_warmup + 1 if earlier_stages else 1):
             program = stage_assignment_ilp(graph, [extra] * earlier_stages + [0], QUICK)
             program.schedule.limit(self.objective)
             if not all(program.picks):

@@ -198,7 +198,7 @@ def solve_pooled_relaxation(search: ProfileSearch) -> None:
         _beam_round(search, opened, _FIRST_WIDTH, _FIRST_CUTOFF * least)
         open_families(stride=1)
         allowance = CHECK_STEPS / 2 if search.available_seconds is None else MAX_STEPS / 2
-        effort.most = min(effort.most, effort.steps + allowance)
+        effort.max_steps = min(effort.max_steps, effort.steps + allowance)
         for width in _WIDTHS:
             search.bound = least_bound()
             _beam_round(search, opened, width)

@@ -135,7 +135,7 @@ TWO_TYPES = Job("llama-3-8b", {"H100": 8, "A100-80G": 16}, 32, chunks=2, mixed_s
 
 def test_kept_costs_equal_recomputed_ones(monkeypatch):
     kept = table.table_of(TWO_TYPES.instance().view)
-    monkeypatch.setattr(table, "_KEPT_BYTES", 0)
+    monkeypatch.setattr(table, "_MAX_CACHED_BYTES", 0)
     recomputed = table.table_of(TWO_TYPES.instance().view)
     families = np.arange(len(kept.bounds))[::-3]
     np.testing.assert_equal(kept.costs(families), recomputed.costs(families))
@@ -146,7 +146,9 @@ def test_kept_costs_equal_recomputed_ones(monkeypatch):
 def test_the_work_bound_of_one_cluster_is_that_of_an_instance_without_the_others(cluster):
     instance = TWO_TYPES.instance()
     alone = table.table_of(on_clusters(instance, {cluster}).view)
-    assert table.table_of(instance.view).alone[cluster] == pytest.approx(alone.bounds.min())
+    assert table.table_of(instance.view).single_cluster_bounds[cluster] == pytest.approx(
+        alone.bounds.min()
+    )
 
 
 @pytest.mark.exhaustive

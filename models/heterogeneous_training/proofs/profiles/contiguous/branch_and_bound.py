@@ -1,8 +1,14 @@
-"""Depth-first branch and bound over the paths of a stage graph.
+"""Depth-first branch and bound over the contiguous plans of a pipeline with per-layer costs.
 
-A node of the tree is a pipeline suffix, and branching prepends one candidate stage. Suffixes are
-bounded in batches, together with the best prefix that the graph allows. The complete plans that
-remain below the cutoff are simulated exactly.
+The *stage graph* of a configuration has candidates for each stage, which are GPUs with a range of
+layers. Every contiguous plan that may beat a cutoff time is a path in it. `exhaust` searches these
+paths. A node of its tree is a pipeline suffix, and branching prepends one candidate stage. Suffixes
+are bounded in batches, each together with the best prefix that the graph allows. The complete plans
+that remain below the cutoff are simulated exactly.
+
+A batch of suffixes is a *trail*: indices as `[CANDIDATE or BOUNDARY, stage, suffix]`, which give
+each stage's candidate and the boundary after it. Effort is counted in *steps*. A step is one pass
+of one plan in the simulation, and takes a few nanoseconds.
 """
 
 import math
@@ -11,10 +17,12 @@ from typing import NamedTuple
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
+    CANDIDATE,
     StageGraph,
     StageGraphBuilder,
 )
@@ -30,90 +38,137 @@ from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
 )
 from planner.models.heterogeneous_training.view import Configuration, View
 
+# Tuning values.
 MAX_STEPS = 2e10
-"""Of one configuration. A step is one pass of one plan in the recurrence, a few nanoseconds."""
-_POOLED_BEAM_WIDTH = 200
+"""The default limit on the steps for one configuration."""
 _STEPS_PER_EFFORT = 200
-"""Such steps in one step of an `Effort`."""
-_BATCH, _MAX_STORED_STAGES = 2_048, 20_000_000
+"""The number of steps in one step of an `Effort`, which is about a microsecond."""
+_BATCH_SIZE = 2_048
+"""The number of suffixes that are bounded or simulated at once."""
+_MAX_STORED_STAGES = 20_000_000
+"""Limits the memory of the complete plans that wait for their simulation."""
+_POOLED_BEAM_WIDTH = 200
+"""The beam width with which the pooled relaxation tries to rule out configurations first."""
 
 
 class BestPlan(NamedTuple):
-    """The best plan below the cutoff, if there is one, and the steps that it took to know."""
+    """The result of `exhaust`; without a plan below the cutoff, `time` is infinite."""
 
     time: float
     plan: PipelinePlan | None
     steps: float
 
 
-def exhaust(
-    graph: StageGraph, max_steps: float = MAX_STEPS, tick: Callable[[], None] = lambda: None
-) -> BestPlan:
-    """Return the best plan below the graph's cutoff; raise `SpentError` beyond `max_steps`."""
-    stages, paths = graph.config.stages, graph.paths
-    stack = [(np.zeros((2, 0, 1), np.int64), np.zeros((2, 1)))] if graph.has_plans else []
-    leaves, plans, steps = [], 0, 0.0
-    while stack:
-        trail, suffix_spans = stack.pop()
-        parents, heads = graph.extensions(trail)
-        steps += 50 * len(parents) * (trail.shape[1] + 2)
-        for first in range(0, len(parents), _BATCH):
-            tick()
-            parent = parents[first : first + _BATCH]
-            head = heads[:, first : first + _BATCH]
-            children = np.concatenate([head[:, None], trail[:, :, parent]], axis=1)
-            prefix = graph.prefix[-children.shape[1]][:, head[0]]
-            bound, spans = paths.bound(prefix, graph.suffixes(children), suffix_spans[:, parent])
-            keep = bound < graph.cutoff
-            if children.shape[1] < stages:
-                stack.append((children[:, :, keep], spans[:, keep]))
-            else:
-                leaves.append(children[:, :, keep])
-                plans += int(keep.sum())
-            if steps + paths.steps(plans, 0) > max_steps or plans * stages > _MAX_STORED_STAGES:
-                raise SpentError
-    if not plans:
-        return BestPlan(math.inf, None, steps)
-    trail = np.concatenate(leaves, axis=2)
-    extra = np.array(
-        [candidates.extra[rows] for candidates, rows in zip(graph.stages, trail[0], strict=True)]
-    )
-    order = np.lexsort(extra)  # Plans with equal warm-ups are simulated together.
-    steps += paths.steps(plans, int(np.diff(extra[:, order]).any(axis=0).sum()))
-    if steps > max_steps:
-        raise SpentError
-    batches = np.array_split(order, -(-plans // _BATCH))
-    times = np.concatenate(
-        [paths.times(graph.suffixes(trail[:, :, rows]), tick) for rows in batches]
-    )
-    if times.min() >= graph.cutoff:
-        return BestPlan(math.inf, None, steps)
-    return BestPlan(float(times.min()), graph.plan(trail, order[times.argmin()]), steps)
+def has_faster_contiguous(view: View, value: float, effort: Effort) -> bool:
+    """Return whether a contiguous plan takes less than `value` seconds; may raise `SpentError`."""
+    builder = StageGraphBuilder(view, effort.tick)
+
+    for config in _open_configurations(view, value, effort):
+        graph = builder.below(config, value)
+        effort.spend(graph.steps // _STEPS_PER_EFFORT)
+
+        remaining_steps = (effort.max_steps - effort.steps) * _STEPS_PER_EFFORT
+        best = exhaust(graph, remaining_steps, effort.tick)
+        if best.plan is not None:
+            return True
+        effort.spend(int(best.steps / _STEPS_PER_EFFORT))
+    return False
 
 
 def _open_configurations(view: View, value: float, effort: Effort) -> list[Configuration]:
     """Return the configurations whose work bound and pooled bound are both below `value`."""
     bounded = bounded_configurations(view, effort.tick)
     configs = [config for bound, config in bounded if bound < value]
-    if not view.profiles or not (pools := Pools(view)).is_tractable:
+
+    if not view.profiles:
         return configs
-    groups, make_bounds = {group_of(view, config) for config in configs}, bounds_factory(pools)
-    for family, datas in family_groups(view):
-        if (group := group_of(view, family)) in groups:
-            result = search_labels(make_bounds(family, datas, effort), value, _POOLED_BEAM_WIDTH)
-            if result.bound >= value:
-                groups.remove(group)
-    return [config for config in configs if group_of(view, config) in groups]
+    pools = Pools(view)
+    if not pools.is_tractable:
+        return configs
+
+    # The pooled relaxation bounds a whole group of configurations at once.
+    open_groups = {group_of(view, config) for config in configs}
+    make_bounds = bounds_factory(pools)
+    for family, data_degrees in family_groups(view):
+        group = group_of(view, family)
+        if group in open_groups:
+            bounds = make_bounds(family, data_degrees, effort)
+            if search_labels(bounds, value, _POOLED_BEAM_WIDTH).bound >= value:
+                open_groups.remove(group)
+
+    return [config for config in configs if group_of(view, config) in open_groups]
 
 
-def has_faster_contiguous(view: View, value: float, effort: Effort) -> bool:
-    """Return whether a contiguous plan takes less than `value`; raises `SpentError`."""
-    graphs = StageGraphBuilder(view, effort.tick)
-    for config in _open_configurations(view, value, effort):
-        graph = graphs.below(config, value)
-        effort.spend(graph.steps // _STEPS_PER_EFFORT)
-        best = exhaust(graph, (effort.most - effort.steps) * _STEPS_PER_EFFORT, effort.tick)
-        if best.plan is not None:
-            return True
-        effort.spend(int(best.steps / _STEPS_PER_EFFORT))
-    return False
+def exhaust(
+    graph: StageGraph, max_steps: float = MAX_STEPS, tick: Callable[[], None] = lambda: None
+) -> BestPlan:
+    """Return the best plan below the graph's cutoff; raise `SpentError` beyond `max_steps`."""
+    leaves, steps = _branch(graph, max_steps, tick)
+    plan_count = sum(leaf.shape[2] for leaf in leaves)
+    if plan_count == 0:
+        return BestPlan(math.inf, None, steps)
+    trail = np.concatenate(leaves, axis=2)
+
+    # Plans with equal warm-ups have the same schedule, so they are sorted to be simulated together.
+    stage_rows = zip(graph.stages, trail[CANDIDATE], strict=True)
+    warmups = np.array([candidates.extra_warmup[rows] for candidates, rows in stage_rows])
+    order = np.lexsort(warmups)
+    schedule_changes = int(np.diff(warmups[:, order]).any(axis=0).sum())
+
+    steps += graph.paths.steps(plan_count, schedule_changes)
+    if steps > max_steps:
+        raise SpentError
+
+    batch_times = []
+    for batch in np.array_split(order, math.ceil(plan_count / _BATCH_SIZE)):
+        batch_times.append(graph.paths.times(graph.suffixes(trail[:, :, batch]), tick))
+    times = np.concatenate(batch_times)
+
+    if times.min() >= graph.cutoff:
+        return BestPlan(math.inf, None, steps)
+    return BestPlan(float(times.min()), graph.plan(trail, order[times.argmin()]), steps)
+
+
+def _branch(
+    graph: StageGraph, max_steps: float, tick: Callable[[], None]
+) -> tuple[list[IntArray], float]:
+    """Return trails of all complete plans whose bound is below the cutoff, and the steps used."""
+    stages = graph.config.stages
+    leaves: list[IntArray] = []
+    plan_count = 0
+    steps = 0.0
+    if not graph.has_plans:
+        return leaves, steps
+
+    # Each entry is a trail, with the path lengths that `paths.bound` has computed for its suffixes.
+    # The search starts from the one empty suffix.
+    stack = [(np.zeros((2, 0, 1), np.int64), np.zeros((2, 1)))]
+    while stack:
+        trail, spans = stack.pop()
+        stage = stages - trail.shape[1] - 1  # The stage to prepend.
+        all_parents, all_heads = graph.extensions(trail)
+        steps += 50 * len(all_parents) * (trail.shape[1] + 2)
+
+        for first in range(0, len(all_parents), _BATCH_SIZE):
+            tick()
+            parents = all_parents[first : first + _BATCH_SIZE]
+            heads = all_heads[:, first : first + _BATCH_SIZE]
+            children = np.concatenate([heads[:, None], trail[:, :, parents]], axis=1)
+
+            prefix = graph.prefix[stage][:, heads[CANDIDATE]]
+            suffixes = graph.suffixes(children)
+            bound, child_spans = graph.paths.bound(prefix, suffixes, spans[:, parents])
+            survives = bound < graph.cutoff
+
+            if stage > 0:
+                stack.append((children[:, :, survives], child_spans[:, survives]))
+            else:
+                leaves.append(children[:, :, survives])
+                plan_count += int(survives.sum())
+
+            # Give up as soon as the plans found so far are too many to simulate or to store.
+            simulation_steps = graph.paths.steps(plan_count, 0)
+            if steps + simulation_steps > max_steps or plan_count * stages > _MAX_STORED_STAGES:
+                raise SpentError
+
+    return leaves, steps

@@ -1,156 +1,260 @@
 """Upper bounds on the layers that pipeline stages can hold within memory and a cutoff time.
 
-A runner is a cluster with a TP degree, and a slot is the GPUs of one stage on it. A stage that
-spans clusters holds no more than on its weakest runner, and takes a fraction of a slot from each.
+The search for contiguous plans uses them to discard a partial pipeline whose remaining stages
+cannot hold the remaining layers. `LeastLayerCosts` tabulates the lowest possible costs of n layers,
+and `LayerCapacity` derives from them each stage's *capacity*: the most layers that it can hold.
 
-Assigning stages to slots is a transportation problem, which is bounded by weak duality: for any
-dual values of the slots, the stages hold at most the value of all slots plus the best surplus of
-each stage. If that is less than the model, no plan beats the cutoff.
+A *runner* is a cluster with a TP degree, and a *slot* is the GPUs of one stage on a runner. A stage
+that spans clusters holds no more than on its weakest runner, and takes a fraction of a slot from
+each. Assigning stages to slots is a transportation problem, which is bounded by weak duality. For
+any dual values of the slots,
+
+    layers <= (value of all slots) + sum over stages of max over runners of (capacity - slot value).
+
+If that is less than the model's layers, no plan beats the cutoff.
 """
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.network import Part, Place, exposed_sync
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import layer_seconds, runners
+from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
+    layer_seconds,
+    runners_of,
+)
 from planner.models.heterogeneous_training.view import Configuration, View
 
 _PROPAGATION_ROUNDS = 3
+"""How often capacities and path lengths tighten each other; a tuning value."""
+
+
+def _smallest_sums(layer_costs: FloatArray) -> FloatArray:
+    """Return the sums of the 1, 2, ... smallest entries of each row, lowered against rounding."""
+    return np.asarray(np.sort(layer_costs).cumsum(axis=1) * (1 - 1e-12))
 
 
 class LeastLayerCosts:
-    """The least that 1, 2, ... layers cost, as `[runner, layers - 1]`, for any number of stages."""
+    """Lower bounds on the costs of any n layers on each runner, for any number of stages.
+
+    Attributes
+    ----------
+    runners
+        The cluster and the TP degree of each runner, sorted by cluster.
+    first_runners, cluster_of
+        The first runner of each cluster, and for each runner the index of its cluster among these.
+    all_slots
+        The slots of each runner if it has all GPUs of its cluster.
+    remaining_work
+        The time of both passes through the layers from each one on, each on its fastest runner.
+    work, backward, sync
+        The seconds of both passes, of the backward pass, and of the gradient synchronisation that
+        no pass hides. These and the following are `[runner, n - 1]`.
+    activations, free_memory
+        The bytes per micro-batch in flight, and the bytes that are left for them.
+    """
 
     def __init__(self, view: View, family: Configuration) -> None:
-        self.view, self.runners = view, runners(view, family)
-        self.clusters, tensors = np.array(self.runners).T
-        _, self.firsts, self.owner = np.unique(self.clusters, True, True)
-        """The first runner of each cluster, and the cluster of each runner among these."""
-        self._size = (tensors * family.data)[:, None]
+        self.view = view
+        self.runners = runners_of(view, family)
+        self._clusters, tensors = np.array(self.runners).T
+        _, self.first_runners, self.cluster_of = np.unique(
+            self._clusters, return_index=True, return_inverse=True
+        )
+
+        self._slot_gpus = (tensors * family.data)[:, None]
         self._has_integer_slots = not view.may_mix and len(family.tensors) == 1
+        self.all_slots = self.slots(np.array([[cluster.gpus for cluster in view.clusters]]))[:, 0]
+
         seconds = layer_seconds(view, family, self.runners)
-        self.rest = np.append(seconds.min(axis=0)[::-1].cumsum()[::-1], 0.0)
-        """Least time of the layers from each one on."""
-        costs = [
-            [
-                view.layer_costs(*pair, family.micro_batch, recompute)
+        self.remaining_work = np.append(seconds.min(axis=0)[::-1].cumsum()[::-1], 0.0)
+        self.work = _smallest_sums(seconds)
+
+        # Each cost is taken under the recomputation that suits it best.
+        backward, activations, parameters, tied_parameters, usable_memory = [], [], [], [], []
+        for cluster, tensor in self.runners:
+            options = [
+                view.layer_costs(cluster, tensor, family.micro_batch, recompute)
                 for recompute in family.recomputes
             ]
-            for pair in self.runners
-        ]
-        rows = np.array([[(x.backward, x.parameters, x.kept) for x in row] for row in costs]).min(
-            axis=1
+            backward.append(np.min([costs.backward for costs in options], axis=0))
+            activations.append(np.min([costs.kept for costs in options], axis=0))
+            parameters.append(np.min([costs.parameters for costs in options], axis=0))
+            tied_parameters.append(options[0].tied)
+            workspace = min(costs.workspace for costs in options)
+            usable_memory.append(view.memory_limit(cluster, tensor) - workspace)
+        self.backward = _smallest_sums(np.array(backward))
+        self.activations = _smallest_sums(np.array(activations))
+
+        # A stage with all layers holds a tied embedding only once.
+        parameter_sums = _smallest_sums(np.array(parameters))
+        parameter_sums[:, -1] -= tied_parameters
+        state = parameter_sums * view.state_bytes(family.data, family.sharded)
+        self.free_memory = np.array(usable_memory)[:, None] - state
+
+        # At best, a ring has no latency, and passes of unlimited length to overlap with.
+        per_byte = np.array(
+            [[self._ring_per_byte(*runner, family.data)] for runner in self.runners]
         )
-        self.work, self.backward, parameters, self.kept = (
-            np.sort(x).cumsum(axis=1) * (1 - 1e-12) for x in (seconds, *rows.swapaxes(0, 1))
-        )
-        parameters[:, -1] -= [row[0].tied for row in costs]
-        free_memory = [
-            view.memory_limit(*pair) - min(x.workspace for x in row)
-            for pair, row in zip(self.runners, costs, strict=True)
-        ]
-        self.free_memory = np.array(free_memory)[:, None] - parameters * view.state_bytes(
-            family.data, family.sharded
-        )
-        per_byte = np.array([[self._per_byte(*pair, family.data)] for pair in self.runners])
         self.sync = exposed_sync(
             view.training,
             family.sharded,
-            (0, per_byte),
-            parameters,
-            np.arange(view.layers) + 1,
-            np.inf,
-            np.inf,
+            ring=(0, per_byte),
+            parameters=parameter_sums,
+            layers=np.arange(view.layers) + 1,
+            forward=np.inf,
+            window=np.inf,
         )
-        self.all_slots = self.slots(np.array([[cluster.gpus for cluster in view.clusters]]))[:, 0]
-
-    def _per_byte(self, cluster: int, tensor: int, data: int) -> float:
-        """Return the least s/B of a ring; in a mixed one half the bytes pass a node's NICs."""
-        network = self.view.network
-        candidates = [
-            ring.per_byte for ring in network.rings(Place(tensor, (Part(cluster, 0, data),)))
-        ]
-        if self.view.may_mix and len(self.view.alive) > 1 and (hop := network.hop((cluster,))):
-            candidates.append(min(tensor, network.width[cluster]) / hop.rate / 2)
-        return 0.0 if self.view.sailor_fits else min(candidates, default=0.0)
 
     def slots(self, gpus: FloatArray) -> FloatArray:
-        """Return the stages that GPUs `[entry, cluster]` are enough for, as `[runner, entry]`."""
-        slots = gpus.T[self.clusters] / self._size
+        """Return the slots as `[runner, case]` that GPUs as `[case, cluster]` are enough for."""
+        slots = gpus.T[self._clusters] / self._slot_gpus
         return np.asarray(np.floor(slots) if self._has_integer_slots else slots)
+
+    def _ring_per_byte(self, cluster: int, tensor: int, data: int) -> float:
+        """Return a lower bound on the seconds per byte of a runner's gradient ring."""
+        view = self.view
+        if view.sailor_fits:
+            return 0.0
+
+        network = view.network
+        in_one_cluster = Place(tensor, (Part(cluster, 0, data),))
+        options = [ring.per_byte for ring in network.rings(in_one_cluster)]
+
+        # If the stage spans clusters, at least half of the bytes pass the NICs of a node.
+        if view.may_mix and len(view.alive) > 1:
+            if hop := network.hop((cluster,)):
+                options.append(min(tensor, network.width[cluster]) / hop.rate / 2)
+        return min(options, default=0.0)
 
 
 class LayerCapacity:
-    """The most layers of each stage on each runner (`most`), and whether they may be enough."""
+    """The capacities of the stages of one configuration, if it must beat `cutoff` seconds.
 
-    def __init__(self, least: LeastLayerCosts, config: Configuration, cutoff: float) -> None:
-        self._least, self._stages, layers = least, config.stages, least.view.layers
-        batches = least.view.batches(config.data, config.micro_batch)
-        chunks = config.interleave
-        width = max(1, int((batches * least.work <= cutoff).sum(axis=1).max()))
-        work, backward, kept, free_memory, sync = (
-            x[:, :width]
-            for x in (least.work, least.backward, least.kept, least.free_memory, least.sync)
-        )
+    Attributes
+    ----------
+    is_enough
+        Whether all stages together may hold the model. If not, no plan beats the cutoff.
+    """
+
+    def __init__(self, costs: LeastLayerCosts, config: Configuration, cutoff: float) -> None:
+        self._costs = costs
+        self._stages = config.stages
+        view = costs.view
+        batches = view.batches(config.data, config.micro_batch)
+
+        # Only the layer counts are kept whose passes alone beat the cutoff on some runner.
+        max_count = max(1, int((batches * costs.work <= cutoff).sum(axis=1).max()))
+        layer_counts = np.arange(1, max_count + 1)
+        work = costs.work[:, :max_count]
+
+        # `is_allowed` is `[stage, runner, layer count]`. Memory is lowest with the usual warm-up.
         stage = np.arange(config.stages)
         depth = np.minimum(config.stages - stage, batches)[:, None, None]
-        allowed = (depth * kept <= free_memory) & (batches * work + sync <= cutoff)
-        # Memory is least with the usual warm-up, time with the deepest.
-        deepest = np.minimum(depth + least.view.search.extra_warmup, batches)
-        beside_trip = (batches - deepest) * work + (deepest - 1) * backward
-        trip, start = least.rest[0], stage
-        # Capacities bound the round trip of a micro-batch, which in turn lowers the capacities.
+        fits_memory = depth * costs.activations[:, :max_count] <= costs.free_memory[:, :max_count]
+        is_allowed = fits_memory & (batches * work + costs.sync[:, :max_count] <= cutoff)
+
+        # A stage's passes after the first micro-batch's round trip are fewest with the deepest
+        # warm-up.
+        max_depth = np.minimum(depth + view.search.extra_warmup, batches)
+        after_trip = (batches - max_depth) * work + (max_depth - 1) * costs.backward[:, :max_count]
+
+        # Capacities give lower bounds on the round trip and on the layers before each stage. These
+        # lower the capacities in turn.
+        model_work = costs.remaining_work[0]
+        round_trip = model_work
+        layers_before = stage
         for _ in range(_PROPAGATION_ROUNDS):
-            lead = (least.rest[0] - least.rest[start]) / chunks
-            allowed &= lead[:, None, None] + batches * work <= cutoff
-            if chunks == 1:
-                allowed &= trip + beside_trip <= cutoff
-            self.most: IntArray = (allowed * np.arange(1, width + 1)).max(axis=2)
-            self._suffix_layers = self._suffix_capacities()
-            self.is_enough = bool(self._suffix_layers[0] >= layers)
+            upstream_wait = (model_work - costs.remaining_work[layers_before]) / config.interleave
+            is_allowed &= upstream_wait[:, None, None] + batches * work <= cutoff
+            if config.interleave == 1:
+                is_allowed &= round_trip + after_trip <= cutoff
+
+            # The capacities as `[stage, runner]`, and those of all stages from each one on.
+            self._capacity: IntArray = np.where(is_allowed, layer_counts, 0).max(axis=2)
+            self._suffix_capacity = self._suffix_capacities()
+            self.is_enough = bool(self._suffix_capacity[0] >= view.layers)
             if not self.is_enough:
                 return
-            start = np.clip(layers - self._suffix_layers[:-1], stage, layers)
-            order = np.argsort(work[:, 0])
-            filled = np.minimum((self.most.max(axis=0) * least.all_slots)[order].cumsum(), layers)
-            trip = max(trip, float((filled - np.append(0, filled[:-1])) @ work[order, 0]))
+
+            layers_before = np.clip(view.layers - self._suffix_capacity[:-1], stage, view.layers)
+            round_trip = max(round_trip, self._min_round_trip())
+
+    def _min_round_trip(self) -> float:
+        """Return the time of all layers if they fill the fastest runners first."""
+        costs = self._costs
+        layer_time = costs.work[:, 0]  # That of each runner's fastest layer.
+        by_speed = np.argsort(layer_time)
+
+        runner_capacity = self._capacity.max(axis=0) * costs.all_slots
+        cumulative_layers = np.minimum(runner_capacity[by_speed].cumsum(), costs.view.layers)
+        runner_layers = cumulative_layers - np.append(0, cumulative_layers[:-1])
+        return float(runner_layers @ layer_time[by_speed])
 
     def _suffix_capacities(self) -> IntArray:
-        """Return the most layers of all stages from each one on, and 0 for none."""
-        most = np.where(self.most > 0, self.most, -self._least.view.layers)
-        samples = most[[0, len(most) // 2, -1]]
-        duals = np.maximum(samples[:, None] - samples[:, :, None], 0).reshape(-1, most.shape[1])
-        least, duals = self._least, np.vstack([duals, np.maximum(samples, 0)])
-        # The runners of a cluster share its GPUs, which have one dual value.
-        cluster_values = np.maximum.reduceat(duals * least.all_slots, least.firsts, axis=1)
-        duals = cluster_values[:, least.owner] / least.all_slots
-        surplus = (most[::-1, None] - duals).max(axis=2).cumsum(axis=0)[::-1]
-        held = (surplus + cluster_values.sum(axis=1)).min(axis=1)
-        return np.append(np.floor(held + 1e-9), 0).astype(np.int64)
+        """Return the dual bound on the layers of all stages from each one on, followed by 0."""
+        costs = self._costs
+
+        # A large negative capacity keeps a stage off the runners on which it holds no layer.
+        capacity = np.where(self._capacity > 0, self._capacity, -costs.view.layers)
+        runner_count = capacity.shape[1]
+
+        # Several dual vectors are tried, as `[vector, runner]`. Each values a slot at the capacity
+        # of the first, a middle or the last stage, less that on some marginal runner, or less 0.
+        samples = capacity[[0, len(capacity) // 2, -1]]
+        over_marginal = np.maximum(samples[:, None] - samples[:, :, None], 0)
+        slot_values = np.vstack([over_marginal.reshape(-1, runner_count), np.maximum(samples, 0)])
+
+        # The runners of a cluster share its GPUs, which have one dual value: the largest.
+        runner_values = slot_values * costs.all_slots
+        cluster_values = np.maximum.reduceat(runner_values, costs.first_runners, axis=1)
+        slot_values = cluster_values[:, costs.cluster_of] / costs.all_slots
+
+        # The surplus of each stage is summed from the last stage backwards, as `[stage, vector]`.
+        surplus = (capacity[::-1, None] - slot_values).max(axis=2).cumsum(axis=0)[::-1]
+        bound = (surplus + cluster_values.sum(axis=1)).min(axis=1)
+        return np.append(np.floor(bound + 1e-9), 0).astype(np.int64)
 
     def max_layers(
         self, stage: int, gpus: FloatArray, seconds: FloatArray
     ) -> tuple[IntArray, IntArray]:
-        """Return the most layers of a stage, and of all after it, where none takes over `seconds`.
+        """Return the capacity of a stage and that of all later stages, for many partial pipelines.
 
-        `gpus` are left to the later stages, as `[entry, cluster]`.
+        Parameters
+        ----------
+        stage
+            The index of the stage.
+        gpus
+            The GPUs that are left for the later stages, as `[pipeline, cluster]`.
+        seconds
+            For each pipeline, the most time per micro-batch that any of these stages may take.
+
+        Returns
+        -------
+        tuple
+            Two arrays with an entry per pipeline. The second is -1 where the GPUs are too few.
         """
-        least, later_stages = self._least, self._stages - stage - 1
-        within_time = np.array([row.searchsorted(seconds, "right") for row in least.work])
-        stage_layers = np.minimum(within_time, self.most[stage, :, None]).max(axis=0)
+        costs = self._costs
+        later_stages = self._stages - stage - 1
+
+        # These arrays are `[runner, pipeline]`.
+        within_time = np.array([times.searchsorted(seconds, "right") for times in costs.work])
+        stage_layers = np.minimum(within_time, self._capacity[stage, :, None]).max(axis=0)
         if not later_stages:
-            return stage_layers, 0 * stage_layers
-        most = np.minimum(within_time, self.most[stage + 1 :].max(axis=0)[:, None])
-        slots = least.slots(gpus) * (most > 0)
-        thresholds = np.vstack([most, 0 * stage_layers])
-        beyond = np.maximum(most[:, None] - thresholds, 0) * slots[:, None]
-        if len(least.firsts) < len(most):
-            beyond, slots = (np.maximum.reduceat(x, least.firsts) for x in (beyond, slots))
-        held = ((later_stages * thresholds + beyond.sum(axis=0)).min(axis=0) + 1e-9).astype(
-            np.int64
-        )
-        return stage_layers, np.where(
-            slots.sum(axis=0) + 1e-9 >= later_stages,
-            np.minimum(held, self._suffix_layers[stage + 1]),
-            -1,
-        )
+            return stage_layers, np.zeros_like(stage_layers)
+
+        later_capacity = np.minimum(within_time, self._capacity[stage + 1 :].max(axis=0)[:, None])
+        slots = np.where(later_capacity > 0, costs.slots(gpus), 0.0)
+
+        # The dual bound: for any threshold, each stage holds at most the threshold, plus the excess
+        # of its slot's capacity over it. `excess` is `[runner, threshold, pipeline]`.
+        thresholds = np.vstack([later_capacity, np.zeros_like(stage_layers)])
+        excess = np.maximum(later_capacity[:, None] - thresholds, 0) * slots[:, None]
+        if len(costs.first_runners) < len(costs.runners):
+            # The runners of a cluster share its GPUs, so only the best of them counts.
+            excess = np.maximum.reduceat(excess, costs.first_runners)
+            slots = np.maximum.reduceat(slots, costs.first_runners)
+        bound = (later_stages * thresholds + excess.sum(axis=0)).min(axis=0)
+
+        later_layers = np.minimum((bound + 1e-9).astype(np.int64), self._suffix_capacity[stage + 1])
+        has_enough_slots = slots.sum(axis=0) + 1e-9 >= later_stages
+        return stage_layers, np.where(has_enough_slots, later_layers, -1)

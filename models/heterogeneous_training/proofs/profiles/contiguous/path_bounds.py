@@ -1,13 +1,23 @@
 """Critical-path lower bounds on the iteration time of partial pipelines.
 
-With m micro-batches, a stage that takes a per micro-batch and holds w of them needs, from its first
-pass to its last, at least m a, and at least 2 R + N C + (m - w - 1 - N q) a. Here R is the round
-trip from it to the end of the pipeline, which the first and the last micro-batch make. C is the
-round trip to any later stage, which holds w', and advances q = w - w' + 1 micro-batches; it is made
-N = floor((m - w - 1) / q) times.
+Any chain of dependent passes and transfers in the schedule is a lower bound. The chains used here
+follow from this argument. With m micro-batches, take a stage that needs the time a for each and
+holds w of them in flight. From its first pass to its last, it takes at least m a, and at least
 
-A pipeline prefix is summarised by the lengths of a few such paths, `prefix`, as `[path, prefix]`.
-Every bound increases with each length, so their minima over several prefixes bound them all.
+    2 R + N C + (m - w - 1 - N q) a.
+
+R is the round trip from the stage to the end of the pipeline, which the first and the last
+micro-batch make. In between, the chain makes N = floor((m - w - 1) / q) round trips C to some later
+stage. If that stage holds w' micro-batches, each such trip advances q = w - w' + 1 of them.
+
+A pipeline prefix is summarised by the lengths of a few chains, in an array `prefix` of the shape
+`[path, prefix]`. `append_stage` and `append_boundary` extend prefixes, and `bound` combines them
+with pipeline suffixes. Every bound increases with each length, so the minima of the lengths over
+several prefixes bound all of them.
+
+There is a class for each of three schedules: 1F1B with overlapping sends, 1F1B with blocking sends,
+and Sailor's closed form. A transfer occupies its link for `busy` seconds, and arrives after a
+further `delay`. A stage's *closing* time is its gradient synchronisation and optimizer step.
 """
 
 from collections.abc import Callable
@@ -19,19 +29,23 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.recurrence import finish_times, usual_depth
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import (
     Candidates,
+    Edges,
     StageCostTables,
 )
 from planner.models.heterogeneous_training.simulation import sailor
 
-_RUNS = [(seen, length) for length in (2, 3, 4) for seen in range(1, length)]
-"""Runs of consecutive stages whose round trips are tracked: (stages in the prefix, length)."""
-
+_RUNS = [(1, 2), (1, 3), (2, 3), (1, 4), (2, 4), (3, 4)]
+"""The round trips C that are tracked: those over runs of 2 to 4 consecutive stages that begin in
+the prefix and end after it. Each pair is the run's stages in the prefix, and its length."""
 
 ROUND_TRIP, _FORWARD_ONLY, _ONE_TRIP, _TWO_TRIPS, _FIRST_RUN = range(5)
 _BLOCKING = -1
-"""Rows of `prefix` under 1F1B; see `OverlappingPaths` and `BlockingPaths`."""
-_LOAD_SUM, _WITH_PEAK, _TAIL, _LOAD = range(4)
-"""Its rows under Sailor's formula; see `SailorPaths`."""
+"""The rows of `prefix` under 1F1B; see `OverlappingPaths` and `BlockingPaths`."""
+_LOAD_SUM, _WITH_PEAK, _CLOSING, _LAST_LOAD = range(4)
+"""The rows of `prefix` under Sailor's formula; see `SailorPaths`."""
+
+_SPAN = 0
+"""The row of a suffix's `spans` that ends at its first stage's last pass; see `bound`."""
 
 
 class Suffixes(NamedTuple):
@@ -42,287 +56,385 @@ class Suffixes(NamedTuple):
     delay: FloatArray
 
 
-class OverlappingPaths:
-    """Bounds and exact times under 1F1B.
+def _distinct_pairs(a: IntArray, b: IntArray) -> tuple[list[tuple[int, int]], IntArray]:
+    """Return the distinct pairs of `a[i]` and `b[i]`, and for each i the index of its pair."""
+    packed, inverse = np.unique(a << 32 | b, return_inverse=True)
+    return [divmod(number, 1 << 32) for number in packed.tolist()], inverse
 
-    The paths of a prefix include the return to the first stage and its gradient sync. They are:
-    the plain round trip; its forward part alone; the longest path that visits the end of the
-    pipeline once; the longest that does so twice; and the partial round trips of `_RUNS`.
+
+class OverlappingPaths:
+    """Bounds and exact times under 1F1B, where transfers overlap with compute.
+
+    The rows of `prefix` are the lengths of these chains, as far as they lie in the prefix:
+
+    - `ROUND_TRIP`: one micro-batch forward and back, and then the closing of the first stage.
+    - `_FORWARD_ONLY`: one micro-batch forward.
+    - `_ONE_TRIP`, `_TWO_TRIPS`: the longest chain through all passes of some stage that visits the
+      end of the pipeline once, or twice.
+    - From `_FIRST_RUN` on: the chain with two trips that also cycles through each of `_RUNS`.
+
+    With interleaving, only the first two are used. The others stay at minus infinity.
     """
 
     empty_prefix = (0.0, 0.0) + (-np.inf,) * (2 + len(_RUNS))
     """The path lengths of the empty prefix."""
 
     def __init__(self, tables: StageCostTables) -> None:
-        self.tables, self.batches = tables, tables.batches
-        self.count, self.chunks = tables.config.stages, tables.config.interleave
-        # Per stage and run: how often it is passed, and how often its first stage is besides.
-        seen, length = np.array(_RUNS).T
-        first = np.arange(self.count)[:, None] - seen + 1
-        spare = self.batches - (self.count - first + tables.extra) - 1
-        trips, self._single = np.divmod(spare, length + tables.extra)
-        self._trips = np.where(spare >= 0, trips + 2, 0)
+        self.tables = tables
+        self.batches = tables.batches
+        self.stage_count = tables.config.stages
+        self.chunks = tables.config.interleave
+
+        # The counts of the module's formula, as `[last stage of the prefix, run]`. The deepest
+        # warm-up gives the smallest counts.
+        in_prefix, length = np.array(_RUNS).T
+        first_stage = np.arange(self.stage_count)[:, None] - in_prefix + 1
+        in_flight = self.stage_count - first_stage + tables.max_extra_warmup
+        steady_batches = self.batches - in_flight - 1
+        cycles, self._leftover_batches = np.divmod(steady_batches, length + tables.max_extra_warmup)
+
+        # The chain passes the stages of a run N + 2 times; 0 where there is no such chain.
+        self._run_trips = np.where(steady_batches >= 0, cycles + 2, 0)
 
     def append_stage(
-        self, stage: int, prefix: FloatArray, stages: Candidates
+        self, stage: int, prefix: FloatArray, candidates: Candidates
     ) -> tuple[FloatArray, FloatArray]:
-        """Return the bound with one more stage, and the new path lengths."""
-        tail, work = stages.sync + stages.update, stages.work
-        arrival = prefix[ROUND_TRIP] if stage else tail
-        new = np.full_like(prefix, -np.inf)
-        new[ROUND_TRIP] = arrival + stages.lead
-        new[_FORWARD_ONLY] = prefix[_FORWARD_ONLY] + stages.lead_forward
-        outside = np.maximum(arrival, prefix[_FORWARD_ONLY] + tail)
-        bound = outside + self.batches * work
-        if self.chunks > 1:
-            return bound, new
-        depth = np.minimum(self.count - stage + stages.extra, self.batches)
-        new[_ONE_TRIP] = np.maximum(prefix[_ONE_TRIP] + work, bound - (depth - 1) * stages.forward)
-        new[_TWO_TRIPS] = np.maximum(
-            prefix[_TWO_TRIPS] + 2 * work,
-            np.where(depth < self.batches, bound - (depth - 1) * work, -np.inf),
-        )
-        for run, (seen, length) in enumerate(_RUNS):
-            row, trips = _FIRST_RUN + run, self._trips[stage, run]
-            if seen > 1:
-                new[row] = prefix[row - 1] + trips * work
-            elif trips:
-                new[row] = outside + (trips + self._single[stage, run]) * work
-            if stage and seen == length - 1:
-                new[_TWO_TRIPS] = np.maximum(
-                    new[_TWO_TRIPS], prefix[row] + self._trips[stage - 1, run] * work
-                )
-        rest = self.tables.least.rest[stages.end]
-        return np.maximum(bound, np.maximum(new[_ONE_TRIP] + rest, new[_TWO_TRIPS] + 2 * rest)), new
+        """Append a candidate for `stage` to each prefix; return the bounds and the new prefixes."""
+        work = candidates.work
+        closing = candidates.sync + candidates.update
+        upstream_trip = prefix[ROUND_TRIP] if stage > 0 else closing
 
-    def boundary(
-        self, stage: int, edges: FloatArray, end: IntArray
-    ) -> tuple[FloatArray, FloatArray]:
-        """Return `busy` and `delay` of rows of `Graph.edges` after the layer before `end`."""
-        source, _, per_byte, latency, handling = edges.T
-        size = self.tables.output(source.astype(np.int64), end)
-        return size * per_byte, latency + size * handling
+        extended = np.full_like(prefix, -np.inf)
+        extended[ROUND_TRIP] = upstream_trip + candidates.lead
+        extended[_FORWARD_ONLY] = prefix[_FORWARD_ONLY] + candidates.lead_forward
+
+        # After all passes of this stage, a chain ends with the first stage's closing or its own.
+        outside_passes = np.maximum(upstream_trip, prefix[_FORWARD_ONLY] + closing)
+        bound = outside_passes + self.batches * work
+        if self.chunks > 1:
+            return bound, extended
+
+        # A trip to the end of the pipeline bypasses the stage's warm-up, or its cool-down. Two
+        # trips bypass both, and need more micro-batches than are in flight.
+        depth = np.minimum(self.stage_count - stage + candidates.extra_warmup, self.batches)
+        one_trip = bound - (depth - 1) * candidates.forward
+        two_trips = np.where(depth < self.batches, bound - (depth - 1) * work, -np.inf)
+        extended[_ONE_TRIP] = np.maximum(prefix[_ONE_TRIP] + work, one_trip)
+        extended[_TWO_TRIPS] = np.maximum(prefix[_TWO_TRIPS] + 2 * work, two_trips)
+
+        for run, (in_prefix, length) in enumerate(_RUNS):
+            row = _FIRST_RUN + run
+            trips = self._run_trips[stage, run]
+            if in_prefix > 1:  # The run of the previous row continues with this stage.
+                extended[row] = prefix[row - 1] + trips * work
+            elif trips > 0:  # A run begins at this stage.
+                extended[row] = outside_passes + (trips + self._leftover_batches[stage, run]) * work
+
+            if stage > 0 and in_prefix == length - 1:  # The old prefix's run ends at this stage.
+                completed = prefix[row] + self._run_trips[stage - 1, run] * work
+                extended[_TWO_TRIPS] = np.maximum(extended[_TWO_TRIPS], completed)
+
+        # The trips also pass through all layers that are not yet assigned.
+        remaining = self.tables.least_costs.remaining_work[candidates.end]
+        by_trips = np.maximum(extended[_ONE_TRIP] + remaining, extended[_TWO_TRIPS] + 2 * remaining)
+        return np.maximum(bound, by_trips), extended
+
+    def boundary(self, stage: int, edges: Edges, end: IntArray) -> tuple[FloatArray, FloatArray]:
+        """Return `busy` and `delay` for sending the output of the layer before `end` on `edges`."""
+        size = self.tables.output(edges.source, end)
+        return size * edges.busy, edges.latency + size * edges.handling
 
     def append_boundary(
         self, stage: int, prefix: FloatArray, busy: FloatArray, delay: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
-        """Return the bound with the boundary after a stage, and the new path lengths."""
-        # How often each path crosses this boundary.
-        prefix = prefix + np.outer([2, 1, 2, 4, *(2 * self._trips[stage])], busy + delay)
-        return prefix[ROUND_TRIP] + (self.batches * self.chunks - 1) * busy, prefix
+        """Append the boundary after `stage`; return the bounds and the new prefixes."""
+        crossings_by_path = [2, 1, 2, 4, *(2 * self._run_trips[stage])]
+        extended = prefix + np.outer(crossings_by_path, busy + delay)
+
+        # The link carries all further transfers one after the other.
+        return extended[ROUND_TRIP] + (self.batches * self.chunks - 1) * busy, extended
 
     def bound(
-        self, prefix: FloatArray, suffix: Suffixes, later: FloatArray
+        self, prefix: FloatArray, suffix: Suffixes, later_spans: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
-        """Return the bound of suffixes, and two rows to pass as `later` with one more stage.
+        """Return a bound for each suffix after its prefix, and the *spans* of the suffixes.
 
-        They are the time from the first stage's start to its last pass, and to the very end.
+        The spans are two rows of times from the first pass of a suffix's first stage: until that
+        stage's last pass, and until all stages of the suffix have closed. `later_spans` are those
+        of the suffixes without their first stage.
         """
-        stages, transfer, batches = suffix.stages, suffix.busy + suffix.delay, self.batches
-        later_passes, later_end = later
-        earlier = span = np.maximum(
-            batches * stages.work[0], stages.lead[0] + 2 * transfer[0] + later_passes
-        )
+        stages = suffix.stages
+        transfer = suffix.busy + suffix.delay
+        later_span, later_until_closed = later_spans
+
+        via_next_stage = stages.lead[0] + 2 * transfer[0] + later_span
+        span = np.maximum(self.batches * stages.work[0], via_next_stage)
+
+        by_prefix_chains = span
         if self.chunks == 1:
+            # The round trip from the first stage of the suffix to each of its stages.
             trip = (stages.work + 2 * transfer).cumsum(axis=0) - 2 * transfer
-            depth = np.arange(len(transfer), 0, -1)[:, None] + stages.extra
-            trips, single = np.divmod(batches - depth[0] - 1, depth[0] - depth + 1)
-            # On their way the first and the last micro-batch may queue behind those in flight.
-            waits = np.minimum(depth, batches) - 1
-            first, last = (
-                (trip + waits * np.maximum.accumulate(x)).max(axis=0)
-                for x in (stages.forward, stages.work - stages.forward)
-            )
-            loops = first + last + (trips * trip + single * stages.work[0]).max(axis=0)
-            flushed = np.maximum(
-                first + waits[0] * (stages.work[0] - stages.forward[0]),
-                last + waits[0] * stages.forward[0],
-            )
-            queue = trip[-1] + (batches - 1) * suffix.busy[0]
-            span = np.max([span, queue, np.where(batches > depth[0], loops, flushed)], axis=0)
-            earlier = np.maximum(prefix[_ONE_TRIP] + trip[-1], prefix[_TWO_TRIPS] + 2 * trip[-1])
-            stage = self.count - len(transfer)
-            for run, (seen, length) in enumerate(_RUNS if stage else ()):
-                if length - seen <= len(transfer):
-                    inside = (self._trips[stage - 1, run] - 2) * trip[length - seen - 1]
-                    earlier = np.maximum(earlier, prefix[_FIRST_RUN + run] + inside + 2 * trip[-1])
-        until_end = np.maximum(
+            link_bound = trip[-1] + (self.batches - 1) * suffix.busy[0]
+            span = np.max([span, link_bound, self._span_by_trips(stages, trip)], axis=0)
+            by_prefix_chains = self._completed_chains(prefix, trip)
+
+        until_closed = np.maximum(
             span + stages.sync[0] + stages.update[0],
-            stages.lead_forward[0] + transfer[0] + later_end,
+            stages.lead_forward[0] + transfer[0] + later_until_closed,
         )
-        bounds = [earlier, prefix[ROUND_TRIP] + span, prefix[_FORWARD_ONLY] + until_end]
-        return np.max(bounds, axis=0), np.array([span, until_end])
+        bounds = [by_prefix_chains, prefix[ROUND_TRIP] + span, prefix[_FORWARD_ONLY] + until_closed]
+        return np.max(bounds, axis=0), np.array([span, until_closed])
+
+    def _span_by_trips(self, stages: Candidates, trip: FloatArray) -> FloatArray:
+        """Return the module's formula for the first stage of each suffix, with its best C."""
+        batches = self.batches
+        backward = stages.work - stages.forward
+        depth = np.arange(len(trip), 0, -1)[:, None] + stages.extra_warmup
+
+        # On their way, the first and the last micro-batch may queue behind the others in flight,
+        # which pass at the pace of the slowest stage so far.
+        queued = np.minimum(depth, batches) - 1
+        first_trip = (trip + queued * np.maximum.accumulate(stages.forward)).max(axis=0)
+        last_trip = (trip + queued * np.maximum.accumulate(backward)).max(axis=0)
+
+        cycles, leftover_batches = np.divmod(batches - depth[0] - 1, depth[0] - depth + 1)
+        steady_state = (cycles * trip + leftover_batches * stages.work[0]).max(axis=0)
+        with_steady_state = first_trip + last_trip + steady_state
+
+        # If all micro-batches are in flight at once, a chain makes only one of the two trips.
+        with_one_trip = np.maximum(
+            first_trip + queued[0] * backward[0], last_trip + queued[0] * stages.forward[0]
+        )
+        return np.where(batches > depth[0], with_steady_state, with_one_trip)
+
+    def _completed_chains(self, prefix: FloatArray, trip: FloatArray) -> FloatArray:
+        """Return the longest chain of each prefix, now that its trips into the suffix are known."""
+        full_trip = trip[-1]
+        longest = np.maximum(prefix[_ONE_TRIP] + full_trip, prefix[_TWO_TRIPS] + 2 * full_trip)
+
+        prefix_stages = self.stage_count - len(trip)
+        if prefix_stages == 0:
+            return np.asarray(longest)
+
+        for run, (in_prefix, length) in enumerate(_RUNS):
+            in_suffix = length - in_prefix
+            if in_suffix <= len(trip):
+                cycle_time = (self._run_trips[prefix_stages - 1, run] - 2) * trip[in_suffix - 1]
+                longest = np.maximum(longest, prefix[_FIRST_RUN + run] + cycle_time + 2 * full_trip)
+        return np.asarray(longest)
 
     def steps(self, plans: int, schedules: int) -> float:
-        """Return the effort of `times` for `plans` plans with `schedules` different warm-ups."""
-        return 2 * self.count * self.chunks * self.batches * (plans + 600 * schedules)
+        """Estimate the effort of `times` for `plans` plans with `schedules` different warm-ups."""
+        return 2 * self.stage_count * self.chunks * self.batches * (plans + 600 * schedules)
 
     def times(self, plans: Suffixes, tick: Callable[[], None]) -> FloatArray:
-        """Return the iteration time of complete plans."""
+        """Return the iteration time of complete plans, by simulation."""
         stages = plans.stages
-        rows = [stages.forward, stages.work - stages.forward, plans.busy[:-1], plans.delay[:-1]]
-        forward, backward, busy, delay = rows if self.chunks == 1 else self._chunked(plans)
-        usual = usual_depth(np.arange(self.count), self.count, self.chunks)
-        ends, todo = np.empty_like(stages.work), np.arange(stages.work.shape[1])
-        while len(todo):
-            extra = stages.extra[:, todo[0]]
-            same = (stages.extra[:, todo] == extra[:, None]).all(axis=0)
-            group, todo, depths = todo[same], todo[~same], tuple((usual + extra).tolist())
-            ends[:, group] = finish_times(
+        if self.chunks == 1:
+            forward = stages.forward
+            backward = stages.work - stages.forward
+            busy = plans.busy[:-1]
+            delay = plans.delay[:-1]
+        else:
+            forward, backward = self._chunk_passes(stages)
+            busy, delay = self._chunk_boundaries(plans)
+
+        # Plans with the same warm-up have the same order of passes, and are simulated together.
+        usual_depths = usual_depth(np.arange(self.stage_count), self.stage_count, self.chunks)
+        pass_ends = np.empty_like(stages.work)
+        remaining = np.arange(stages.work.shape[1])
+        while len(remaining):
+            warmup = stages.extra_warmup[:, remaining[0]]
+            has_same_warmup = (stages.extra_warmup[:, remaining] == warmup[:, None]).all(axis=0)
+            group = remaining[has_same_warmup]
+            remaining = remaining[~has_same_warmup]
+
+            pass_ends[:, group] = finish_times(
                 forward[:, group],
                 backward[:, group],
                 busy[:, group],
                 delay[:, group],
-                depths,
+                tuple((usual_depths + warmup).tolist()),
                 self.batches,
                 tick,
                 blocking=self.tables.view.blocks_sends(self.chunks),
             )
-        return np.asarray((ends + stages.sync + stages.update).max(axis=0))
+        return np.asarray((pass_ends + stages.sync + stages.update).max(axis=0))
 
-    def _chunked(self, plans: Suffixes) -> list[FloatArray]:
-        """Return the rows of all chunks, with the boundary from the last stage to the first."""
-        stages, graph, chunks = plans.stages, self.tables.graph, self.chunks
-        sizes = np.vstack(
-            [(stages.end - stages.start + chunks - 1 - turn) // chunks for turn in range(chunks)]
-        )
+    def _chunk_passes(self, stages: Candidates) -> tuple[FloatArray, FloatArray]:
+        """Return the forward and backward times of interleaved plans, as `[chunk, plan]`."""
+        # A stage divides its layers evenly among its chunks, with the larger chunks first.
+        chunks = self.chunks
+        layers = stages.end - stages.start
+        sizes = np.vstack([(layers + chunks - 1 - turn) // chunks for turn in range(chunks)])
         end = sizes.cumsum(axis=0)
-        row = np.tile(stages.recompute, (chunks, 1))
-        kind = np.tile(graph.kind[stages.state], (chunks, 1))
-        passes = list(self.tables.seconds(row, kind, end - sizes, end)[:2])
-        pairs, which = np.unique(stages.state[-1] << 32 | stages.state[0], return_inverse=True)
-        edges = np.array(
-            [(*pair, *graph.send(*pair)) for pair in (divmod(x, 1 << 32) for x in pairs.tolist())]
-        )
-        back = self.boundary(self.count - 1, edges[which], stages.end[-1])
-        return passes + [
-            np.vstack([x[:-1], y] * chunks)[:-1]
-            for x, y in zip((plans.busy, plans.delay), back, strict=True)
-        ]
+
+        recompute = np.tile(stages.recompute, (chunks, 1))
+        kind = np.tile(self.tables.placements.kind[stages.state], (chunks, 1))
+        forward, backward, *_ = self.tables.seconds(recompute, kind, end - sizes, end)
+        return forward, backward
+
+    def _chunk_boundaries(self, plans: Suffixes) -> tuple[FloatArray, FloatArray]:
+        """Return `busy` and `delay` after each chunk but the last, as `[chunk, plan]`."""
+        stages = plans.stages
+
+        # With interleaving, the last stage also sends to the first.
+        pairs, pair_of_plan = _distinct_pairs(stages.state[-1], stages.state[0])
+        rows = np.array([(*pair, *self.tables.placements.send(*pair)) for pair in pairs])
+        edges = Edges.from_rows(rows[pair_of_plan])
+        busy_back, delay_back = self.boundary(self.stage_count - 1, edges, stages.end[-1])
+
+        busy = np.vstack([plans.busy[:-1], busy_back] * self.chunks)
+        delay = np.vstack([plans.delay[:-1], delay_back] * self.chunks)
+        return busy[:-1], delay[:-1]
 
 
 class BlockingPaths(OverlappingPaths):
-    """The same where both stages wait for every transfer between them.
+    """Bounds and exact times under 1F1B, where both stages wait for every transfer between them.
 
-    From its first pass to its last, a stage also makes m exchanges with the next stage and m - 1
-    with the one before. The longest path through all of these is carried as one more row.
+    From its first pass to its last, a stage then also makes m exchanges with the next stage, and
+    m - 1 with the previous one. The row `_BLOCKING` of `prefix` is the chain through all of these
+    on the latest stage, as far as they are known.
     """
 
     empty_prefix = (*OverlappingPaths.empty_prefix, 0.0)
 
     def append_stage(
-        self, stage: int, prefix: FloatArray, stages: Candidates
+        self, stage: int, prefix: FloatArray, candidates: Candidates
     ) -> tuple[FloatArray, FloatArray]:
-        """See `OverlappingPaths`."""
-        bound, new = super().append_stage(stage, prefix, stages)
-        new[_BLOCKING] = (
-            prefix[_BLOCKING] if stage else stages.sync + stages.update
-        ) + self.batches * stages.work
-        return np.maximum(bound, new[_BLOCKING]), new
+        """Extend the prefixes as `OverlappingPaths` does, and add the passes to `_BLOCKING`."""
+        bound, extended = super().append_stage(stage, prefix, candidates)
+
+        before_passes = prefix[_BLOCKING] if stage > 0 else candidates.sync + candidates.update
+        extended[_BLOCKING] = before_passes + self.batches * candidates.work
+        return np.maximum(bound, extended[_BLOCKING]), extended
 
     def append_boundary(
         self, stage: int, prefix: FloatArray, busy: FloatArray, delay: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
-        """See `OverlappingPaths`."""
-        bound, new = super().append_boundary(stage, prefix[:-1], busy, delay)
+        """Complete the chain `_BLOCKING` of this stage, and begin that of the next."""
+        bound, extended = super().append_boundary(stage, prefix[:_BLOCKING], busy, delay)
+
         exchange = busy + delay
         bound = np.maximum(bound, prefix[_BLOCKING] + self.batches * exchange)
-        return bound, np.vstack([new, new[ROUND_TRIP] + (self.batches - 1) * exchange])
+        next_chain = extended[ROUND_TRIP] + (self.batches - 1) * exchange
+        return bound, np.vstack([extended, next_chain])
 
     def bound(
-        self, prefix: FloatArray, suffix: Suffixes, later: FloatArray
+        self, prefix: FloatArray, suffix: Suffixes, later_spans: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
-        """See `OverlappingPaths`."""
-        bound, spans = super().bound(prefix, suffix, later)
-        work, exchange = suffix.stages.work, suffix.busy + suffix.delay
-        loads = self.batches * (work + exchange)
-        reached = (work + 2 * exchange).cumsum(axis=0) + (self.batches - 1) * exchange
-        behind = (reached[:-1] + loads[1:]).max(axis=0, initial=0)
-        spans[0] = np.max([spans[0], loads[0], behind], axis=0)
-        return np.max(
-            [bound, prefix[_BLOCKING] + loads[0], prefix[ROUND_TRIP] + behind], axis=0
-        ), spans
+        """Raise the bounds and spans of `OverlappingPaths` by the exchanges of each stage."""
+        bound, spans = super().bound(prefix, suffix, later_spans)
+        work = suffix.stages.work
+        exchange = suffix.busy + suffix.delay
+
+        # The chain of a stage has its passes and its exchanges with the next stage. It also has the
+        # round trip to the stage, and the further exchanges with the previous one.
+        occupied = self.batches * (work + exchange)
+        to_next_stage = (work + 2 * exchange).cumsum(axis=0) + (self.batches - 1) * exchange
+        via_later_stage = (to_next_stage[:-1] + occupied[1:]).max(axis=0, initial=0)
+
+        spans[_SPAN] = np.max([spans[_SPAN], occupied[0], via_later_stage], axis=0)
+        bounds = [bound, prefix[_BLOCKING] + occupied[0], prefix[ROUND_TRIP] + via_later_stage]
+        return np.max(bounds, axis=0), spans
 
 
 class SailorPaths(OverlappingPaths):
-    """The same for Sailor's closed form, where `busy` is charged to a stage, `delay` to the next.
+    """Bounds and exact times under Sailor's closed form.
 
-    A prefix has the sum of loads; that plus m - 1 times the largest; the longest synchronisation
-    with its update; the load of the current stage.
+    The *load* of a stage is its compute and its sends for one micro-batch. An iteration takes the
+    sum of the loads, m - 1 times the largest load, and the longest synchronisation and update.
+    Here `busy` is the load that a boundary adds to the stage before it, and `delay` the load that
+    it adds to the next stage. The rows of `prefix` are:
+
+    - `_LOAD_SUM`: the sum of the loads.
+    - `_WITH_PEAK`: that sum plus m - 1 times the largest load.
+    - `_CLOSING`: the longest closing time.
+    - `_LAST_LOAD`: the load of the latest stage, as far as it is known.
     """
 
     empty_prefix = (0.0,) * 4
 
-    def _sends(self, one: int, other: int) -> FloatArray:
-        """Return the seconds to send each layer's output to the next stage, and back from it."""
-        tables, graph = self.tables, self.tables.graph
-        key = graph.shape(one), graph.shape(other), tables.config.micro_batch
-        if key not in graph.sailor_times:
-            ends = np.arange(tables.view.layers + 1)
-            graph.sailor_times[key] = np.array(
-                [
-                    sailor.send(
-                        tables.view,
-                        graph.states[a].place,
-                        graph.states[b].place,
-                        tables.output(np.array(a), ends),
-                    )
-                    for a, b in ((one, other), (other, one))
-                ]
-            )
-        return graph.sailor_times[key]
-
-    def _loaded(self, prefix: FloatArray, more: FloatArray) -> FloatArray:
-        """Return the prefix after adding `more` seconds to the load of its last stage."""
-        total, with_peak, tail, load = prefix + np.outer([1, 1, 0, 1], more)
-        return np.array(
-            [total, np.maximum(with_peak, total + (self.batches - 1) * load), tail, load]
-        )
-
     def append_stage(
-        self, stage: int, prefix: FloatArray, stages: Candidates
+        self, stage: int, prefix: FloatArray, candidates: Candidates
     ) -> tuple[FloatArray, FloatArray]:
-        """See `OverlappingPaths`."""
-        prefix = self._loaded(prefix, stages.work)
-        prefix[_TAIL] = np.maximum(prefix[_TAIL], stages.sync + stages.update)
-        return prefix[_WITH_PEAK] + prefix[_TAIL] + self.tables.least.rest[stages.end], prefix
+        """Append a candidate for `stage` to each prefix; return the bounds and the new prefixes."""
+        extended = self._add_load(prefix, candidates.work)
+        extended[_CLOSING] = np.maximum(extended[_CLOSING], candidates.sync + candidates.update)
 
-    def boundary(
-        self, stage: int, edges: FloatArray, end: IntArray
-    ) -> tuple[FloatArray, FloatArray]:
-        """See `OverlappingPaths`."""
-        one, other = edges[:, :2].astype(np.int64).T
-        pairs, which = np.unique(one << 32 | other, return_inverse=True)
-        sends = np.array([self._sends(*divmod(pair, 1 << 32)) for pair in pairs.tolist()])
+        remaining = self.tables.least_costs.remaining_work[candidates.end]
+        return extended[_WITH_PEAK] + extended[_CLOSING] + remaining, extended
+
+    def boundary(self, stage: int, edges: Edges, end: IntArray) -> tuple[FloatArray, FloatArray]:
+        """Return the loads that a boundary at layer `end` adds to `stage` and to the next stage."""
+        pairs, pair_of_edge = _distinct_pairs(edges.source, edges.target)
+        sends = np.array([self._sends(source, target) for source, target in pairs])
         sends = sends.reshape(len(pairs), 2, self.tables.view.layers + 1)
-        down, up = sends[which, 0, end], sends[which, 1, end + 1]
-        sends_to_next, _ = sailor.send_counts(stage, self.count)
-        _, sends_back = sailor.send_counts(stage + 1, self.count)
-        return down * sends_to_next, up * sends_back
+
+        # Sailor sizes the send back by the output of the next stage's first layer.
+        forward_send = sends[pair_of_edge, 0, end]
+        backward_send = sends[pair_of_edge, 1, end + 1]
+        forward_count, _ = sailor.send_counts(stage, self.stage_count)
+        _, backward_count = sailor.send_counts(stage + 1, self.stage_count)
+        return forward_send * forward_count, backward_send * backward_count
 
     def append_boundary(
         self, stage: int, prefix: FloatArray, busy: FloatArray, delay: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
-        """See `OverlappingPaths`."""
-        prefix = self._loaded(prefix, busy)
-        bound, prefix[_LOAD] = prefix[_WITH_PEAK] + prefix[_TAIL], 0.0
-        return bound, self._loaded(prefix, delay)
+        """Complete the load of `stage` with `busy`, and begin the next stage's with `delay`."""
+        extended = self._add_load(prefix, busy)
+        bound = extended[_WITH_PEAK] + extended[_CLOSING]
+
+        extended[_LAST_LOAD] = 0.0
+        return bound, self._add_load(extended, delay)
 
     def bound(
-        self, prefix: FloatArray, suffix: Suffixes, later: FloatArray
+        self, prefix: FloatArray, suffix: Suffixes, later_spans: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
-        """See `OverlappingPaths`."""
+        """Return the closed form for each suffix after its prefix; spans are not used."""
         stages = suffix.stages
+
+        # Each `delay` moves to the next stage. That of the last stage is 0, and wraps round.
         loads = stages.work + suffix.busy + np.roll(suffix.delay, 1, axis=0)
-        largest = np.maximum(loads.max(axis=0), loads[0] + prefix[_LOAD])
-        tail = np.maximum(prefix[_TAIL], stages.sync.max(axis=0) + stages.update.max(axis=0))
-        with_peak = prefix[_LOAD_SUM] + (self.batches - 1) * largest
-        return np.maximum(prefix[_WITH_PEAK], with_peak) + loads.sum(axis=0) + tail, later
+        peak = np.maximum(loads.max(axis=0), loads[0] + prefix[_LAST_LOAD])
+        with_peak = np.maximum(prefix[_WITH_PEAK], prefix[_LOAD_SUM] + (self.batches - 1) * peak)
+
+        closing = np.maximum(prefix[_CLOSING], stages.sync.max(axis=0) + stages.update.max(axis=0))
+        return with_peak + loads.sum(axis=0) + closing, later_spans
 
     def steps(self, plans: int, schedules: int) -> float:
-        """See `OverlappingPaths`."""
-        return plans * self.count
+        """Estimate the effort of `times` for `plans` plans."""
+        return plans * self.stage_count
 
     def times(self, plans: Suffixes, tick: Callable[[], None]) -> FloatArray:
-        """See `OverlappingPaths`."""
-        return self.bound(np.zeros((4, 1)), plans, np.zeros(0))[0]
+        """Return the iteration time of complete plans, which is their bound without a prefix."""
+        times, _ = self.bound(np.array(self.empty_prefix)[:, None], plans, np.zeros(0))
+        return times
+
+    def _add_load(self, prefix: FloatArray, seconds: FloatArray) -> FloatArray:
+        """Return the prefixes after adding `seconds` to the load of their latest stage."""
+        load_sum = prefix[_LOAD_SUM] + seconds
+        last_load = prefix[_LAST_LOAD] + seconds
+        with_peak = np.maximum(
+            prefix[_WITH_PEAK] + seconds, load_sum + (self.batches - 1) * last_load
+        )
+        return np.array([load_sum, with_peak, prefix[_CLOSING], last_load])
+
+    def _sends(self, source: int, target: int) -> FloatArray:
+        """Return the seconds to send the output of the layer before each `end` between two states.
+
+        The first row is from `source` to `target`, and the second is the way back.
+        """
+        tables = self.tables
+        placements = tables.placements
+        key = placements.shape(source), placements.shape(target), tables.config.micro_batch
+
+        if key not in placements.sailor_times:
+            ends = np.arange(tables.view.layers + 1)
+            rows = []
+            for sender, receiver in ((source, target), (target, source)):
+                sizes = tables.output(np.array(sender), ends)
+                places = placements.states[sender].place, placements.states[receiver].place
+                rows.append(sailor.send(tables.view, *places, sizes))
+            placements.sailor_times[key] = np.array(rows)
+        return placements.sailor_times[key]

@@ -1,8 +1,12 @@
-"""Lazily built lookup tables of stage placements and stage costs.
+"""Lazily built lookup tables of stage placements and stage costs, for the contiguous search.
 
-`PlacementGraph` numbers the contiguous placements of a stage, with their ring and send costs.
-`StageCostTables` keeps prefix sums over the layers, from which it computes the time and memory of
-many candidate stages at once.
+A *state* is one placement of a stage: its GPUs, and the clusters that the pipeline has entered.
+`PlacementGraph` numbers the states, and stores their gradient rings and the sends between them.
+
+The *kind* of a state is its TP degree and its set of clusters, which determine the costs of its
+layers. `StageCostTables` keeps prefix sums of these costs over the layers. From them it computes
+the time and memory of many *candidates* at once: stages that have a state and a range of layers.
+With interleaving, the layers of a stage are divided into *chunks*.
 """
 
 import math
@@ -23,30 +27,126 @@ from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.view import Configuration, View
 
 MAX_PLACES = 20_000
-"""Of one stage."""
+"""The search gives up above this many placements of one stage; a tuning value."""
+
+
+class Edges(NamedTuple):
+    """Pairs of states on which two consecutive stages can lie, with the costs of their sends."""
+
+    source: IntArray
+    target: IntArray
+    busy: FloatArray
+    """The seconds per byte for which a transfer occupies the link."""
+    latency: FloatArray
+    """Seconds; infinite if the two stages have no fabric in common."""
+    handling: FloatArray
+    """The seconds per byte of software overhead."""
+
+    @classmethod
+    def from_rows(cls, rows: FloatArray) -> "Edges":
+        """Return the edges of a matrix that has one column for each field."""
+        source, target, busy, latency, handling = rows.T
+        return cls(source.astype(np.int64), target.astype(np.int64), busy, latency, handling)
+
+    def take(self, indices: IntArray) -> "Edges":
+        """Return the given edges."""
+        return Edges._make(column[indices] for column in self)
 
 
 class PlacementGraph:
-    """The numbered states of `Placements`, shared by configurations with the same degrees."""
+    """The numbered states of `Placements`, shared by configurations with the same degrees.
+
+    States are added as `first` and `edges` reach them. Both raise `SpentError` beyond `MAX_PLACES`.
+
+    Attributes
+    ----------
+    states
+        The state with each number.
+    kinds
+        The number of each kind, keyed by its TP degree and its clusters.
+    kind
+        The kind of each state.
+    rings
+        The latency and the seconds per byte of each state's gradient reduction, as
+        `[state, flat or hierarchical ring, latency or seconds per byte]`.
+    free_gpus
+        The GPUs that later stages may take, as `[state, cluster]`.
+    sailor_times
+        A cache of the times that Sailor's formulas give, keyed by the `shape` of the states.
+    """
 
     def __init__(self, view: View, config: Configuration, order: Sequence[int] | None) -> None:
-        self.view, self.rules = view, Placements(view, config.tensors, config.data, order)
-        self.crossings = config.data * min(config.interleave, 2)
+        self.view = view
+        self.rules = Placements(view, config.tensors, config.data, order)
+
+        # All replicas share the link between two clusters. An interleaved pipeline uses it twice.
+        self._link_users = config.data * min(config.interleave, 2)
+
         self.states: list[PlacementState] = []
         self.kinds: dict[tuple[int, frozenset[int]], int] = {}
-        """Tensor degree and clusters of a stage, which decide what its layers cost."""
         self.kind = np.zeros(0, np.int64)
         self.rings = np.zeros((0, 2, 2))
-        """`[state, flat or hierarchical, s or s/B]`."""
-        self.left = np.zeros((0, len(view.clusters)))
-        """GPUs that later stages may take, as `[state, cluster]`."""
-        self._numbers: dict[PlacementState, int | None] = {}
+        self.free_gpus = np.zeros((0, len(view.clusters)))
         self.sailor_times: dict[object, FloatArray] = {}
-        """What Sailor's fits give by layer, for all states on the same kinds of GPU."""
-        self._edges: dict[int, FloatArray] = {}
-        self._new: list[tuple[int, list[tuple[float, float]], list[int]]] = []
+
+        self._numbers: dict[PlacementState, int | None] = {}
+        self._edge_rows: dict[int, FloatArray] = {}
+        self._pending: list[tuple[int, list[tuple[float, float]], list[int]]] = []
+
+    def first(self, stages: int) -> IntArray:
+        """Return the states of the first stage in a pipeline with this number of stages."""
+        numbers = self._numbered(self.rules.first(stages))
+        self._flush_pending()
+        return np.array(numbers, dtype=np.int64)
+
+    def edges(self, sources: IntArray) -> Edges:
+        """Return the edges from each of some states to all states that may follow it."""
+        column_count = len(Edges._fields)
+        blocks = [np.zeros((0, column_count))]
+        edge_count = 0
+
+        for source in sources.tolist():
+            if source not in self._edge_rows:
+                targets = self._numbered(self.rules.after(self.states[source]))
+                rows = [(source, target, *self.send(source, target)) for target in targets]
+                self._edge_rows[source] = np.array(rows).reshape(-1, column_count)
+
+            blocks.append(self._edge_rows[source])
+            edge_count += len(self._edge_rows[source])
+            if edge_count > MAX_PLACES:
+                raise SpentError
+
+        self._flush_pending()
+        return Edges.from_rows(np.concatenate(blocks))
+
+    def send(self, source: int, target: int) -> tuple[float, float, float]:
+        """Return `busy`, `latency` and `handling` of the send between two states; see `Edges`."""
+        if self.view.sailor_fits:  # Sailor's sends are not linear in their size.
+            return 0.0, 0.0, 0.0
+
+        network = self.view.network
+        places = self.states[source].place, self.states[target].place
+        [send] = network.with_uplinks([network.send(*places, self._link_users)], [places])
+        if send is None:
+            return 0.0, math.inf, 0.0
+        return send.busy, send.latency, send.handling
+
+    def shape(self, state: int) -> object:
+        """Return the TP degree of a state and its replicas by cluster, without the GPU numbers."""
+        place = self.states[state].place
+        return place.tensor, *[(part.cluster, part.replicas) for part in place.parts]
+
+    def sailor_sync(self, state: int) -> FloatArray:
+        """Return Sailor's gradient synchronisation time for each layer range `[start, end]`."""
+        key = self.shape(state)
+        if key not in self.sailor_times:
+            layers = np.arange(self.view.layers + 1)
+            place = self.states[state].place
+            self.sailor_times[key] = sailor.sync(self.view, place, layers[:, None], layers)
+        return self.sailor_times[key]
 
     def _numbered(self, states: Iterable[PlacementState]) -> list[int]:
+        """Return the sorted numbers of the usable states, and add those that are new."""
         numbers = set()
         for count, state in enumerate(states):
             if count > MAX_PLACES:
@@ -57,202 +157,266 @@ class PlacementGraph:
         return sorted(number for number in numbers if number is not None)
 
     def _add(self, state: PlacementState) -> int | None:
-        """Return the number of a new state; `None` if its replicas share no fabric."""
+        """Add a state and return its number; `None` if its replicas share no fabric."""
         tensor, parts, _ = state.place
-        rings = (
-            [(0.0, 0.0)]
-            if self.view.sailor_fits
-            else [
-                (ring.latency, ring.per_byte)
-                for ring in self.view.network.rings(state.place, Sharing(state.stripes or 1))
-            ]
-        )
-        if not rings:
+
+        if self.view.sailor_fits:
+            ring_costs = [(0.0, 0.0)]
+        else:
+            # In a striped placement, the rings of all stages cross the same links.
+            rings = self.view.network.rings(state.place, Sharing(trunks=state.stripes or 1))
+            ring_costs = [(ring.latency, ring.per_byte) for ring in rings]
+        if not ring_costs:
             return None
-        gpus, left = self.rules.gpus, [0] * len(self.rules.gpus)
-        for cluster in () if state.stripes else self.rules.unused(state.entered):
-            left[cluster] = gpus[cluster]
-        for cluster, first, count in parts:
-            left[cluster] = gpus[cluster] - first - count * tensor
-        kind = self.kinds.setdefault(
-            (tensor, frozenset(part.cluster for part in parts)), len(self.kinds)
-        )
-        self._new.append((kind, [rings[0], rings[-1]], left))
+
+        # Later stages can use the rest of this stage's clusters and, unless striped, unused ones.
+        cluster_gpus = self.rules.gpus
+        free_gpus = [0] * len(cluster_gpus)
+        if not state.stripes:
+            for cluster in self.rules.unused(state.entered):
+                free_gpus[cluster] = cluster_gpus[cluster]
+        for cluster, first_gpu, replicas in parts:
+            free_gpus[cluster] = cluster_gpus[cluster] - first_gpu - replicas * tensor
+
+        clusters = frozenset(part.cluster for part in parts)
+        kind = self.kinds.setdefault((tensor, clusters), len(self.kinds))
+
+        # Without a hierarchical ring, the flat one is stored twice.
+        self._pending.append((kind, [ring_costs[0], ring_costs[-1]], free_gpus))
         self.states.append(state)
         return len(self.states) - 1
 
-    def _grow(self) -> None:
+    def _flush_pending(self) -> None:
         """Append the states that were added since the last call to the arrays."""
-        if self._new:
-            kind, rings, left = zip(*self._new, strict=True)
-            self.kind = np.concatenate([self.kind, kind])
-            self.rings = np.concatenate([self.rings, rings])
-            self.left, self._new = np.concatenate([self.left, left]), []
+        if not self._pending:
+            return
 
-    def first(self, stages: int) -> IntArray:
-        """Return the states of the first stage."""
-        numbers = self._numbered(self.rules.first(stages))
-        self._grow()
-        return np.array(numbers, dtype=np.int64)
-
-    def send(self, source: int, target: int) -> tuple[float, float, float]:
-        """Return `busy`, `latency` and `handling` of a send; infinite latency without a fabric."""
-        if self.view.sailor_fits:
-            return 0.0, 0.0, 0.0
-        network, ends = self.view.network, (self.states[source].place, self.states[target].place)
-        [send] = network.with_uplinks([network.send(*ends, self.crossings)], [ends])
-        return (send.busy, send.latency, send.handling) if send else (0.0, math.inf, 0.0)
-
-    def shape(self, state: int) -> object:
-        """Return the place of a state without the numbers of its GPUs."""
-        tensor, parts, _ = self.states[state].place
-        return tensor, *[(part.cluster, part.replicas) for part in parts]
-
-    def sailor_sync(self, state: int) -> FloatArray:
-        """Return the seconds of a stage's gradients as `[start, end]`."""
-        if (key := self.shape(state)) not in self.sailor_times:
-            ends = np.arange(self.view.layers + 1)
-            self.sailor_times[key] = sailor.sync(
-                self.view, self.states[state].place, ends[:, None], ends
-            )
-        return self.sailor_times[key]
-
-    def edges(self, states: IntArray) -> FloatArray:
-        """Return rows of a state, a state after it, and the values of `send`."""
-        rows, count = [np.zeros((0, 5))], 0
-        for source in states.tolist():
-            if source not in self._edges:
-                others = self._numbered(self.rules.after(self.states[source]))
-                self._edges[source] = np.array(
-                    [(source, x, *self.send(source, x)) for x in others]
-                ).reshape(-1, 5)
-            rows.append(self._edges[source])
-            if (count := count + len(rows[-1])) > MAX_PLACES:
-                raise SpentError
-        self._grow()
-        return np.concatenate(rows)
+        kind, rings, free_gpus = zip(*self._pending, strict=True)
+        self.kind = np.concatenate([self.kind, kind])
+        self.rings = np.concatenate([self.rings, rings])
+        self.free_gpus = np.concatenate([self.free_gpus, free_gpus])
+        self._pending = []
 
 
 class Candidates(NamedTuple):
-    """Candidates for one stage, which hold the layers from `start` to before `end`; seconds."""
+    """A table of candidates for one stage of a pipeline; times are in seconds."""
 
     state: IntArray
     start: IntArray
     end: IntArray
-    extra: IntArray
+    """The stage holds the layers from `start` to before `end`."""
+    extra_warmup: IntArray
+    """The forward passes that it adds to the usual warm-up."""
     recompute: IntArray
+    """An index into the configuration's `recomputes`."""
     forward: FloatArray
     work: FloatArray
-    """Forward and backward, of all chunks."""
+    """The forward pass, and both passes, of one micro-batch through all chunks."""
     lead_forward: FloatArray
     lead: FloatArray
-    """The same of the first chunk, which later stages wait for."""
+    """The same for the first chunk alone, which later stages wait for."""
     sync: FloatArray
     update: FloatArray
+    """The gradient synchronisation and the optimizer step after the last pass."""
 
 
-_FORWARD, _BACKWARD, _WINDOW, _WORK, _UPDATE, _PARAMETERS, _KEPT, _LOGITS, _OUTPUT = range(9)
-"""The arrays of `LayerCosts`, with the sum of both passes in place of the collectives."""
-_TIMES, _QUANTITIES = _UPDATE + 1, _OUTPUT + 1
+_FORWARD, _BACKWARD, _WINDOW, _WORK, _UPDATE, _PARAMETERS, _ACTIVATIONS, _LOGITS, _OUTPUT = range(9)
+"""The `quantity` axis. It has the arrays of `LayerCosts` in their order, but with the sum of both
+passes in place of the collectives."""
+_TIME_COUNT = _UPDATE + 1
+_QUANTITY_COUNT = _OUTPUT + 1
 
 
 class StageCostTables:
-    """Prefix sums of one configuration, as `[quantity, recompute, kind, layers before]`."""
+    """The time and memory of any range of layers on any kind of stage, for one configuration.
+
+    Attributes
+    ----------
+    placements
+        The states to which candidates refer.
+    least_costs
+        Lower bounds on the costs of layers, wherever they run.
+    batches
+        The number of micro-batches per iteration.
+    max_extra_warmup
+        The most forward passes that a stage may add to its warm-up.
+    """
 
     def __init__(
-        self, graph: PlacementGraph, config: Configuration, least: LeastLayerCosts
+        self, placements: PlacementGraph, config: Configuration, least_costs: LeastLayerCosts
     ) -> None:
-        self.graph, self.config, self.view, self.least = graph, config, graph.view, least
+        self.placements = placements
+        self.config = config
+        self.view = placements.view
+        self.least_costs = least_costs
         self.batches = self.view.batches(config.data, config.micro_batch)
-        self.extra = self.view.search.extra_warmup if config.interleave == 1 else 0
-        self._sums = np.zeros((_QUANTITIES, len(config.recomputes), 0, self.view.layers + 1))
-        self._free_memory = np.zeros((len(config.recomputes), 0))
-        self._members: dict[int, FloatArray] = {}
-        """The sums of times for each cluster of a mixed kind, where none is always the slowest."""
+        self.max_extra_warmup = self.view.search.extra_warmup if config.interleave == 1 else 0
 
-    def _grow(self) -> None:
-        """Compute the prefix sums for the kinds of stage that are new in the graph."""
-        view, config, known = self.view, self.config, self._free_memory.shape[1]
-        if not (new := list(self.graph.kinds)[known:]):
-            return
-        sums = np.zeros((*self._sums.shape[:2], len(new), view.layers + 1))
-        memory_limit = np.full(sums.shape[1:3], -np.inf)
-        for kind, (tensor, members) in enumerate(new):
-            if any((cluster, tensor) not in self.least.runners for cluster in members):
-                continue
-            costs = [
-                [view.layer_costs(cluster, tensor, config.micro_batch, x) for cluster in members]
-                for x in config.recomputes
-            ]
-            by_cluster = np.array([[x[:_QUANTITIES] for x in row] for row in costs]).transpose(
-                1, 2, 0, 3
-            )
-            by_cluster[:, _WORK] = by_cluster[:, _FORWARD] + by_cluster[:, _BACKWARD]
-            worst = by_cluster.max(axis=0)
-            sums[:, :, kind, 1:] = worst.cumsum(axis=2)
-            sums[_OUTPUT, :, kind, 1:] = worst[_OUTPUT]
-            if config.stages == 1:
-                sums[_PARAMETERS, :, kind, -1] -= costs[0][0].tied
-            memory = min(view.memory_limit(cluster, tensor) for cluster in members)
-            memory_limit[:, kind] = [memory - max(x.workspace for x in row) for row in costs]
-            if len(members) > 1 and not (by_cluster == worst).all(axis=3).any(axis=0).all():
-                self._members[known + kind] = np.insert(by_cluster.cumsum(axis=3), 0, 0, axis=3)
-        self._sums = np.concatenate([self._sums, sums], axis=2)
-        self._free_memory = np.hstack([self._free_memory, memory_limit])
+        # Prefix sums as `[quantity, recompute, kind, layers before]`, with each layer on the worst
+        # cluster of its kind. `_OUTPUT` is not summed: it has the value of the preceding layer.
+        self._sums = np.zeros((_QUANTITY_COUNT, len(config.recomputes), 0, self.view.layers + 1))
+        self._free_memory = np.zeros((len(config.recomputes), 0))  # [recompute, kind]
 
-    def seconds(self, row: IntArray, kind: IntArray, start: IntArray, end: IntArray) -> FloatArray:
-        """Return the five times of runs of layers, each on the slowest cluster of its kind."""
-        flat = self._sums[:_TIMES].reshape(_TIMES, -1)
-        base = (row * self._free_memory.shape[1] + kind) * (self.view.layers + 1)
-        times: FloatArray = flat.take(base + end, axis=1) - flat.take(base + start, axis=1)
-        for mixed, sums in self._members.items():
-            mask = kind == mixed
-            by_cluster = (
-                sums[:, :_TIMES, row[mask], end[mask]] - sums[:, :_TIMES, row[mask], start[mask]]
-            )
-            times[:, mask] = by_cluster.max(axis=0)
+        # For the kinds in which no cluster is the worst on all layers, each cluster's own sums.
+        self._sums_by_cluster: dict[int, FloatArray] = {}
+
+    def candidates(
+        self, stage: int, state: IntArray, start: IntArray, end: IntArray, extra_warmup: IntArray
+    ) -> tuple[IntArray, Candidates]:
+        """Return the indices of the proposed stages that fit into memory, and their costs.
+
+        Each array has one entry per proposal for stage number `stage`. A proposal gets the fastest
+        recomputation with which it fits.
+        """
+        self._add_new_kinds()
+        view = self.view
+        config = self.config
+        chunks = config.interleave
+
+        # The first chunk is the largest, with 1 / `chunks` of the layers, rounded up.
+        kind = self.placements.kind[state]
+        lead_end = start - (start - end) // chunks
+
+        # Merging the axes `kind` and `layers before` lets one index select a prefix sum.
+        sums = self._sums.reshape(_QUANTITY_COUNT, len(config.recomputes), -1)
+        at_start, at_lead_end, at_end = kind * (view.layers + 1) + np.array([start, lead_end, end])
+        parameters = sums[_PARAMETERS, 0][at_end] - sums[_PARAMETERS, 0][at_start]
+        logits = sums[_LOGITS, 0][at_end] - sums[_LOGITS, 0][at_start]
+        activations = sums[_ACTIVATIONS][:, at_lead_end] - sums[_ACTIVATIONS][:, at_start]
+
+        in_flight = usual_depth(stage, config.stages, chunks) + extra_warmup
+        if not view.sailor_fits:
+            in_flight = np.minimum(in_flight, self.batches * chunks)
+
+        # `fits` is `[recompute, proposal]`, and `argmax` finds the first recomputation that fits.
+        resident = parameters * view.state_bytes(config.data, config.sharded) + logits
+        fits = resident + in_flight * activations <= self._free_memory[:, kind]
+        fitting = np.flatnonzero(fits.any(axis=0))
+        recompute = fits.argmax(axis=0)[fitting]
+        state, kind, start, lead_end, end = (
+            x[fitting] for x in (state, kind, start, lead_end, end)
+        )
+
+        times = self.seconds(recompute, kind, start, end)
+        lead_times = times if chunks == 1 else self.seconds(recompute, kind, start, lead_end)
+
+        if view.sailor_fits:
+            sync = self._sailor_sync(state, start, end)
+            # Sailor counts the optimizer step of the first layer alone.
+            update = self.seconds(recompute, kind, start, start + 1)[_UPDATE]
+        else:
+            sync = self._ring_sync(state, parameters[fitting], end - start, times)
+            update = times[_UPDATE] / (config.data if config.sharded else 1)
+
+        return fitting, Candidates(
+            state=state,
+            start=start,
+            end=end,
+            extra_warmup=extra_warmup[fitting],
+            recompute=recompute,
+            forward=times[_FORWARD],
+            work=times[_WORK],
+            lead_forward=lead_times[_FORWARD],
+            lead=lead_times[_WORK],
+            sync=sync,
+            update=update,
+        )
+
+    def seconds(
+        self, recompute: IntArray, kind: IntArray, start: IntArray, end: IntArray
+    ) -> FloatArray:
+        """Return five times of some ranges of layers, each on the slowest cluster of its kind.
+
+        The first axis has the forward pass, the backward pass, the backward pass without
+        recomputation, both passes, and the optimizer step.
+        """
+        # One index into the flattened axes is faster than three separate ones.
+        flat_sums = self._sums[:_TIME_COUNT].reshape(_TIME_COUNT, -1)
+        kind_count = self._free_memory.shape[1]
+        offset = (recompute * kind_count + kind) * (self.view.layers + 1)
+        times: FloatArray = flat_sums.take(offset + end, axis=1)
+        times = times - flat_sums.take(offset + start, axis=1)
+
+        # Where the slowest cluster depends on the range, the clusters are compared after summing.
+        for mixed_kind, sums in self._sums_by_cluster.items():
+            is_of_kind = kind == mixed_kind
+            until_end = sums[:, :_TIME_COUNT, recompute[is_of_kind], end[is_of_kind]]
+            until_start = sums[:, :_TIME_COUNT, recompute[is_of_kind], start[is_of_kind]]
+            times[:, is_of_kind] = (until_end - until_start).max(axis=0)
+
+        # Each pass waits for its slowest replica; Sailor takes both passes from the same replica.
         if not self.view.sailor_fits:
             times[_WORK] = times[_FORWARD] + times[_BACKWARD]
         return times
 
     def output(self, state: IntArray, end: IntArray) -> FloatArray:
         """Return the bytes that the layer before `end` outputs."""
-        self._grow()
-        return np.asarray(self._sums[_OUTPUT, 0, self.graph.kind[state], end])
+        self._add_new_kinds()
+        return np.asarray(self._sums[_OUTPUT, 0, self.placements.kind[state], end])
 
-    def stages(
-        self, stage: int, state: IntArray, start: IntArray, end: IntArray, extra: IntArray
-    ) -> tuple[IntArray, Candidates]:
-        """Return which candidates fit, each with the fastest recomputation that does."""
-        self._grow()
-        view, config, chunks = self.view, self.config, self.config.interleave
-        sums = self._sums.reshape(_QUANTITIES, len(self._free_memory), -1)
-        kind = self.graph.kind[state]
-        middle = start - (start - end) // chunks
-        a, lead, b = kind * (view.layers + 1) + np.array([start, middle, end])
-        depth = usual_depth(stage, config.stages, chunks) + extra
-        depth = depth if view.sailor_fits else np.minimum(depth, self.batches * chunks)
-        parameters, logits = (x[b] - x[a] for x in (sums[_PARAMETERS, 0], sums[_LOGITS, 0]))
-        fixed = parameters * view.state_bytes(config.data, config.sharded) + logits
-        fits = (
-            fixed + depth * (sums[_KEPT][:, lead] - sums[_KEPT][:, a]) <= self._free_memory[:, kind]
+    def _ring_sync(
+        self, state: IntArray, parameters: FloatArray, layers: IntArray, times: FloatArray
+    ) -> FloatArray:
+        """Return the synchronisation time that no pass hides, on the better of the two rings."""
+        latency, per_byte = np.ascontiguousarray(self.placements.rings[state].T)
+        by_ring = exposed_sync(
+            self.view.training,
+            self.config.sharded,
+            ring=(latency, per_byte),
+            parameters=parameters,
+            layers=layers,
+            forward=times[_FORWARD],
+            window=times[_WINDOW],
         )
-        keep = np.flatnonzero(fits.any(axis=0))
-        state, kind, start, middle, end, extra, row = (
-            x[keep] for x in (state, kind, start, middle, end, extra, fits.argmax(axis=0))
-        )
-        all_chunks = self.seconds(row, kind, start, end)
-        first_chunk = all_chunks if chunks == 1 else self.seconds(row, kind, start, middle)
-        if view.sailor_fits:
-            sync = np.zeros(len(keep))
-            update = self.seconds(row, kind, start, start + 1)[_UPDATE]
-            for number in np.unique(state):
-                mask = state == number
-                sync[mask] = self.graph.sailor_sync(number)[start[mask], end[mask]]
-        else:
-            sizes = parameters[keep], end - start, all_chunks[_FORWARD], all_chunks[_WINDOW]
-            rings = list(np.ascontiguousarray(self.graph.rings[state].T))
-            sync = exposed_sync(view.training, config.sharded, rings, *sizes).min(axis=0)
-            update = all_chunks[_UPDATE] / (config.data if config.sharded else 1)
-        times = all_chunks[_FORWARD], all_chunks[_WORK], first_chunk[_FORWARD], first_chunk[_WORK]
-        return keep, Candidates(state, start, end, extra, row, *times, sync, update)
+        return np.asarray(by_ring.min(axis=0))
+
+    def _sailor_sync(self, state: IntArray, start: IntArray, end: IntArray) -> FloatArray:
+        """Return the synchronisation time by Sailor's formula."""
+        sync = np.zeros(len(state))
+        for number in np.unique(state):
+            in_state = state == number
+            sync[in_state] = self.placements.sailor_sync(number)[start[in_state], end[in_state]]
+        return sync
+
+    def _add_new_kinds(self) -> None:
+        """Compute the prefix sums for the kinds that are new in `placements`."""
+        view = self.view
+        config = self.config
+        known_count = self._free_memory.shape[1]
+        new_kinds = list(self.placements.kinds)[known_count:]
+        if not new_kinds:
+            return
+
+        # A kind that cannot run keeps a free memory of minus infinity, so nothing fits on it.
+        free_memory = np.full((len(config.recomputes), len(new_kinds)), -np.inf)
+        sums = np.zeros((_QUANTITY_COUNT, *free_memory.shape, view.layers + 1))
+
+        for index, (tensor, clusters) in enumerate(new_kinds):
+            if any((cluster, tensor) not in self.least_costs.runners for cluster in clusters):
+                continue
+
+            memory_limit = min(view.memory_limit(cluster, tensor) for cluster in clusters)
+            by_recompute = []
+            for choice, mode in enumerate(config.recomputes):
+                costs = [view.layer_costs(x, tensor, config.micro_batch, mode) for x in clusters]
+                by_recompute.append([layers[:_QUANTITY_COUNT] for layers in costs])
+                free_memory[choice, index] = memory_limit - max(x.workspace for x in costs)
+
+            # `by_cluster` is `[cluster, quantity, recompute, layer]`.
+            by_cluster = np.array(by_recompute).transpose(1, 2, 0, 3)
+            by_cluster[:, _WORK] = by_cluster[:, _FORWARD] + by_cluster[:, _BACKWARD]
+            worst = by_cluster.max(axis=0)
+
+            sums[:, :, index, 1:] = worst.cumsum(axis=2)
+            sums[_OUTPUT, :, index, 1:] = worst[_OUTPUT]
+            if config.stages == 1:  # A single stage holds a tied embedding only once.
+                sums[_PARAMETERS, :, index, -1] -= costs[0].tied
+
+            if len(clusters) > 1:
+                is_worst_on_all_layers = (by_cluster == worst).all(axis=3)
+                if not is_worst_on_all_layers.any(axis=0).all():
+                    cluster_sums = np.insert(by_cluster.cumsum(axis=3), 0, 0, axis=3)
+                    self._sums_by_cluster[known_count + index] = cluster_sums
+
+        self._sums = np.concatenate([self._sums, sums], axis=2)
+        self._free_memory = np.hstack([self._free_memory, free_memory])

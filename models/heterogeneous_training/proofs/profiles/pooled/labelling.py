@@ -1,9 +1,16 @@
 """Labelling algorithm for the pooled relaxation, a resource-constrained shortest path problem.
 
-A label is a pipeline suffix: its first layer, the GPUs that it leaves, and a few times. Each round
-prepends one stage to all labels, then drops those that are dominated or whose bound reaches the
-cutoff. With a beam width, only the best labels are extended, and the least bound of the others
-limits what is proved.
+The relaxation merges similar clusters into pools (see `pools`). A pipeline is then a sequence of
+stages, each with a *kind* (pool, TP degree and recomputation) and a range of layers, within limits
+on the total number of GPUs. Its time is a lower bound on that of every plan that it stands for.
+
+A *label* is a pipeline suffix: its first layer, the GPUs that it leaves free, and a few times that
+`PrefixBounds` defines. Each round of `search_labels` prepends one stage to all labels. It then
+drops the labels that are dominated, or whose bound reaches the cutoff. With a beam width, only the
+best labels are extended, and the lowest bound of the others limits what is proved.
+
+One search covers a *family*: fixed parallelism degrees, with any number of stages. The arguments of
+`effort.spend` are tuning values that estimate microseconds.
 """
 
 import functools
@@ -18,7 +25,6 @@ from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools, StageKind
 from planner.models.heterogeneous_training.proofs.profiles.pooled.prefixes import (
     PrefixBounds,
-    StageOptions,
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.sailor_bounds import (
     SailorBounds,
@@ -31,158 +37,224 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.schedule_bound
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import family_groups
 from planner.models.heterogeneous_training.view import Configuration
 
-_BATCH = 4_096
-"""Labels that are processed at once."""
-_RIVALS = 3
-"""Labels per state against which dominance is tested."""
-_KEPT_PIPELINES = 4
+# Tuning values.
+_BATCH_SIZE = 4_096
+"""The number of labels that are processed at once."""
+_DOMINANCE_TESTS = 3
+"""Each label is tested for dominance against this many of the best labels with the same state."""
+_MAX_PIPELINES = 4
+"""The number of best pipelines that a search returns."""
+
+_HASH_BASE = 1_000_003
+"""A prime, as the base of a polynomial hash."""
 
 
 class PooledPipeline(NamedTuple):
-    """Pooled stages, each with its number of layers, and a lower bound on their time."""
+    """A complete pipeline of the relaxation."""
 
     seconds: float
+    """A lower bound on its iteration time."""
     stages: tuple[tuple[StageKind, int], ...]
+    """The kind of each stage, and its number of layers."""
 
 
 class LabellingResult(NamedTuple):
-    """A time that no plan of a family beats, and its best pipelines below the cutoff."""
+    """The result of `search_labels` for one family."""
 
     bound: float
+    """A time that no plan of the family beats; at most the cutoff."""
     pipelines: list[PooledPipeline]
+    """The best pipelines below the cutoff, the fastest first."""
     is_complete: bool
-    """Whether all labels were followed that could lead to a better one."""
+    """Whether the beam dropped no label that could have led to a better pipeline."""
 
 
 class _Labels(NamedTuple):
     """Pipeline suffixes with equally many stages, one per row."""
 
     parent: IntArray
-    """The label with one stage less."""
+    """The row of the same suffix without its first stage, among the previous round's labels."""
     kind: IntArray
     start: IntArray
-    """Kind and first layer of the front stage."""
-    left: IntArray
-    """GPUs per replica as `[label, limit]`."""
+    """The kind and the first layer of the suffix's first stage."""
+    free_gpus: IntArray
+    """The GPUs per replica that are left for earlier stages, as `[label, limit]`."""
     times: FloatArray
     """`[label, component]`; see `PrefixBounds`."""
 
     def take(self, rows: IntArray) -> "_Labels":
-        """Return some of the labels."""
-        return _Labels._make(x[rows] for x in self)
+        """Return the given labels."""
+        return _Labels._make(column[rows] for column in self)
 
 
 def bounds_factory(pools: Pools) -> Callable[[Configuration, list[int], Effort], PrefixBounds]:
-    """Return the constructor of the bounds for an entry of `family_groups`."""
+    """Return a function that builds the bounds of a family, given its DP degrees and an effort."""
     if pools.view.sailor_fits:
         return functools.partial(SailorBounds, SailorTransfers(pools))
     return functools.partial(ScheduleBounds, PoolTransfers(pools))
 
 
 def has_faster_pooled(pools: Pools, value: float, effort: Effort) -> bool:
-    """Return whether a pipeline of pooled stages takes less than `value`; raises `SpentError`."""
-    opened = bounds_factory(pools)
-    return any(
-        search_labels(opened(*x, effort), value).pipelines for x in family_groups(pools.view)
-    )
+    """Return whether a pooled pipeline takes less than `value` seconds; may raise `SpentError`."""
+    make_bounds = bounds_factory(pools)
+    for family, data_degrees in family_groups(pools.view):
+        if search_labels(make_bounds(family, data_degrees, effort), value).pipelines:
+            return True
+    return False
 
 
 def search_labels(
     prefixes: PrefixBounds, cutoff: float, width: int | None = None
 ) -> LabellingResult:
-    """Return a family's bound and best pipelines; `width` is the beam width, `None` is exact."""
-    root_bound, pools, view = prefixes.narrow(cutoff), prefixes.pools, prefixes.pools.view
+    """Return the bound of a family, and its best pipelines below `cutoff` seconds.
+
+    `width` is the beam width: the number of labels that a round passes on. `None` keeps all, which
+    makes the search exact. `prefixes` is narrowed to the cutoff in place.
+    """
+    view = prefixes.pools.view
+    root_bound = prefixes.narrow(cutoff)
     if root_bound >= cutoff:
-        return LabellingResult(cutoff, [], True)
-    none, last = np.zeros(1, np.int64), np.array([view.layers])
-    levels = [_Labels(none, none, last, prefixes.supply[None], prefixes.empty_label().T)]
-    pipelines, dropped_bound = list[PooledPipeline](), math.inf
-    while len(levels[-1].start) and (count := len(levels)) <= view.pipelines[-1]:
-        extensions = [
-            _extended(prefixes, levels[-1], rows, count, cutoff)
-            for rows in _batches(len(levels[-1].start))
-        ]
-        labels = _Labels._make(map(np.concatenate, zip(*extensions, strict=True)))
-        labels = labels.take(_undominated(prefixes, labels))
-        bounds = np.concatenate(
-            [
-                prefixes.bounds(batch.start, batch.left, batch.times.T).min(axis=0)
-                for batch in map(labels.take, _batches(len(labels.start)))
-            ]
-        )
+        return LabellingResult(cutoff, [], is_complete=True)
+
+    # `rounds[n]` has the suffixes of n stages. The empty suffix has no real parent or kind.
+    empty_suffix = _Labels(
+        parent=np.zeros(1, np.int64),
+        kind=np.zeros(1, np.int64),
+        start=np.array([view.layers]),
+        free_gpus=prefixes.supply[None],
+        times=prefixes.empty_label().T,
+    )
+    rounds = [empty_suffix]
+    pipelines: list[PooledPipeline] = []
+    dropped_bound = math.inf
+
+    for stage_count in range(1, view.pipelines[-1] + 1):
+        if len(rounds[-1].start) == 0:
+            break
+
+        labels, bounds = _next_round(prefixes, rounds[-1], stage_count, cutoff)
         order = np.argsort(bounds, kind="stable")
-        complete = order[(labels.start[order] == 0) & (bounds[order] < cutoff)]
-        for row in complete[:_KEPT_PIPELINES] if count in view.pipelines else ():
-            pipelines.append(
-                PooledPipeline(float(bounds[row]), _stages(pools, [*levels, labels], row))
-            )
-        cutoff = min([cutoff, *(x.seconds for x in pipelines)])
+
+        # A suffix that starts at layer 0 is a whole pipeline, and lowers the cutoff.
+        if stage_count in view.pipelines:
+            whole = order[(labels.start[order] == 0) & (bounds[order] < cutoff)]
+            for row in whole[:_MAX_PIPELINES]:
+                stages = _stages(prefixes.pools, [*rounds, labels], row)
+                pipelines.append(PooledPipeline(float(bounds[row]), stages))
+                cutoff = min(cutoff, float(bounds[row]))
+
         order = order[(labels.start[order] > 0) & (bounds[order] < cutoff)]
         if width is not None and len(order) > width:
             dropped_bound = min(dropped_bound, float(bounds[order[width]]))
-            # Labels with few layers look best, so the best at every first layer is kept too.
-            _, leaders = np.unique(labels.start[order], return_index=True)
-            order = order[np.union1d(np.arange(width), leaders)]
-        levels.append(labels.take(order))
+
+            # Labels with few layers look best, so the best one for every first layer is kept too.
+            _, best_by_start = np.unique(labels.start[order], return_index=True)
+            order = order[np.union1d(np.arange(width), best_by_start)]
+        rounds.append(labels.take(order))
+
     pipelines.sort(key=lambda pipeline: pipeline.seconds)
     return LabellingResult(
-        min(cutoff, max(root_bound, dropped_bound)),
-        pipelines[:_KEPT_PIPELINES],
-        dropped_bound >= cutoff,
+        bound=min(cutoff, max(root_bound, dropped_bound)),
+        pipelines=pipelines[:_MAX_PIPELINES],
+        is_complete=dropped_bound >= cutoff,
     )
 
 
-def _batches(count: int) -> list[IntArray]:
-    return np.array_split(np.arange(count), 1 + count // _BATCH)
+def _next_round(
+    prefixes: PrefixBounds, previous: _Labels, stage_count: int, cutoff: float
+) -> tuple[_Labels, FloatArray]:
+    """Return the undominated labels of `stage_count` stages, and the bound of each."""
+    batches = [
+        _extend(prefixes, previous, rows, stage_count, cutoff) for rows in _batches(previous)
+    ]
+    labels = _Labels._make(map(np.concatenate, zip(*batches, strict=True)))
+    labels = labels.take(_undominated(prefixes, labels))
+
+    # A completion may lie in any box of `prefixes`, so the lowest bound counts.
+    bounds = []
+    for rows in _batches(labels):
+        batch = labels.take(rows)
+        bounds.append(prefixes.bounds(batch.start, batch.free_gpus, batch.times.T).min(axis=0))
+    return labels, np.concatenate(bounds)
 
 
-def _extended(
-    prefixes: PrefixBounds, labels: _Labels, rows: IntArray, count: int, cutoff: float
+def _batches(labels: _Labels) -> list[IntArray]:
+    """Split the rows of the labels into at least one batch."""
+    count = len(labels.start)
+    return np.array_split(np.arange(count), 1 + count // _BATCH_SIZE)
+
+
+def _extend(
+    prefixes: PrefixBounds, labels: _Labels, rows: IntArray, stage_count: int, cutoff: float
 ) -> _Labels:
-    """Return the labels of `count` stages that extend `rows` and pass a quick test of `cutoff`."""
-    pools, options = prefixes.pools, prefixes.options
-    depth = prefixes.tables.depth[options.kind, options.start, options.end]
-    fitting = np.flatnonzero(depth >= prefixes.in_flight(count))
-    first = options.end[fitting].searchsorted(labels.start[rows])
-    counts = options.end[fitting].searchsorted(labels.start[rows], "right") - first
+    """Prepend every possible stage to the labels `rows`; return those that pass a quick bound."""
+    options = prefixes.options
+
+    # The new stage must have memory for its micro-batches in flight.
+    max_in_flight = prefixes.tables.depth[options.kind, options.start, options.end]
+    fitting = np.flatnonzero(max_in_flight >= prefixes.in_flight(stage_count))
+
+    # Pair each label with the options that end where it starts. Options are sorted by their end,
+    # so these are `counts` consecutive ones from `first`.
+    fitting_ends = options.end[fitting]
+    first = fitting_ends.searchsorted(labels.start[rows])
+    counts = fitting_ends.searchsorted(labels.start[rows], "right") - first
     prefixes.effort.spend(200 + int(counts.sum()) // 30)
     parents = np.repeat(rows, counts)
-    choices = fitting[np.arange(len(parents)) + np.repeat(first - counts.cumsum() + counts, counts)]
-    available = np.repeat(prefixes.gpu_weights(labels.left[rows])[:, 0], counts)
-    required, loads_before = prefixes.prefix_requirements()
-    affordable = required[choices] <= available
-    parents, choices = parents[affordable], choices[affordable]
+    pairs_before = counts.cumsum() - counts
+    choices = fitting[np.arange(len(parents)) + np.repeat(first - pairs_before, counts)]
+
+    # The free GPUs must suffice for the new stage and for some prefix before it.
+    free_weight = np.repeat(prefixes.gpu_weights(labels.free_gpus[rows])[:, 0], counts)
+    required_weight, prefix_loads = prefixes.prefix_requirements()
+    may_have_gpus = required_weight[choices] <= free_weight
+    parents = parents[may_have_gpus]
+    choices = choices[may_have_gpus]
     prefixes.effort.spend(len(parents) // 3)
-    stages = StageOptions._make(x[choices] for x in options)
-    times = prefixes.extend_labels(labels.times[parents].T, labels.kind[parents], stages, count)
-    left = labels.left[parents] - pools.demand[stages.kind]
-    seconds = prefixes.seconds(times, loads_before[choices], prefixes.boxes.hull())[0]
-    keep = np.flatnonzero((left.min(axis=1) >= 0) & (seconds < cutoff))
-    return _Labels(parents, stages.kind, stages.start, left, times.T).take(keep)
+
+    stages = options.take(choices)
+    times = prefixes.extend_labels(
+        labels.times[parents].T, labels.kind[parents], stages, stage_count
+    )
+    free_gpus = labels.free_gpus[parents] - prefixes.pools.demand[stages.kind]
+    extended = _Labels(parents, stages.kind, stages.start, free_gpus, times.T)
+
+    [quick_bound] = prefixes.seconds(times, prefix_loads[choices], prefixes.boxes.hull())
+    return extended.take(np.flatnonzero((free_gpus.min(axis=1) >= 0) & (quick_bound < cutoff)))
 
 
 def _undominated(prefixes: PrefixBounds, labels: _Labels) -> IntArray:
-    """Return the labels that the best few of the same state do not dominate."""
-    # A hash brings equal states together; they are compared in full below.
-    state = np.column_stack([labels.kind, labels.start, labels.left])
+    """Return the rows of the labels that the best few with the same state do not dominate."""
+    state = np.column_stack([labels.kind, labels.start, labels.free_gpus])
     times = labels.times
-    hashed = state @ 1_000_003 ** np.arange(state.shape[1])
-    seconds = prefixes.seconds(times.T, np.zeros(1), prefixes.boxes.hull())[0]
-    rows, kept = np.lexsort((times.sum(axis=1), seconds, hashed)), []
-    group = np.diff(state[rows], axis=0, prepend=-1).any(axis=1).cumsum()
-    for _ in range(_RIVALS):
-        rival = rows[group.searchsorted(group)]
-        kept.append(rows[rival == rows])
-        stays = ~prefixes.dominates(times[rival].T, times[rows].T)
-        rows, group = rows[stays], group[stays]
-    return np.concatenate([*kept, rows])
+
+    # Sort by a hash of the state, and within a state the best label first. Neighbouring states are
+    # then compared in full, so a collision of hashes does no harm.
+    state_hash = state @ _HASH_BASE ** np.arange(state.shape[1])
+    [seconds] = prefixes.seconds(times.T, np.zeros(1), prefixes.boxes.hull())
+    rows = np.lexsort((times.sum(axis=1), seconds, state_hash))
+    starts_group = np.diff(state[rows], axis=0, prepend=-1).any(axis=1)
+    group = starts_group.cumsum()
+
+    # Accept the first label of each group, and remove all that it dominates, including itself.
+    accepted = []
+    for _ in range(_DOMINANCE_TESTS):
+        leader = rows[group.searchsorted(group)]
+        accepted.append(rows[leader == rows])
+
+        survives = ~prefixes.dominates(times[leader].T, times[rows].T)
+        rows = rows[survives]
+        group = group[survives]
+    return np.concatenate([*accepted, rows])
 
 
-def _stages(pools: Pools, levels: list[_Labels], row: int) -> tuple[tuple[StageKind, int], ...]:
-    """Return the stages of a complete pipeline, by following the parents of its label."""
+def _stages(pools: Pools, rounds: list[_Labels], row: int) -> tuple[tuple[StageKind, int], ...]:
+    """Return the stages of label `row` of the last round, by following its parents."""
     stages = []
-    for labels, later in zip(levels[:0:-1], levels[-2::-1], strict=True):
+    for stage_count in range(len(rounds) - 1, 0, -1):
+        labels = rounds[stage_count]
         parent = labels.parent[row]
-        stages.append((pools.kinds[labels.kind[row]], int(later.start[parent] - labels.start[row])))
+        layer_count = rounds[stage_count - 1].start[parent] - labels.start[row]
+        stages.append((pools.kinds[labels.kind[row]], int(layer_count)))
         row = parent
     return tuple(stages)

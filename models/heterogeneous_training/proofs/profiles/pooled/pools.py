@@ -1,8 +1,17 @@
 """Aggregation of similar clusters into pools, with lower bounds on the stage costs in each.
 
-Clusters have a tier (by speed, then memory) and a region (joined by fast links). The pool of a
-stage follows from its slowest tier, and from its region or from spanning several. The costs are
-lower bounds however tiers and regions are drawn; these only decide how tight they are.
+With many clusters, there are too many placements to enumerate. The pooled relaxation only chooses
+a *pool* for each stage, and charges the lowest cost of any replicas in that pool.
+
+- Each cluster has a *tier*, by the speed of its GPUs and then by their memory; 0 is the fastest.
+- Each cluster has a *region*: a set of clusters that are joined by fast links.
+- The pool of a stage is given by the slowest tier among its replicas, and by its region, or by the
+  fact that it spans several regions.
+
+The *kind* of a stage is its pool, its TP degree and its recomputation. GPUs are not assigned to
+stages. Instead, several *limits* each restrict the total number of GPUs taken from a set of
+clusters. The costs are lower bounds however tiers and regions are drawn; these only decide how
+tight the bounds are.
 """
 
 import functools
@@ -19,15 +28,23 @@ from planner.models.heterogeneous_training.proofs.profiles.work_bound import fam
 from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.view import View
 
+# Tuning values.
 _MAX_TIERS, _MAX_REGIONS = 4, 3
-_SLOWER_TIER, _SLOWER_LINK = 1.05, 1.5
-"""Factors of time from which GPUs are in another tier, and clusters in another region."""
-_MAX_ENTRIES, _LEAST_FAMILIES = 20_000_000, 50
-"""Limit on the table entries of all families, which count as at least `_LEAST_FAMILIES`."""
+_SLOWER_TIER = 1.05
+"""GPUs that take more than this many times as long as others belong to another tier."""
+_SLOWER_LINK = 1.5
+"""Two clusters may be in different regions if their link is this many times slower than inside."""
+_PROBE_BYTES = 1e7
+"""The message size at which links are compared."""
+_MAX_ENTRIES, _MIN_FAMILIES = 20_000_000, 50
+"""A limit on the table entries of all families, which count as at least `_MIN_FAMILIES`."""
+
+_UNREACHABLE = 1e9
+"""The seconds of a missing link; finite, so that ratios are defined."""
 
 
 class Pool(NamedTuple):
-    """The stages whose replicas are all in `members`, at least one of them in `slowest`."""
+    """The stages whose replicas are all in the clusters `members`, at least one in `slowest`."""
 
     members: tuple[int, ...]
     slowest: tuple[int, ...]
@@ -37,7 +54,7 @@ class Pool(NamedTuple):
 
     @property
     def rank(self) -> tuple[bool, int]:
-        """A key that sorts each pool after those inside it."""
+        """A key that sorts each pool after the pools whose members it includes."""
         return self.spans_regions, self.tier
 
 
@@ -50,21 +67,25 @@ class StageKind(NamedTuple):
 
 
 class StageTables(NamedTuple):
-    """Least costs as `[kind, start, end]`; seconds, infinite where there is no such stage."""
+    """The lowest costs of a stage with the layers from `start` to before `end`.
+
+    All arrays are `[kind, start, end]`. Times are in seconds, and infinite where the stage cannot
+    run or does not fit into memory.
+    """
 
     work: FloatArray
     """Both passes of a micro-batch."""
     forward: FloatArray
     backward: FloatArray
     update: FloatArray
-    """Of an optimizer that is not sharded."""
+    """The step of an optimizer that is not sharded."""
     parameters: FloatArray
     depth: FloatArray
     """The most micro-batches in flight that fit into memory."""
 
 
 def sample_seconds(view: View, cluster: int) -> float:
-    """Return the least GPU seconds of a sample on a cluster."""
+    """Return the fewest GPU seconds that a sample takes on a cluster; infinite if it cannot run."""
     times = [np.inf]
     for tensor, micro_batch in product(view.tensors, view.micro_batches):
         if not view.cannot_run(cluster, tensor, micro_batch):
@@ -74,192 +95,255 @@ def sample_seconds(view: View, cluster: int) -> float:
 
 
 def _tiers(view: View, seconds: dict[int, float]) -> dict[int, int]:
-    """Return the tier of each cluster; 0 is the fastest."""
-    rounded, first = {}, 0.0
+    """Return the tier of each cluster, given its `sample_seconds`."""
+    # Clusters of about the same speed all get the time of the fastest among them.
+    sort_keys = {}
+    class_seconds = 0.0
     for cluster in sorted(seconds, key=seconds.__getitem__):
-        first = seconds[cluster] if seconds[cluster] > _SLOWER_TIER * first else first
-        rounded[cluster] = first, -view.memory[cluster]
-    distinct = sorted(set(rounded.values()))
-    count = min(len(distinct), _MAX_TIERS)
+        if seconds[cluster] > _SLOWER_TIER * class_seconds:
+            class_seconds = seconds[cluster]
+        sort_keys[cluster] = class_seconds, -view.memory[cluster]
+
+    # If there are too many distinct keys, neighbouring ones share a tier.
+    distinct_keys = sorted(set(sort_keys.values()))
+    tier_count = min(len(distinct_keys), _MAX_TIERS)
     return {
-        cluster: distinct.index(key) * count // len(distinct) for cluster, key in rounded.items()
+        cluster: distinct_keys.index(key) * tier_count // len(distinct_keys)
+        for cluster, key in sort_keys.items()
     }
 
 
 def _regions(view: View, clusters: Sequence[int]) -> dict[int, int]:
-    """Return the region of each cluster, by single linkage."""
+    """Return the region of each cluster, by single-linkage clustering."""
 
     def seconds(a: int, b: int) -> float:
-        """Return the time of 10 MB, or a very long one where there is no way."""
+        """Return the time to send `_PROBE_BYTES` from one cluster to another."""
         if view.sailor_fits:
-            return min(float(sailor.transfer(sailor.fit_of(view, (a, 1, b, 1)), 1e7)), 1e9)
+            fit = sailor.fit_of(view, (a, 1, b, 1))
+            return min(float(sailor.transfer(fit, _PROBE_BYTES)), _UNREACHABLE)
         hop = view.network.hop((a, b))
-        return hop.latency + 1e7 / hop.rate if hop else 1e9
+        return hop.latency + _PROBE_BYTES / hop.rate if hop else _UNREACHABLE
 
+    # The time between two clusters, over the geometric mean of the times within them.
     slowdown = {
         (a, b): min(seconds(a, b), seconds(b, a)) / math.sqrt(seconds(a, a) * seconds(b, b))
         for a, b in combinations(clusters, 2)
     }
+
+    # Merge regions along the fastest links first.
     region = {cluster: cluster for cluster in clusters}
     for a, b in sorted(slowdown, key=slowdown.__getitem__):
-        if slowdown[a, b] < _SLOWER_LINK or len(set(region.values())) > _MAX_REGIONS:
-            region = {
-                cluster: region[a] if own == region[b] else own for cluster, own in region.items()
-            }
+        has_too_many_regions = len(set(region.values())) > _MAX_REGIONS
+        if slowdown[a, b] < _SLOWER_LINK or has_too_many_regions:
+            for cluster in [cluster for cluster in clusters if region[cluster] == region[b]]:
+                region[cluster] = region[a]
     return region
 
 
 class Pools:
-    """The pools of an instance with `profiles`, and their kinds of stages."""
+    """The pools of an instance with `profiles`, and their kinds of stage.
+
+    Attributes
+    ----------
+    tier, region
+        The tier and the region of each cluster that can run the model.
+    speeds
+        For each tier, the most samples per GPU second in it or in any slower tier.
+    pools, kinds
+        All pools, and all kinds of stage. Arrays refer to them by index.
+    tensor_of
+        For each kind, the index of its TP degree in `view.tensors`.
+    limits
+        The sets of clusters whose GPUs are counted. The first ones are each tier together with all
+        faster tiers; the others are the members of pools.
+    demand
+        The GPUs that one replica of a stage takes from each limit, as `[kind, limit]`.
+    tables
+        Returns the `StageTables` for a micro-batch size and the bytes of state per parameter.
+    """
 
     def __init__(self, view: View) -> None:
         self.view = view
-        seconds = {
-            cluster: x for cluster in view.alive if (x := sample_seconds(view, cluster)) < np.inf
-        }
-        self.tier, self.region = _tiers(view, seconds), _regions(view, list(seconds))
+
+        all_seconds = {cluster: sample_seconds(view, cluster) for cluster in view.alive}
+        seconds = {cluster: time for cluster, time in all_seconds.items() if time < np.inf}
+        clusters = list(seconds)
+        self.tier = _tiers(view, seconds)
+        self.region = _regions(view, clusters)
+
         tiers = sorted(set(self.tier.values()))
-        self.speeds = np.array(
-            [
-                max(1 / seconds[cluster] for cluster in seconds if self.tier[cluster] >= tier)
-                for tier in tiers
-            ]
-        )
-        """Samples per GPU second in each tier; they never rise."""
-        areas = [{region} for region in sorted(set(self.region.values()))]
-        if view.may_mix and len(areas) > 1:
-            areas.append(set(self.region.values()))
-        self.pools: list[Pool] = []
-        for area, tier in product(areas, tiers):
-            members = [
-                cluster
-                for cluster in seconds
-                if self.region[cluster] in area and self.tier[cluster] <= tier
-            ]
-            slowest = tuple(cluster for cluster in members if self.tier[cluster] == tier)
-            spans = len({self.region[cluster] for cluster in members}) > 1
-            if slowest and spans == (len(area) > 1):
-                own = tuple(members) if view.may_mix else slowest
-                self.pools.append(Pool(own, slowest, tier, spans))
+        speeds = []
+        self.limits: list[tuple[int, ...]] = []
+        for tier in tiers:
+            speeds.append(max(1 / seconds[x] for x in clusters if self.tier[x] >= tier))
+            self.limits.append(tuple(x for x in clusters if self.tier[x] <= tier))
+        self.speeds = np.array(speeds)
+
+        self.pools = self._make_pools(clusters, tiers)
+        self.limits += [pool.members for pool in self.pools if pool.members not in self.limits]
+
         self.kinds = [StageKind(*x) for x in product(self.pools, view.tensors, view.recomputes)]
-        limits = [
-            tuple(cluster for cluster in seconds if self.tier[cluster] <= tier) for tier in tiers
-        ]
-        self.limits = limits + [pool.members for pool in self.pools if pool.members not in limits]
-        """Sets of clusters whose GPUs are counted; the first are each tier with all faster ones."""
-        self.demand: IntArray = np.array(
-            [
-                [tensor if set(pool.members).issubset(limit) else 0 for limit in self.limits]
-                for pool, tensor, _ in self.kinds
-            ]
-        )
-        """GPUs per replica as `[kind, limit]`."""
-        self.tables = functools.lru_cache(8)(self._tables)
-        self._neighbours = [[np.array(x).T for x in self._ring_pairs(y)] for y in self.pools]
         self._pool_of = np.array([self.pools.index(kind.pool) for kind in self.kinds])
         self.tensor_of = np.array([view.tensors.index(kind.tensor) for kind in self.kinds])
-        """The place of each kind's degree in `view.tensors`."""
+
+        # A stage counts towards a limit only if all GPUs that it could use lie within that limit.
+        demand = []
+        for kind in self.kinds:
+            members = set(kind.pool.members)
+            demand.append([kind.tensor if members.issubset(limit) else 0 for limit in self.limits])
+        self.demand: IntArray = np.array(demand)
+
+        self.tables = functools.lru_cache(8)(self._tables)
+        self._ring_hops = [self._ring_hop_sets(pool) for pool in self.pools]
+
+    def _make_pools(self, clusters: list[int], tiers: list[int]) -> list[Pool]:
+        """Return a pool for each tier in each region, and in all regions together."""
+        may_mix = self.view.may_mix
+        all_regions = set(self.region.values())
+        areas = [{region} for region in sorted(all_regions)]
+        if may_mix and len(all_regions) > 1:
+            areas.append(all_regions)
+
+        pools = []
+        for area, tier in product(areas, tiers):
+            members = tuple(x for x in clusters if self.region[x] in area and self.tier[x] <= tier)
+            slowest = tuple(cluster for cluster in members if self.tier[cluster] == tier)
+            spans_regions = len({self.region[cluster] for cluster in members}) > 1
+            repeats_one_region = len(area) > 1 and not spans_regions
+            if not slowest or repeats_one_region:
+                continue
+
+            # A stage that may not mix clusters has all its replicas in the pool's own tier.
+            pools.append(Pool(members if may_mix else slowest, slowest, tier, spans_regions))
+        return pools
 
     @property
     def is_tractable(self) -> bool:
         """Whether there is any kind of stage, and the tables are small enough to be made."""
-        count = max(sum(1 for _ in family_groups(self.view)), _LEAST_FAMILIES)
-        return 0 < count * len(self.kinds) * (self.view.layers + 1) ** 2 <= _MAX_ENTRIES
+        family_count = max(sum(1 for _ in family_groups(self.view)), _MIN_FAMILIES)
+        entries = family_count * len(self.kinds) * (self.view.layers + 1) ** 2
+        return 0 < entries <= _MAX_ENTRIES
 
     def supply(self, data: int) -> IntArray:
-        """Return the GPUs per replica in each of `limits`."""
+        """Return the GPUs in each of `limits` that one of `data` replicas can have."""
         gpus = [cluster.gpus for cluster in self.view.clusters]
-        usable = gpus if self.view.may_mix else [x - x % data for x in gpus]
-        return np.array([sum(usable[at] for at in limit) // data for limit in self.limits])
+        if not self.view.may_mix:  # A stage then takes a multiple of `data` from one cluster.
+            gpus = [count - count % data for count in gpus]
+        return np.array([sum(gpus[cluster] for cluster in limit) // data for limit in self.limits])
 
     def _tables(self, micro_batch: int, state_bytes: float) -> StageTables:
-        """Return the least costs of every kind of stage for every range of layers."""
-        view, size = self.view, self.view.layers + 1
+        """Return the lowest costs of every kind of stage for every range of layers."""
+        view = self.view
+        size = view.layers + 1
         start, end = np.ogrid[:size, :size]
-        least = np.full((5, len(self.kinds), size, size), np.inf)
-        depth = np.zeros_like(least[0])
-        for row, (pool, tensor, recompute) in enumerate(self.kinds):
+        lowest_costs = np.full((5, len(self.kinds), size, size), np.inf)  # All fields but `depth`.
+        depth = np.zeros((len(self.kinds), size, size))
+
+        for kind, (pool, tensor, recompute) in enumerate(self.kinds):
+            # Some replica is in one of these clusters, and the whole stage waits for it.
             for cluster in pool.slowest:
                 if view.cannot_run(cluster, tensor, micro_batch):
                     continue
+
                 layers = view.layer_costs(cluster, tensor, micro_batch, recompute)
-                work = layers.forward + layers.backward
-                rows = [
-                    work,
+                per_layer = [
+                    layers.forward + layers.backward,
                     layers.forward,
                     layers.backward,
                     layers.update,
                     layers.parameters,
                     layers.kept,
                 ]
-                sums = np.insert(np.cumsum(rows, axis=1), 0, 0, axis=1)
-                *passes, update, parameters, kept = sums[:, end] - sums[:, start]
+                sums = np.insert(np.cumsum(per_layer, axis=1), 0, 0, axis=1)
+                range_sums = sums[:, end] - sums[:, start]
+                work, forward, backward, update, parameters, activations = range_sums
                 if view.sailor_fits:  # Sailor counts the update of the first layer alone.
-                    update = np.broadcast_to(np.append(layers.update, 0)[start], kept.shape)
-                costs = [*passes, update, parameters]
-                free = (
-                    view.memory_limit(cluster, tensor) - layers.workspace - parameters * state_bytes
-                )
-                in_flight = np.where(end > start, free / np.maximum(kept, 1e-30), 0)
-                least[:, row] = np.minimum(least[:, row], np.where(in_flight >= 1, costs, np.inf))
-                depth[row] = np.maximum(depth[row], in_flight)
-        return StageTables._make([*least, depth])
+                    update = np.broadcast_to(np.append(layers.update, 0)[start], work.shape)
+
+                usable_memory = view.memory_limit(cluster, tensor) - layers.workspace
+                free_memory = usable_memory - parameters * state_bytes
+                in_flight = np.where(end > start, free_memory / np.maximum(activations, 1e-30), 0)
+
+                costs = [work, forward, backward, update, parameters]
+                costs_if_fitting = np.where(in_flight >= 1, costs, np.inf)
+                lowest_costs[:, kind] = np.minimum(lowest_costs[:, kind], costs_if_fitting)
+                depth[kind] = np.maximum(depth[kind], in_flight)
+
+        return StageTables._make([*lowest_costs, depth])
 
     def outputs(self, micro_batch: int) -> FloatArray:
-        """Return the bytes that layers output as `[tensor, profile, layer]`; 0 without any."""
-        view, by_tensor = self.view, []
-        for tensor in self.view.tensors:
-            sizes = {
+        """Return the bytes that each layer outputs, as `[TP degree, profile, layer]`.
+
+        The axis `profile` has the distinct outputs among the clusters' profiles. A TP degree
+        without any profile has zeros.
+        """
+        view = self.view
+
+        by_tensor = []
+        for tensor in view.tensors:
+            profiles = {
                 tuple(view.layer_costs(cluster, tensor, micro_batch, "none").output)
                 for cluster in self.tier
                 if not view.cannot_run(cluster, tensor, micro_batch)
             }
-            by_tensor.append(list(sizes) or [(0.0,) * view.layers])
-        count = max(map(len, by_tensor))
-        return np.array([(sizes * count)[:count] for sizes in by_tensor])
+            by_tensor.append(list(profiles) or [(0.0,) * view.layers])
+
+        # Shorter lists are repeated, so that the array is rectangular.
+        length = max(map(len, by_tensor))
+        return np.array([(outputs * length)[:length] for outputs in by_tensor])
 
     def boundary_bounds(self, seconds: FloatArray) -> FloatArray:
-        """Return what a boundary takes at least, as `[sending kind, receiving kind, layer]`.
+        """Return lower bounds on the time of sends, as `[sending kind, receiving kind, layer]`.
 
-        `seconds` are `[sending cluster, receiving cluster, tensor, receiving tensor, layer]`.
+        `seconds` has their times between clusters, as `[sending cluster, receiving cluster,
+        sending TP degree, receiving TP degree, layer]`.
         """
         bounds = np.zeros((len(self.pools), len(self.pools), *seconds.shape[2:]))
-        # Every replica has a partner somewhere in the other pool.
+
+        # A boundary waits for all replicas, and each has its partner somewhere in the other pool.
         for index, pool in enumerate(self.pools):
-            received = seconds[:, list(pool.members)].min(axis=1)
-            sent = seconds[list(pool.members)].min(axis=0)
-            for row, other in enumerate(self.pools):
-                for clusters in map(list, self._occupied(other)):
-                    bounds[row, index] = np.maximum(
-                        bounds[row, index], received[clusters].min(axis=0)
-                    )
-                    bounds[index, row] = np.maximum(bounds[index, row], sent[clusters].min(axis=0))
-        pools, tensors = self._pool_of, self.tensor_of
-        return np.asarray(bounds[pools[:, None], pools, tensors[:, None], tensors])
+            fastest_into_pool = seconds[:, list(pool.members)].min(axis=1)
+            fastest_from_pool = seconds[list(pool.members)].min(axis=0)
 
-    def _occupied(self, pool: Pool) -> list[tuple[int, ...]]:
-        """Return sets of clusters in each of which a stage of the pool has a replica."""
-        regions = {self.region[cluster] for cluster in pool.members} if pool.spans_regions else ()
-        outside = [
-            tuple(cluster for cluster in pool.members if self.region[cluster] != x) for x in regions
-        ]
-        return [pool.slowest, *outside]
+            for other, other_pool in enumerate(self.pools):
+                for clusters in self._occupied_sets(other_pool):
+                    inbound = fastest_into_pool[clusters].min(axis=0)
+                    outbound = fastest_from_pool[clusters].min(axis=0)
+                    bounds[other, index] = np.maximum(bounds[other, index], inbound)
+                    bounds[index, other] = np.maximum(bounds[index, other], outbound)
 
-    def _ring_pairs(self, pool: Pool) -> list[list[tuple[int, int]]]:
-        """Return lists of pairs of clusters; one pair of each list is adjacent in any ring."""
-        pairs = [(a, b) for a, b in product(pool.members, repeat=2) if self.view.may_mix or a == b]
-        pair_lists = [[(a, b) for a, b in pairs if a in pool.slowest or b in pool.slowest]]
+        pool_of = self._pool_of
+        tensor_of = self.tensor_of
+        return np.asarray(bounds[pool_of[:, None], pool_of, tensor_of[:, None], tensor_of])
+
+    def _occupied_sets(self, pool: Pool) -> list[list[int]]:
+        """Return sets of clusters in each of which every stage of the pool has a replica."""
+        occupied = [list(pool.slowest)]
+        if pool.spans_regions:  # For each region, some replica is outside it.
+            for region in {self.region[cluster] for cluster in pool.members}:
+                occupied.append([x for x in pool.members if self.region[x] != region])
+        return occupied
+
+    def _ring_hop_sets(self, pool: Pool) -> list[IntArray]:
+        """Return sets of hops such that every gradient ring of the pool has a hop from each.
+
+        A set is an array of two rows: the sending and the receiving clusters.
+        """
+        hops = [(a, b) for a, b in product(pool.members, repeat=2) if self.view.may_mix or a == b]
+
+        hop_sets = [[(a, b) for a, b in hops if a in pool.slowest or b in pool.slowest]]
         if pool.spans_regions:
-            pair_lists.append([(a, b) for a, b in pairs if self.region[a] != self.region[b]])
-        return pair_lists
+            hop_sets.append([(a, b) for a, b in hops if self.region[a] != self.region[b]])
+        return [np.array(hop_set).T for hop_set in hop_sets]
 
     def ring_bounds(self, seconds: FloatArray) -> FloatArray:
-        """Return the least of a ring as `[kind, ...]`, given `[cluster, next cluster, ...]`."""
-        by_pool = [
-            np.max(
-                [seconds[senders, receivers].min(axis=0) for senders, receivers in pair_lists],
-                axis=0,
-            )
-            for pair_lists in self._neighbours
-        ]
+        """Return lower bounds on the time of a ring, which is as slow as its slowest hop.
+
+        `seconds` is the time at the speed of each hop, as `[cluster, next cluster, ...]`. The
+        result is `[kind, ...]`.
+        """
+        by_pool = []
+        for hop_sets in self._ring_hops:
+            fastest = [seconds[senders, receivers].min(axis=0) for senders, receivers in hop_sets]
+            by_pool.append(np.max(fastest, axis=0))
         return np.asarray(np.array(by_pool)[self._pool_of])

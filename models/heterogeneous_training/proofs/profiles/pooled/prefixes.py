@@ -1,13 +1,22 @@
 """Lagrangian shortest-path bounds on the pipeline prefix that a partial plan leaves unassigned.
 
-Layer boundaries are the nodes of a DAG, and candidate stages (options) its arcs. The GPU limits are
-relaxed with several vectors of weights (dual variables). If the lightest path through a prefix
-outweighs the GPUs that are left, no completion exists; adding multiples of the weights to the stage
-times bounds their sum.
+The labelling algorithm builds pipelines from the last stage backwards. For each suffix, it needs a
+lower bound on the stages that must still come before it. These stages are a path in a DAG whose
+nodes are the layer boundaries. Its arcs are the *options*: a kind of stage (see `pools`) with a
+range of layers.
 
-The iteration time depends on the sum of the stage loads (times per micro-batch), and on two maxima:
-the largest load (the peak), and the largest tail, which a subclass defines. Maxima are not
-additive, so their ranges are split into boxes, each of which admits only some arcs.
+The limits on the GPUs are relaxed with several vectors of weights (dual variables), in two ways:
+
+- If the lightest path through the prefix outweighs the GPUs that are left, there is no completion.
+- Adding a multiple of the weights to the *loads* (times per micro-batch) of the options gives a
+  Lagrangian bound on the sum of the loads of the prefix.
+
+The iteration time depends on that sum, and on two maxima over the stages: the largest load (the
+*peak*), and the largest *tail*, which a subclass defines. Maxima are not additive along a path. So
+their ranges are split into *boxes*, each of which admits only the options below its upper limits,
+and shortest paths are computed for each box.
+
+The arguments of `effort.spend` are tuning values that estimate microseconds.
 """
 
 from abc import ABC, abstractmethod
@@ -22,26 +31,37 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import P
 from planner.models.heterogeneous_training.view import Configuration
 
 SLACK = 1 + 1e-9
-"""Allows for rounding."""
+"""A factor that allows for rounding errors."""
+
+# Any values of the following give valid bounds; these are tuning values.
 _EXPONENTS = np.array([1.0, 0.0, 0.7, 1.3])
-"""Each weight vector is the speeds of the tiers to one of these powers."""
+"""Each weight vector gives a GPU the speed of its tier to one of these powers."""
 _MULTIPLIERS = np.array([0.0, 1.0, 3.0, 8.0])
-"""Lagrange multipliers of the GPU limit, in units of the least sum of loads."""
+"""Lagrange multipliers of the first weight vector, in units of the smallest sum of loads."""
 _ROUNDS = 3
+"""How often `narrow` splits the boxes that remain."""
+
+_FIRST_WEIGHT, _PLAIN_LOAD = 0, len(_EXPONENTS)
+"""The columns of the shortest paths for the first weight vector, and for the multiplier 0."""
 
 
 class StageOptions(NamedTuple):
-    """Stages with the layers from `start` to before `end`, sorted by `end`; least seconds."""
+    """Stages with the layers from `start` to before `end`, sorted by `end`."""
 
     kind: IntArray
     start: IntArray
     end: IntArray
     load: FloatArray
     tail: FloatArray
+    """Lower bounds in seconds, whatever the neighbouring stages are."""
+
+    def take(self, rows: IntArray | NDArray[np.bool_]) -> "StageOptions":
+        """Return the given options."""
+        return StageOptions._make(column[rows] for column in self)
 
 
 class Boxes(NamedTuple):
-    """Ranges of the largest load and of the largest tail, in seconds."""
+    """Ranges of the largest load and of the largest tail in seconds, with one entry per box."""
 
     low_peak: FloatArray
     high_peak: FloatArray
@@ -50,82 +70,129 @@ class Boxes(NamedTuple):
 
     @classmethod
     def grid(cls, peaks: FloatArray, tails: FloatArray) -> "Boxes":
-        """Return the boxes between these rising edges."""
+        """Return the cells of the grid with these ascending edges."""
         row, column = np.divmod(np.arange((len(peaks) - 1) * (len(tails) - 1)), len(tails) - 1)
         return cls(peaks[row], peaks[row + 1], tails[column], tails[column + 1])
 
     def hull(self) -> "Boxes":
-        """Return the one box that holds all."""
+        """Return the smallest single box that contains all boxes."""
         peaks = np.array([self.low_peak.min(), self.high_peak.max()])
-        return Boxes.grid(peaks, np.array([self.low_tail.min(), self.high_tail.max()]))
+        tails = np.array([self.low_tail.min(), self.high_tail.max()])
+        return Boxes.grid(peaks, tails)
+
+    def take(self, mask: NDArray[np.bool_]) -> "Boxes":
+        """Return the given boxes."""
+        return Boxes._make(limits[mask] for limits in self)
 
 
 def geometric_edges(low: float, high: float, cells: int) -> FloatArray:
-    """Return interval limits from `low` to just above `high`, spaced about geometrically."""
+    """Return the edges of `cells` intervals from `low` to just above `high`.
+
+    They are spaced geometrically, but over a factor of at most 100, since `low` may be 0.
+    """
     high = max(low, high) * SLACK
     ratio = max(low / high, 0.01) if high else 1.0
     return np.append(low, high * ratio ** np.linspace(1, 0, cells + 1)[1:])
 
 
 class PrefixBounds(ABC):
-    """The bounds of a `family`, for the DP degrees `datas` with equally many micro-batches.
+    """The bounds for one `family` of configurations, and for all its `data_degrees` at once.
 
-    A subclass defines the iteration time. It summarises pipeline suffixes by labels, whose
-    `times` are `[component, label]`.
+    These DP degrees have equally many micro-batches, and `family` has the smallest of them. A
+    subclass defines the iteration time. It summarises each pipeline suffix by a *label* of a few
+    times; an argument `times` holds many labels as `[component, label]`.
+
+    Attributes
+    ----------
+    supply
+        The GPUs per replica in each of the limits of `pools`.
+    options
+        The stages that a plan may have. `narrow` removes some.
+    min_load_sum
+        The smallest sum of loads of any plan, if GPUs were unlimited.
+    root_bound
+        A lower bound in seconds on all plans; infinite if there is none.
+    boxes
+        The boxes that contain all plans of interest. `narrow` splits them and removes some.
     """
 
     def __init__(
-        self, pools: Pools, family: Configuration, datas: list[int], effort: Effort
+        self, pools: Pools, family: Configuration, data_degrees: list[int], effort: Effort
     ) -> None:
         view = pools.view
-        self.pools, self.family, self.datas, self.effort = pools, family, datas, effort
+        self.pools = pools
+        self.family = family
+        self.data_degrees = data_degrees
+        self.effort = effort
         self.batches = view.batches(family.data, family.micro_batch)
         self.supply = pools.supply(family.data)
-        self._state_bytes = view.state_bytes(max(datas), family.sharded)
-        weights = pools.speeds[:, None] ** _EXPONENTS
-        self._limit_weights = np.zeros((len(pools.limits), len(_EXPONENTS)))
-        self._limit_weights[: len(weights)] = -np.diff(weights, axis=0, append=0)
-        # Scaled so that all GPUs together cost 1.
-        self._limit_weights /= np.maximum(self.supply @ self._limit_weights, 1e-300)
-        is_allowed = [
+        self._state_bytes = view.state_bytes(max(data_degrees), family.sharded)
+        self._limit_weights = self._weights_of_limits()
+        self.options = self._all_options()
+
+        # The shortest paths to each layer, as `[layer, box, column]`. There is a column for each
+        # weight vector, and then one for each multiplier. `narrow` computes them.
+        self._paths = np.zeros((view.layers + 1, 0, 0))
+
+        self.min_load_sum = float(self.min_sums(self.options.load[None])[0])
+        self.root_bound = np.inf
+        self.boxes = Boxes(*np.zeros((4, 0)))
+        if self.min_load_sum < np.inf:
+            self.root_bound, self.boxes = self._first_box()
+
+    def _weights_of_limits(self) -> FloatArray:
+        """Return the weight of one GPU in each limit, as `[limit, weight vector]`."""
+        # The first limits are nested: a GPU counts in that of its own tier and of all slower ones.
+        # So each gets the difference between the weights of its tier and the next.
+        tier_weights = self.pools.speeds[:, None] ** _EXPONENTS
+        weights = np.zeros((len(self.pools.limits), len(_EXPONENTS)))
+        weights[: len(tier_weights)] = -np.diff(tier_weights, axis=0, append=0)
+
+        # All GPUs together get the weight 1.
+        return np.asarray(weights / np.maximum(self.supply @ weights, 1e-300))
+
+    def _all_options(self) -> StageOptions:
+        """Return every stage that the family allows and that has finite costs."""
+        pools = self.pools
+        family = self.family
+
+        # A single replica cannot span regions.
+        suits_family = [
             tensor in family.tensors
             and recompute in family.recomputes
-            and (max(datas) > 1 or not pool.spans_regions)
+            and (max(self.data_degrees) > 1 or not pool.spans_regions)
             for pool, tensor, recompute in pools.kinds
         ]
-        allowed_kinds = np.logical_and(is_allowed, (pools.demand <= self.supply).all(axis=1))
+        has_gpus = (pools.demand <= self.supply).all(axis=1)
+        is_allowed = np.logical_and(suits_family, has_gpus)
+
         work = self.tables.work
-        effort.spend(300 + work.size // 50)
-        end, kind, start = np.nonzero(
-            (np.isfinite(work) & allowed_kinds[:, None, None]).transpose(2, 0, 1)
-        )
-        every = self._with_costs(kind, start, end, np.flatnonzero(allowed_kinds))
-        self.options = StageOptions._make(x[np.isfinite(every.load + every.tail)] for x in every)
-        self._paths = np.zeros((view.layers + 1, 0, 0))
-        """`[layer, box, column]`: a column per weight vector, then one per multiplier."""
-        self.least_sum = float(self.least(self.options.load[None])[0])
-        self.root_bound, self.boxes = np.inf, Boxes(*np.zeros((4, 0)))
-        if self.least_sum < np.inf:
-            self.root_bound, self.boxes = self._first_box()
+        self.effort.spend(300 + work.size // 50)
+
+        # With `end` as the first axis, `nonzero` sorts the options by it.
+        is_option = np.isfinite(work) & is_allowed[:, None, None]
+        end, kind, start = np.nonzero(is_option.transpose(2, 0, 1))
+        options = self._with_costs(kind, start, end, np.flatnonzero(is_allowed))
+        return options.take(np.isfinite(options.load + options.tail))
 
     @property
     def tables(self) -> StageTables:
-        """The costs of stages; only the latest are kept."""
+        """The costs of all stages. They are not stored here, since `pools` caches only a few."""
         return self.pools.tables(self.family.micro_batch, self._state_bytes)
 
     @abstractmethod
     def _with_costs(
         self, kind: IntArray, start: IntArray, end: IntArray, allowed_kinds: IntArray
     ) -> StageOptions:
-        """Return these stages with their costs, next to the best of the `allowed_kinds`."""
+        """Return these stages with their costs, if their neighbours are the best allowed kinds."""
 
     @abstractmethod
     def _first_box(self) -> tuple[float, Boxes]:
-        """Return a bound on all plans, and a box that holds them."""
+        """Return a bound on all plans, and one box that contains them."""
 
     @abstractmethod
     def _split(self, hull: Boxes, cutoff: float) -> Boxes:
-        """Return boxes that cover the plans in one box that are below `cutoff`."""
+        """Return smaller boxes that cover the plans of the box `hull` that are below `cutoff`."""
 
     @abstractmethod
     def empty_label(self) -> FloatArray:
@@ -133,98 +200,132 @@ class PrefixBounds(ABC):
 
     @abstractmethod
     def extend_labels(
-        self, times: FloatArray, later: IntArray, stages: StageOptions, count: int
+        self, times: FloatArray, next_kind: IntArray, stages: StageOptions, stage_count: int
     ) -> FloatArray:
-        """Return labels of `count` stages: `stages`, then suffixes that begin with kind `later`."""
+        """Prepend one of `stages` to each suffix, and return the new labels.
+
+        The suffixes begin with a stage of `next_kind`, and have `stage_count` stages afterwards.
+        """
 
     @abstractmethod
-    def seconds(self, times: FloatArray, loads: FloatArray, boxes: Boxes) -> FloatArray:
-        """Return a bound as `[box, pipeline]`, if the stages before have these sums of `loads`."""
+    def seconds(self, times: FloatArray, prefix_loads: FloatArray, boxes: Boxes) -> FloatArray:
+        """Return a bound as `[box, label]`, given the sum of the loads before each suffix."""
 
     @abstractmethod
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
-        """Return where `times` dominate `others`, whatever stages come before them."""
+        """Return where `times` are no worse than `others`, whatever stages come before them."""
 
-    def in_flight(self, count: int) -> int:
-        """Return the micro-batches that the first of `count` stages holds at least."""
-        return count if self.pools.view.sailor_fits else min(count, self.batches)
+    def in_flight(self, stage_count: int) -> int:
+        """Return the fewest micro-batches that the first of the last `stage_count` stages holds."""
+        if self.pools.view.sailor_fits:
+            return stage_count
+        return min(stage_count, self.batches)
 
     def gpu_weights(self, gpus: IntArray) -> FloatArray:
-        """Return the weights `[entry, weight vector]` of GPUs per replica `[entry, limit]`."""
+        """Return the weights `[row, weight vector]` of GPUs per replica `[row, limit]`."""
         return np.asarray(gpus @ self._limit_weights)
 
     @property
     def shares(self) -> FloatArray:
         """The weight of each option by the first vector; those of a plan add up to at most 1."""
-        return np.asarray(self.gpu_weights(self.pools.demand)[self.options.kind, 0])
+        return np.asarray(self.gpu_weights(self.pools.demand)[self.options.kind, _FIRST_WEIGHT])
+
+    def min_sums(self, costs: FloatArray) -> FloatArray:
+        """Return for each row of `costs[row, option]` its smallest sum over a plan's stages."""
+        one_open_box = np.zeros((costs.shape[1], 1))
+        paths = self._shortest_paths(costs.T, one_open_box)
+        return np.asarray(paths[-1, 0] / SLACK)
 
     def _shortest_paths(self, costs: FloatArray, penalty: FloatArray) -> FloatArray:
-        """Return the cheapest stages for the layers before each, as `[layer, box, column]`.
+        """Return the cheapest stages for the layers before each layer, as `[layer, box, column]`.
 
-        `costs` are `[option, column]`; `penalty` is 0 or infinite as `[option, box]`.
+        `costs` is `[option, column]`. `penalty` is `[option, box]`: 0 where the box admits the
+        option, and otherwise infinite.
         """
-        options, layers = self.options, self.pools.view.layers
-        self.effort.spend(10 * layers + costs.size * penalty.shape[1] // 200)
-        paths = np.zeros((layers + 1, penalty.shape[1], costs.shape[1]))
-        firsts = options.end.searchsorted(np.arange(layers + 2)).tolist()
+        options = self.options
+        layers = self.pools.view.layers
+        box_count = penalty.shape[1]
+        self.effort.spend(10 * layers + costs.size * box_count // 200)
+
+        paths = np.zeros((layers + 1, box_count, costs.shape[1]))
+        first_option = options.end.searchsorted(np.arange(layers + 2)).tolist()
         for end in range(1, layers + 1):
-            arcs = slice(firsts[end], firsts[end + 1])
-            longer = paths[options.start[arcs]] + penalty[arcs, :, None] + costs[arcs, None]
-            paths[end] = longer.min(axis=0, initial=np.inf)
+            arcs = slice(first_option[end], first_option[end + 1])
+            via_arcs = paths[options.start[arcs]] + penalty[arcs, :, None] + costs[arcs, None]
+            paths[end] = via_arcs.min(axis=0, initial=np.inf)
         return paths
 
-    def least(self, costs: FloatArray) -> FloatArray:
-        """Return for each row of `[row, option]` the least sum over the stages of a plan."""
-        no_penalty = np.zeros((costs.shape[1], 1))
-        return np.asarray(self._shortest_paths(costs.T, no_penalty)[-1, 0] / SLACK)
-
     def narrow(self, cutoff: float) -> float:
-        """Keep the boxes and options of plans below `cutoff`; return a bound on these plans."""
-        bound, first = self.root_bound, np.array([self.pools.view.layers])
+        """Keep only the boxes and options of plans below `cutoff`; return a bound on these plans.
+
+        This must be called before `bounds` and `prefix_requirements`.
+        """
+        bound = self.root_bound
+        whole_model = np.array([self.pools.view.layers])
+
         for _ in range(_ROUNDS):
             if bound >= cutoff:
                 break
+
             self.boxes = self._split(self.boxes.hull(), cutoff)
-            penalty = np.where(self._keep_options(), 0, np.inf)
+            penalty = np.where(self._drop_unused_options(), 0, np.inf)
+
             weights = self.gpu_weights(self.pools.demand)[self.options.kind]
-            loads = self.options.load[:, None] + weights[:, :1] * _MULTIPLIERS * self.least_sum
-            self._paths = self._shortest_paths(np.hstack([weights, loads]), penalty)
-            if not len(self.boxes.low_peak):
+            gpu_costs = weights[:, _FIRST_WEIGHT, None] * _MULTIPLIERS * self.min_load_sum
+            lagrangian_loads = self.options.load[:, None] + gpu_costs
+            self._paths = self._shortest_paths(np.hstack([weights, lagrangian_loads]), penalty)
+            if len(self.boxes.low_peak) == 0:
                 return cutoff
-            bounds = self.bounds(first, self.supply[None], self.empty_label())[:, 0]
-            self.boxes = Boxes._make(x[bounds < cutoff] for x in self.boxes)
-            self._paths = self._paths[:, bounds < cutoff]
-            bound = max(bound, bounds.min())
-        self._keep_options()
+
+            # The empty suffix leaves the whole model and all GPUs to its prefix.
+            box_bounds = self.bounds(whole_model, self.supply[None], self.empty_label())[:, 0]
+            is_open = box_bounds < cutoff
+            self.boxes = self.boxes.take(is_open)
+            self._paths = self._paths[:, is_open]
+            bound = max(bound, box_bounds.min())
+
+        self._drop_unused_options()
         return float(bound)
 
-    def _keep_options(self) -> NDArray[np.bool_]:
-        """Drop the options that no box allows; return `[option, box]` of the others."""
-        options, boxes = self.options, self.boxes
-        inside = options.load[:, None] <= boxes.high_peak
-        inside &= options.tail[:, None] <= boxes.high_tail
-        keep = inside.any(axis=1)
-        self.options = StageOptions._make(x[keep] for x in options)
-        return np.asarray(inside[keep])
+    def _drop_unused_options(self) -> NDArray[np.bool_]:
+        """Drop the options that no box admits; return a mask `[option, box]` for the others."""
+        is_admitted = self.options.load[:, None] <= self.boxes.high_peak
+        is_admitted &= self.options.tail[:, None] <= self.boxes.high_tail
 
-    def bounds(self, start: IntArray, left: IntArray, times: FloatArray) -> FloatArray:
-        """Return `seconds` of stages from layer `start` on that leave the GPUs `left`."""
+        is_used = is_admitted.any(axis=1)
+        self.options = self.options.take(is_used)
+        return np.asarray(is_admitted[is_used])
+
+    def bounds(self, start: IntArray, free_gpus: IntArray, times: FloatArray) -> FloatArray:
+        """Return a bound on the iteration time of each suffix with any prefix, as `[box, label]`.
+
+        The suffixes begin at the layers `start`, and leave `free_gpus[label, limit]` per replica.
+        """
         self.effort.spend(60 + len(start) * len(self.boxes.low_peak) // 20)
-        paths, available = self._paths.T, self.gpu_weights(left).T * SLACK
-        is_affordable = np.all(
-            [x[:, start] <= y for x, y in zip(paths, available, strict=False)], 0
+        paths = self._paths.T  # [column, box, layer]
+        lightest_paths = paths[:_PLAIN_LOAD]
+        lagrangian_paths = paths[_PLAIN_LOAD:]
+        free_weights = self.gpu_weights(free_gpus).T * SLACK
+
+        # Under every weight vector, the lightest prefix must not outweigh the free GPUs.
+        pairs = zip(lightest_paths, free_weights, strict=True)
+        has_gpus = np.all(
+            [weight[:, start] <= free_weight for weight, free_weight in pairs], axis=0
         )
-        loads = np.zeros(is_affordable.shape)
-        for lagrangian, multiplier in zip(paths[len(available) :], _MULTIPLIERS, strict=True):
-            credit = multiplier * self.least_sum * available[0]
-            loads = np.maximum(loads, lagrangian[:, start] - credit)
-        seconds = self.seconds(times, np.where(is_affordable, loads, 0), self.boxes)
-        return np.where(is_affordable, seconds, np.inf)
+
+        prefix_loads = np.zeros(has_gpus.shape)
+        for lagrangian, multiplier in zip(lagrangian_paths, _MULTIPLIERS, strict=True):
+            value_of_free_gpus = multiplier * self.min_load_sum * free_weights[_FIRST_WEIGHT]
+            prefix_loads = np.maximum(prefix_loads, lagrangian[:, start] - value_of_free_gpus)
+
+        seconds = self.seconds(times, np.where(has_gpus, prefix_loads, 0), self.boxes)
+        return np.where(has_gpus, seconds, np.inf)
 
     def prefix_requirements(self) -> tuple[FloatArray, FloatArray]:
-        """Return for each option the least weight with its prefix, and the prefix's least load.
+        """Return two lower bounds for each option, which are valid in every box.
 
-        The weight is by the first vector, and the load in seconds. Both are valid for every box.
+        The first is the weight of its GPUs and those of its prefix, by the first weight vector.
+        The second is the sum of the loads of its prefix, in seconds.
         """
-        before = self._paths.min(axis=1)[self.options.start]
-        return (before[:, 0] + self.shares) / SLACK, before[:, len(_EXPONENTS)]
+        prefix = self._paths.min(axis=1)[self.options.start]
+        return (prefix[:, _FIRST_WEIGHT] + self.shares) / SLACK, prefix[:, _PLAIN_LOAD]

@@ -1,9 +1,16 @@
 """Label extension, bound and dominance rule of the pooled relaxation under Sailor's formula.
 
-With m micro-batches, an iteration takes the sum of the stage loads + (m - 1) x the largest load
-(the peak) + the longest gradient sync + the longest optimizer step. A load is a stage's compute and
-sends per micro-batch; its tail is its gradient sync. Each is replaced by its minimum over the
-clusters of the stage's pool, which gives a lower bound.
+The *load* of a stage is its compute and its sends for one micro-batch. With m micro-batches,
+Sailor's simulator gives an iteration the time
+
+    sum of the loads + (m - 1) x largest load + longest gradient sync + longest optimizer step.
+
+The relaxation merges similar clusters into pools, and replaces each cost of a stage by its minimum
+over the clusters of the stage's pool, which gives a lower bound. The *kind* of a stage is its pool,
+TP degree and recomputation. A *label* holds the four terms for a pipeline suffix.
+
+`PrefixBounds` bounds the stages before a suffix. It divides the ranges of two maxima into *boxes*:
+the largest load, or *peak*, and the largest *tail*. Here the tail of a stage is its gradient sync.
 """
 
 import functools
@@ -27,155 +34,208 @@ from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.view import Configuration
 
 _BOXES_PER_AXIS = 6
+"""The number of intervals into which the peak and the tail are each divided; a tuning value."""
 
 
 class _SuffixTimes(NamedTuple):
-    """The label of a pipeline suffix: the sum of its loads, and three maxima; in seconds."""
+    """The label of a pipeline suffix, in seconds."""
 
-    front: FloatArray
-    """The load of the first of them, without its send to the stage before."""
-    total: FloatArray
+    front_load: FloatArray
+    """The load of the suffix's first stage, without its send to the stage before."""
+    load_sum: FloatArray
     peak: FloatArray
     sync: FloatArray
     update: FloatArray
+    """The largest load, gradient sync and optimizer step."""
 
 
 class SailorTransfers:
-    """Lower bounds on the transfer times between pools, cached for all families."""
+    """Lower bounds on the times of sends and gradient rings in pools, cached for all families."""
 
     def __init__(self, pools: Pools) -> None:
-        self.pools, view = pools, pools.view
+        self.pools = pools
         self.sends = functools.cache(self._sends)
-        self._rings = functools.lru_cache(512)(self._rings_of)
+        self._cached_ring_times = functools.lru_cache(512)(self._ring_times)
+
+        # Rings use the fits of TP degree 1. The last axis is kept to broadcast over sizes.
         self._ring_fits = self._fits([1])[..., 0, :]
-        ends, sizes = np.arange(view.layers + 1), {}
+
+        # The gradient bytes of every range of layers, for each distinct profile of a cluster.
+        view = pools.view
+        layers = np.arange(view.layers + 1)
+        sizes_by_profile = {}
         for cluster in pools.tier:
             by_tensor = [
-                sailor.gradient_size(view, cluster, tensor, ends[:, None], ends)
+                sailor.gradient_size(view, cluster, tensor, layers[:, None], layers)
                 for tensor in view.tensors
             ]
-            sizes[by_tensor[0].tobytes()] = by_tensor
-        every = np.maximum(list(sizes.values()), 0)
-        self._sizes, which = np.unique(every, return_inverse=True)
-        self._which = which.reshape(every.shape)
-        """The place in `_sizes` of the gradients `[profile, tensor, start, end]`."""
+            sizes_by_profile[by_tensor[0].tobytes()] = by_tensor
+        all_sizes = np.maximum(list(sizes_by_profile.values()), 0)
+
+        # Ring times are computed once for each distinct size. `_size_index` locates the size of
+        # `[profile, TP degree, start, end]` among them.
+        self._sizes, size_index = np.unique(all_sizes, return_inverse=True)
+        self._size_index = size_index.reshape(all_sizes.shape)
+
+    def sync(self, data_degrees: list[int], effort: Effort) -> FloatArray:
+        """Return the shortest gradient sync with any of `data_degrees`, as `[kind, start, end]`."""
+        pools = self.pools
+        seconds = np.full((len(pools.kinds), len(self._sizes)), np.inf)
+        for data in data_degrees:
+            effort.spend(20 + len(self._sizes) * len(pools.view.clusters) ** 2 // 100)
+            seconds = np.minimum(seconds, self._cached_ring_times(data))
+
+        kinds = np.arange(len(pools.kinds))[:, None, None]
+        by_profile = seconds[kinds, self._size_index[:, pools.tensor_of]]
+        return np.asarray(by_profile.min(axis=0))
 
     def _fits(self, tensors: list[int]) -> FloatArray:
-        """Return `[coefficient, sending cluster, receiving cluster, tensor, receiving tensor]`."""
-        view, clusters = self.pools.view, range(len(self.pools.view.clusters))
-        ends = product(clusters, clusters, tensors, tensors)
-        fits = np.array([sailor.fit_of(view, (a, x, b, y)) for a, b, x, y in ends])
-        return fits.T.reshape(3, len(clusters), len(clusters), len(tensors), len(tensors))
+        """Return the coefficients of Sailor's bandwidth curves.
+
+        The axes are `[coefficient, sending cluster, receiving cluster, sending TP, receiving TP]`.
+        """
+        view = self.pools.view
+        clusters = range(len(view.clusters))
+
+        fits = []
+        for sender, receiver in product(clusters, repeat=2):
+            for sender_tensor, receiver_tensor in product(tensors, repeat=2):
+                fits.append(sailor.fit_of(view, (sender, sender_tensor, receiver, receiver_tensor)))
+        return np.array(fits).T.reshape(3, len(clusters), len(clusters), len(tensors), len(tensors))
 
     def _sends(self, micro_batch: int) -> FloatArray:
-        """Return the seconds of a layer's output as `[sending kind, receiving kind, layer]`."""
-        # A fit need not rise with the size, so the output of every profile is tried.
+        """Return the send time of a layer's output, as `[sending kind, receiving kind, layer]`."""
+        # The time need not rise with the size, so the output of every profile (axis 4) is tried.
         fits = self._fits(self.pools.view.tensors)[..., None, None]
         seconds = sailor.transfer(fits, self.pools.outputs(micro_batch)[:, None])
         return self.pools.boundary_bounds(seconds.min(axis=4))
 
-    def _rings_of(self, data: int) -> FloatArray:
+    def _ring_times(self, data: int) -> FloatArray:
+        """Return the seconds of an all-reduce among `data` replicas, as `[kind, distinct size]`."""
         if data == 1:
             return np.zeros((len(self.pools.kinds), len(self._sizes)))
         return self.pools.ring_bounds(sailor.reduction(self._ring_fits, self._sizes, data))
 
-    def sync(self, datas: list[int], effort: Effort) -> FloatArray:
-        """Return the least seconds of gradients for any of `datas`, as `[kind, start, end]`."""
-        pools = self.pools
-        seconds = np.full((len(pools.kinds), len(self._sizes)), np.inf)
-        for data in datas:
-            effort.spend(20 + len(self._sizes) * len(pools.view.clusters) ** 2 // 100)
-            seconds = np.minimum(seconds, self._rings(data))
-        kinds = np.arange(len(pools.kinds))[:, None, None]
-        return np.asarray(seconds[kinds, self._which[:, pools.tensor_of]].min(axis=0))
-
 
 class SailorBounds(PrefixBounds):
-    """The bounds of a family under `sailor_network`."""
+    """The bounds of one family of configurations, for an instance with a `sailor_network`."""
 
     def __init__(
-        self, fits: SailorTransfers, family: Configuration, datas: list[int], effort: Effort
+        self,
+        transfers: SailorTransfers,
+        family: Configuration,
+        data_degrees: list[int],
+        effort: Effort,
     ) -> None:
-        self._fits, self._send = fits, fits.sends(family.micro_batch)
-        self._least_update = 0.0
-        super().__init__(fits.pools, family, datas, effort)
+        self._transfers = transfers
+        self._send = transfers.sends(family.micro_batch)
+        self._min_update = 0.0  # A bound on the longest optimizer step, set by `_first_box`.
+        super().__init__(transfers.pools, family, data_degrees, effort)
 
     def _with_costs(
         self, kind: IntArray, start: IntArray, end: IntArray, allowed_kinds: IntArray
     ) -> StageOptions:
-        send = self._send[:, allowed_kinds].min(axis=1, initial=np.inf)
+        """Return the stages with their loads and, as their tails, their gradient sync."""
+        fastest_send = self._send[:, allowed_kinds].min(axis=1, initial=np.inf)
         is_last = end == self.pools.view.layers
-        to_next = np.where(is_last, 0, send[kind, end - 1])
-        to_previous = np.where(start > 0, send[kind, start], 0) * np.where(is_last, 2, 1)
+        to_next = np.where(is_last, 0, fastest_send[kind, end - 1])
+
+        # Sailor charges the last stage twice for its send to the previous one.
+        to_previous = np.where(start > 0, fastest_send[kind, start], 0) * np.where(is_last, 2, 1)
+
         load = self.tables.work[kind, start, end] + to_next + to_previous
-        sync = self._fits.sync(self.datas, self.effort)[kind, start, end]
+        sync = self._transfers.sync(self.data_degrees, self.effort)[kind, start, end]
         return StageOptions(kind, start, end, load, sync)
 
     def _first_box(self) -> tuple[float, Boxes]:
-        # A largest value is at least the mean, weighted by the stages' shares of the GPUs.
-        stages = self.options
-        updates = self.tables.update[stages.kind, stages.start, stages.end]
-        means = self.shares * [stages.load, stages.tail, updates]
-        mean_load, mean_sync, mean_update = means
-        total = stages.load + (self.batches - 1) * mean_load + mean_sync + mean_update
-        bound, peak, sync, self._least_update = self.least(np.vstack([total, means])).tolist()
-        highest = stages.load.max() + 2 * self._send[np.isfinite(self._send)].max(initial=0)
-        return bound, Boxes.grid(np.array([peak, highest]), np.array([sync, stages.tail.max()]))
+        """Return a bound on all plans, and one box that contains them."""
+        options = self.options
+        updates = self.tables.update[options.kind, options.start, options.end]
+
+        # A maximum is at least the mean, weighted by the stages' shares of the GPUs. Unlike the
+        # maximum, that mean is a sum over the stages, which a shortest path minimises.
+        weighted = self.shares * [options.load, options.tail, updates]
+        weighted_load, weighted_sync, weighted_update = weighted
+        total = options.load + (self.batches - 1) * weighted_load + weighted_sync + weighted_update
+        min_sums = self.min_sums(np.vstack([total, weighted])).tolist()
+        bound, min_peak, min_sync, self._min_update = min_sums
+
+        # An option's load has the fastest sends; its actual neighbours may make them slower.
+        slowest_send = self._send[np.isfinite(self._send)].max(initial=0)
+        peaks = np.array([min_peak, options.load.max() + 2 * slowest_send])
+        return bound, Boxes.grid(peaks, np.array([min_sync, options.tail.max()]))
 
     def _split(self, hull: Boxes, cutoff: float) -> Boxes:
-        peak, high_peak, sync, high_sync = (float(x[0]) for x in hull)
-        seconds = cutoff - self.least_sum - self._least_update
-        repeats = self.batches - 1
+        """Return a grid over the part of `hull` in which a plan may beat `cutoff`."""
+        low_peak, high_peak, low_sync, high_sync = (float(limits[0]) for limits in hull)
+        further_batches = self.batches - 1
+
+        # The time that the cutoff leaves for (m - 1) x peak + sync limits both.
+        budget = cutoff - self.min_load_sum - self._min_update
+        high_peak = min(high_peak, (budget - low_sync) / max(further_batches, 1e-30))
+        high_sync = min(high_sync, budget - further_batches * low_peak)
+
         grid = Boxes.grid(
-            geometric_edges(
-                peak, min(high_peak, (seconds - sync) / max(repeats, 1e-30)), _BOXES_PER_AXIS
-            ),
-            geometric_edges(sync, min(high_sync, seconds - repeats * peak), _BOXES_PER_AXIS),
+            geometric_edges(low_peak, high_peak, _BOXES_PER_AXIS),
+            geometric_edges(low_sync, high_sync, _BOXES_PER_AXIS),
         )
-        return Boxes._make(x[repeats * grid.low_peak + grid.low_tail < seconds] for x in grid)
+        return grid.take(further_batches * grid.low_peak + grid.low_tail < budget)
 
     def empty_label(self) -> FloatArray:
         """Return the label of the empty suffix."""
-        # Every plan reaches the least of each maximum; starting there strengthens dominance.
-        hull, zero = self.boxes.hull(), np.zeros(1)
-        return np.array([zero, zero, hull.low_peak, hull.low_tail, zero + self._least_update])
+        # Every plan reaches the lower bound of each maximum. Starting there strengthens dominance.
+        hull = self.boxes.hull()
+        empty = _SuffixTimes(
+            front_load=np.zeros(1),
+            load_sum=np.zeros(1),
+            peak=hull.low_peak,
+            sync=hull.low_tail,
+            update=np.array([self._min_update]),
+        )
+        return np.array(empty)
 
     def extend_labels(
-        self, times: FloatArray, later: IntArray, stages: StageOptions, count: int
+        self, times: FloatArray, next_kind: IntArray, stages: StageOptions, stage_count: int
     ) -> FloatArray:
-        """Return the labels after prepending `stages`, with the sends in between."""
-        suffix, stage = _SuffixTimes(*times), (stages.kind, stages.start, stages.end)
-        to_next = to_previous = np.zeros(len(later))
-        if count > 1:
-            down_count = np.where(stages.start == 0, sailor.send_counts(0, count)[0], 1)
-            to_next = down_count * self._send[stages.kind, later, stages.end - 1]
-            to_previous = (
-                sailor.send_counts(1, count)[1] * self._send[later, stages.kind, stages.end]
-            )
-        load = self.tables.work[stage] + to_next
-        new = _SuffixTimes(
-            front=load,
-            total=suffix.total + to_previous + load,
-            peak=np.max([suffix.peak, suffix.front + to_previous, load, stages.load], axis=0),
-            sync=np.maximum(suffix.sync, stages.tail),
-            update=np.maximum(suffix.update, self.tables.update[stage]),
-        )
-        return np.array(new)
+        """Return the labels after prepending `stages`, with the sends across the new boundary."""
+        suffix = _SuffixTimes(*times)
+        table_index = stages.kind, stages.start, stages.end
 
-    def seconds(self, times: FloatArray, loads: FloatArray, boxes: Boxes) -> FloatArray:
+        # The new stage sends forward, and the suffix's first stage now sends back.
+        forward_send = backward_send = np.zeros(len(next_kind))
+        if stage_count > 1:
+            count_if_first, _ = sailor.send_counts(0, stage_count)
+            _, backward_count = sailor.send_counts(1, stage_count)
+            forward_count = np.where(stages.start == 0, count_if_first, 1)
+            forward_send = forward_count * self._send[stages.kind, next_kind, stages.end - 1]
+            backward_send = backward_count * self._send[next_kind, stages.kind, stages.end]
+
+        load = self.tables.work[table_index] + forward_send
+        next_load = suffix.front_load + backward_send
+        extended = _SuffixTimes(
+            front_load=load,
+            load_sum=suffix.load_sum + backward_send + load,
+            peak=np.max([suffix.peak, next_load, load, stages.load], axis=0),
+            sync=np.maximum(suffix.sync, stages.tail),
+            update=np.maximum(suffix.update, self.tables.update[table_index]),
+        )
+        return np.array(extended)
+
+    def seconds(self, times: FloatArray, prefix_loads: FloatArray, boxes: Boxes) -> FloatArray:
         """Return Sailor's formula as `[box, label]`; infinite for a label outside the box."""
         suffix = _SuffixTimes(*times)
-        low_peak, high_peak, low_sync, high_sync = (x[:, None] for x in boxes)
+        low_peak, high_peak, low_sync, high_sync = (limits[:, None] for limits in boxes)
         is_inside = (suffix.peak <= high_peak * SLACK) & (suffix.sync <= high_sync)
-        repeated = (self.batches - 1) * np.clip(suffix.peak, low_peak, high_peak * SLACK)
-        seconds = (
-            loads + suffix.total + repeated + np.maximum(suffix.sync, low_sync) + suffix.update
-        )
+
+        # A plan in a box reaches its lower limits, if not in the suffix then in the prefix.
+        steady_state = (self.batches - 1) * np.clip(suffix.peak, low_peak, high_peak * SLACK)
+        sync = np.maximum(suffix.sync, low_sync)
+        seconds = prefix_loads + suffix.load_sum + steady_state + sync + suffix.update
         return np.where(is_inside, seconds, np.inf)
 
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
-        """Return where a smaller sum of loads makes up for all larger maxima."""
+        """Return where a smaller sum of loads makes up for all maxima that are larger."""
         excess = _SuffixTimes(*np.maximum(times - others, 0))
-        repeated = (self.batches - 1) * np.maximum(excess.front, excess.peak)
-        saved = _SuffixTimes(*others).total - _SuffixTimes(*times).total
-        return np.asarray(repeated + excess.sync + excess.update <= saved)
+        steady_state_excess = (self.batches - 1) * np.maximum(excess.front_load, excess.peak)
+        saved_load = _SuffixTimes(*others).load_sum - _SuffixTimes(*times).load_sum
+        return np.asarray(steady_state_excess + excess.sync + excess.update <= saved_load)
