@@ -119,7 +119,7 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     cluster_terms: dict[tuple[int, str], list[Any]] = defaultdict(list)
     for stage, (candidates, binaries) in enumerate(zip(program.stages, program.picks, strict=True)):
         for index, binary in enumerate(binaries):
-            place = graph.tables.graph.states[candidates.state[index]].place
+            place = graph.tables.placements.states[candidates.state[index]].place
             clusters = [view.clusters[part.cluster].name for part in place.parts]
             first, end = int(candidates.start[index]), int(candidates.end[index])
 
@@ -171,7 +171,7 @@ def _full_stage_graph(view: View, around: PipelinePlan) -> StageGraph:
             graph = StageGraphBuilder(view).below(config, _CUTOFF_FACTOR * bound)
             if not graph.has_plans:
                 continue
-            boundary_count = sum(len(boundaries.busy) for boundaries in graph.crossings)
+            boundary_count = sum(len(boundaries.busy) for boundaries in graph.boundaries)
             if graph.size + boundary_count <= MOST_VARIABLES:
                 return graph
 

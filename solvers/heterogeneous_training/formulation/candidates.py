@@ -21,7 +21,10 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_grap
     Boundaries,
     StageGraph,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import Candidates
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import (
+    Candidates,
+    Edges,
+)
 from planner.solvers.heterogeneous_training.formulation.durations import Duration, Durations
 
 
@@ -35,7 +38,7 @@ def with_warmup(
     rows_by_stage = []
     selected = []
     for candidates, extra in zip(graph.stages, extra_warmup, strict=True):
-        rows = np.flatnonzero(candidates.extra == extra)
+        rows = np.flatnonzero(candidates.extra_warmup == extra)
         rows_by_stage.append(rows)
         selected.append(Candidates._make(column[rows] for column in candidates))
     return rows_by_stage, selected
@@ -43,20 +46,19 @@ def with_warmup(
 
 def wraparound(graph: StageGraph, stages: list[Candidates]) -> Boundaries:
     """Return the boundaries from the last stage to the first, which interleaving crosses."""
-    placements = graph.tables.graph
+    placements = graph.tables.placements
     senders = np.unique(stages[-1].state).tolist()
     receivers = np.unique(stages[0].state).tolist()
 
     # One row per pair of placements: sender, receiver, and the three cost terms of a send.
     # Its latency is infinite if no network joins the two.
-    edges = np.array([(*pair, *placements.send(*pair)) for pair in product(senders, receivers)])
-    edges = edges[np.isfinite(edges).all(axis=1)]
-    source, target = edges[:, :2].astype(np.int64).T
+    rows = np.array([(*pair, *placements.send(*pair)) for pair in product(senders, receivers)])
+    edges = Edges.from_rows(rows[np.isfinite(rows).all(axis=1)])
 
     # Only equal layers are interleaved, so the last layer's output has the size of any other.
-    end_layer = np.full(len(edges), graph.tables.view.layers)
+    end_layer = np.full(len(edges.source), graph.tables.view.layers)
     busy, delay = graph.paths.boundary(len(stages) - 1, edges, end_layer)
-    return Boundaries(source, target, busy, delay)
+    return Boundaries(edges.source, edges.target, busy, delay)
 
 
 def candidate_durations(
@@ -81,7 +83,7 @@ def candidate_durations(
             # a chunk costs the same wherever it lies in the model.
             layers = candidates.end - candidates.start
             chunk_end = chunk_starts[stage] + (layers + chunks - 1 - turn) // chunks
-            gpu_kind = tables.graph.kind[candidates.state]
+            gpu_kind = tables.placements.kind[candidates.state]
             forward_times, backward_times, *_ = tables.seconds(
                 candidates.recompute, gpu_kind, chunk_starts[stage], chunk_end
             )

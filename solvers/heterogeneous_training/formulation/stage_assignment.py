@@ -71,7 +71,7 @@ def stage_assignment_ilp(
     problem = pulp.LpProblem("stages", pulp.LpMinimize)
     rows, stages = with_warmup(graph, extra_warmup)
     last = len(stages) - 1
-    boundaries = list(graph.crossings[:last])
+    boundaries = list(graph.boundaries[:last])
     if graph.config.interleave > 1:
         boundaries.append(wraparound(graph, stages))
 

@@ -138,7 +138,7 @@ class _Exhaustion:
                 return value
 
             attempt_steps = max_steps * parameters.CONFIGURATION_EFFORT_SHARE
-            effort.most = min(max_steps, effort.steps + attempt_steps)
+            effort.max_steps = min(max_steps, effort.steps + attempt_steps)
             try:
                 faster = fastest_plan(self.search.factory, degrees, value, effort)
             except SpentError:

@@ -49,7 +49,7 @@ def _search_each_cluster(overall: LayoutSearch) -> None:
             overall.submit(*earlier_result)
             continue
 
-        lower_bound = overall.table.alone[cluster]
+        lower_bound = overall.table.single_cluster_bounds[cluster]
         if lower_bound >= overall.objective:
             continue
 

@@ -90,7 +90,7 @@ def beam_search(
         if stage > 0:
             keep = _best_per_node(graph, stage, rows, estimates)
         else:
-            max_plans = _MAX_PLANS_WITH_EXTRA_WARMUP if tables.extra else _MAX_PLANS
+            max_plans = _MAX_PLANS_WITH_EXTRA_WARMUP if tables.max_extra_warmup else _MAX_PLANS
             keep = np.argsort(estimates, kind="stable")[:max_plans]
 
         beam = np.array(times)[:, keep]
@@ -111,11 +111,11 @@ def _prepend_stage(
     chunks = graph.config.interleave
     candidates = graph.stages[stage]
     work = candidates.work[rows]
-    extra_warmup = candidates.extra[rows].astype(float)
+    extra_warmup = candidates.extra_warmup[rows].astype(float)
 
     # A transfer occupies its link for `busy`, and arrives after a further `delay`.
-    busy = graph.crossings[stage].busy[arcs]
-    delay = graph.crossings[stage].delay[arcs]
+    busy = graph.boundaries[stage].busy[arcs]
+    delay = graph.boundaries[stage].delay[arcs]
     transfer = busy + delay
 
     period, tail = later.period, later.tail
@@ -180,7 +180,7 @@ def _best_per_node(
     # One integer per node, from its GPUs, its first layer and its extra warm-up.
     candidates = graph.stages[stage]
     start_labels = label(candidates.state[rows], candidates.start[rows])
-    nodes = start_labels * (graph.tables.extra + 1) + candidates.extra[rows]
+    nodes = start_labels * (graph.tables.max_extra_warmup + 1) + candidates.extra_warmup[rows]
 
     # Sorted by node and then by estimate, a suffix's rank is its distance from its node's first.
     order = np.lexsort((estimates, nodes))

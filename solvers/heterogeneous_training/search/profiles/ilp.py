@@ -36,7 +36,7 @@ class _IlpSearch(ProfileSearch):
     def search_graph(self, graph: StageGraph) -> None:
         """Solve one program for each extra warm-up that all stages but the last can have."""
         earlier_stages = graph.config.stages - 1
-        max_extra_warmup = graph.tables.extra if earlier_stages else 0
+        max_extra_warmup = graph.tables.max_extra_warmup if earlier_stages else 0
         for extra in range(max_extra_warmup + 1):
             program = stage_assignment_ilp(graph, [extra] * earlier_stages + [0], QUICK)
             program.schedule.limit(self.objective)
