@@ -205,7 +205,7 @@ class OverlappingPaths:
         with_one_trip = np.maximum(
             first_trip + queued[0] * backward[0], last_trip + queued[0] * stages.forward[0]
         )
-        return np.where(batches > depth[0], with_steady_state, with_one_trip)
+        return np.asarray(np.where(batches > depth[0], with_steady_state, with_one_trip))
 
     def _completed_chains(self, prefix: FloatArray, trip: FloatArray) -> FloatArray:
         """Return the longest chain of each prefix, now that its trips into the suffix are known."""

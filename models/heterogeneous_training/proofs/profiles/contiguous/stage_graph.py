@@ -242,7 +242,8 @@ class StageGraph:
         self._arcs_examined += len(nodes)
 
         is_connected = np.isfinite(busy + delay)
-        nodes, edge, busy, delay = (x[is_connected] for x in (nodes, edge, busy, delay))
+        nodes, edge = nodes[is_connected], edge[is_connected]
+        busy, delay = busy[is_connected], delay[is_connected]
 
         bound, prefix_after = self.paths.append_boundary(stage, prefix[:, nodes], busy, delay)
         targets = label(edges.target[edge], end[nodes])

@@ -292,7 +292,7 @@ class PrefixBounds(ABC):
         is_admitted = self.options.load[:, None] <= self.boxes.high_peak
         is_admitted &= self.options.tail[:, None] <= self.boxes.high_tail
 
-        is_used = is_admitted.any(axis=1)
+        is_used = np.asarray(is_admitted.any(axis=1))
         self.options = self.options.take(is_used)
         return np.asarray(is_admitted[is_used])
 
