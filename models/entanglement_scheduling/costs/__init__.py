@@ -1,6 +1,8 @@
-"""What a demand is worth, and what serving it takes.
+"""The value of a demand, and the resources that serving it takes.
 
-`values` are the objective's coefficients. For timetables, `menus` and `lane_periods` price the
-periods of a demand. `reservations` lists the memories that serve it, by `reservation_physics`.
-`loss_network` predicts which share of random requests is granted.
+- `values`: the objective coefficients.
+- `menus` and `lane_periods`: the periods in which a timetable can serve a demand.
+- `reservations`: the sets of memories that can serve a demand as standing reservations.
+- `reservation_physics`: the rate and fidelity of one such reservation.
+- `loss_network`: the rate at which random requests are granted.
 """

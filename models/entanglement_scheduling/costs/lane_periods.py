@@ -1,8 +1,12 @@
-"""Choice of periods under delivered rates, by exhaustive search over the hyperperiod.
+"""Choice of the demands' periods, by exhaustive search over the hyperperiod.
 
-A demand runs an integer number of lanes (parallel attempts) per period, so a period in which it
-needs 1.2 attempts wastes 0.8. A longer period wastes less, but needs more qubits at once.
-`_period_costs` weighs both, and each demand gets the cheapest divisor of the hyperperiod.
+This applies where rates count delivered pairs. A demand runs an integer number of lanes (parallel
+attempts of its protocol) once per period, so a period in which it needs 1.2 attempts wastes 0.8.
+A longer period wastes less, but needs more qubits at once. `_period_costs` weighs both effects.
+
+`reference_for` first picks one protocol per demand. `choose_periods` then tries every hyperperiod,
+the time after which the schedule repeats, and gives each demand its cheapest divisor as the period.
+Periods are in slots. A pool is the communication qubits or the storage qubits of one node.
 """
 
 from bisect import bisect_left
@@ -44,6 +48,7 @@ class ReferenceProtocol(NamedTuple):
     length: int
     """Slots."""
     success: float
+    """Probability that one attempt delivers a pair."""
     max_lanes: int
     """Lanes that its nodes have qubits for."""
     mandatory: bool
@@ -63,11 +68,14 @@ def select_reference(
     loads: dict[ReferenceProtocol, float] = {}
     capacity = network.capacity
     for candidate in candidates:
-        shape, success = candidate.shape, candidate.quality.success
+        shape = candidate.shape
+        success = candidate.quality.success
         lane_limit = _affordable_lanes(shape, network)
-        if request.lanes(success, shape.length, lane_limit) is not None:
-            reference = ReferenceProtocol(request, shape.length, success, lane_limit, mandatory)
-            loads[reference] = min(shape.load(capacity) / success, loads.get(reference, np.inf))
+        if request.lanes(success, shape.length, lane_limit) is None:
+            continue
+
+        reference = ReferenceProtocol(request, shape.length, success, lane_limit, mandatory)
+        loads[reference] = min(shape.load(capacity) / success, loads.get(reference, np.inf))
     return min(loads, key=loads.__getitem__, default=None)
 
 
@@ -76,6 +84,8 @@ def _affordable_lanes(shape: Shape, network: Network) -> int:
     lane_limit = max_lanes(shape, network.capacity)
     if not network.spare:
         return lane_limit
+
+    # Even pools are communication qubits. Bisection counts the lane numbers within the budget.
     communication = peak_use(shape, len(network.capacity))[::2]
     counts = range(1, lane_limit + 1)
     return bisect_left(counts, True, key=lambda lanes: not network.affords(lanes * communication))
@@ -86,39 +96,53 @@ def choose_periods(
 ) -> list[int]:
     """Return a period for each demand; all divide one hyperperiod of at most `limit` slots.
 
-    Of the hyperperiods that serve most demands, mandatory ones first, the shortest is taken whose
-    mean cost is within `tolerance` of the least. Unserved demands get it as their period.
+    `references` has one entry per demand, which is `None` if no protocol serves the demand. Of the
+    hyperperiods that serve most demands, mandatory ones first, the shortest is taken whose mean
+    cost is within `tolerance` of the lowest. Unserved demands get the hyperperiod as their period.
     """
-    demands = Counter(reference for reference in references if reference is not None)
-    needed = [
+    demands_with = Counter(reference for reference in references if reference is not None)
+
+    # Search far enough for each protocol's length, and for each demand's time between two pairs.
+    needed_slots = [
         max(reference.length, 1 / (reference.request.rate * reference.request.slot))
-        for reference in demands
+        for reference in demands_with
     ]
-    longest = int(min(limit, max([MIN_SEARCH_RANGE, *needed])))
+    longest = int(min(limit, max([MIN_SEARCH_RANGE, *needed_slots])))
     divisors, first = _divisors(longest)
-    # Entry h - 1 of these arrays belongs to the hyperperiod h.
-    served, priority, total_cost = np.zeros(longest), np.zeros(longest), np.zeros(longest)
-    for reference, count in demands.items():
+
+    # Score all hyperperiods at once. Entry h - 1 of these arrays belongs to the hyperperiod h.
+    served = np.zeros(longest)
+    priority = np.zeros(longest)
+    total_cost = np.zeros(longest)
+    for reference, count in demands_with.items():
         cost_of_period = _period_costs(reference, np.arange(1, longest + 1))
+        # The cost of each hyperperiod's cheapest divisor.
         cost = np.minimum.reduceat(cost_of_period[divisors - 1], first[:-1])
         fits = np.isfinite(cost)
-        served += count * fits
+
         # One mandatory demand outweighs all optional ones.
         weight = len(references) + 1 if reference.mandatory else 1
-        priority += count * fits * weight
+        served[fits] += count
+        priority[fits] += count * weight
         total_cost[fits] += count * cost[fits]
+
     mean_cost = np.where(priority == priority.max(), total_cost / np.maximum(served, 1), np.inf)
-    hyperperiod = 1 + int(np.argmax(mean_cost <= mean_cost.min() + tolerance))
-    periods = divisors[first[hyperperiod - 1] : first[hyperperiod]]
-    chosen = {reference: cheapest_period(reference, periods) for reference in demands}
-    return [
-        hyperperiod if reference is None else chosen[reference] or hyperperiod
-        for reference in references
-    ]
+    is_near_best = mean_cost <= mean_cost.min() + tolerance
+    hyperperiod = 1 + int(np.argmax(is_near_best))
+
+    allowed = divisors[first[hyperperiod - 1] : first[hyperperiod]]
+    period_of: dict[ReferenceProtocol | None, int | None] = {
+        reference: cheapest_period(reference, allowed) for reference in demands_with
+    }
+    return [period_of.get(reference) or hyperperiod for reference in references]
 
 
 def harmonic_periods(references: Sequence[ReferenceProtocol | None], limit: int) -> list[list[int]]:
-    """Return sets of periods that are powers of two times one base, the cheapest sets first."""
+    """Return alternative lists of one period per demand, each an odd base times powers of two.
+
+    Lists that serve more demands come first, and among these the cheapest. An unserved demand gets
+    the longest period of its list, and no period exceeds `limit`.
+    """
     rank: dict[tuple[int, ...], tuple[int, float]] = {}
     for base in range(1, min(limit, LARGEST_BASE) + 1, 2):
         allowed = base * 2 ** np.arange((limit // base).bit_length())
@@ -126,16 +150,17 @@ def harmonic_periods(references: Sequence[ReferenceProtocol | None], limit: int)
             None if reference is None else cheapest_period(reference, allowed)
             for reference in references
         ]
-        served = [
-            (reference, p)
-            for reference, p in zip(references, chosen, strict=True)
-            if reference and p
-        ]
-        cost = sum(
-            float(_period_costs(reference, np.array([period]))[0]) for reference, period in served
-        )
-        longest = max((period for _, period in served), default=1)
-        rank[tuple(period or longest for period in chosen)] = -len(served), cost
+
+        costs = []  # One per served demand.
+        longest = 1
+        for reference, period in zip(references, chosen, strict=True):
+            if reference is not None and period is not None:
+                costs.append(float(_period_costs(reference, np.array([period]))[0]))
+                longest = max(longest, period)
+
+        assignment = tuple(period or longest for period in chosen)
+        rank[assignment] = (-len(costs), sum(costs))
+
     return [list(periods) for periods in sorted(rank, key=rank.__getitem__)]
 
 
@@ -146,32 +171,47 @@ def cheapest_period(reference: ReferenceProtocol, periods: IntArray) -> int | No
 
 
 def _period_costs(reference: ReferenceProtocol, periods: IntArray) -> FloatArray:
-    """Return the factor by which each period raises the attempts or the lanes; inf if too many."""
-    request, success = reference.request, reference.success
-    attempts = request.attempts(success, periods)
+    """Return the cost of each period, which is 1 at best, and infinite if the protocol cannot fit.
+
+    A period that needs a attempts runs ceil(a) lanes. Its cost is the larger of two ratios: lanes
+    over needed attempts (waste), and lanes over those of the shortest period (qubits held at once).
+    """
+    attempts = reference.request.attempts(reference.success, periods)
     fits = (periods >= reference.length) & (attempts <= reference.max_lanes)
-    fewest_lanes = np.ceil(request.attempts(success, reference.length))
+    fewest_lanes = np.ceil(reference.request.attempts(reference.success, reference.length))
+
     cost = np.full(len(periods), np.inf)
     cost[fits] = np.ceil(attempts[fits]) / np.minimum(attempts[fits], fewest_lanes)
     return cost
 
 
 def _divisors(longest: int) -> tuple[IntArray, IntArray]:
-    """Return the divisors of 1 ... `longest`, ascending; those of h start at `first[h - 1]`."""
+    """Return the divisors of each number up to `longest` in one array, and the offsets `first`.
+
+    The divisors of h are `divisors[first[h - 1] : first[h]]`, in ascending order.
+    """
+    # List all pairs with divisor * factor <= longest, and group them by their product.
     numbers = np.arange(1, longest + 1)
     multiples = longest // numbers
     divisor = np.repeat(numbers, multiples)
     factor = 1 + ragged_arange(multiples)
     product = divisor * factor
-    return divisor[np.argsort(product, kind="stable")], np.cumsum(np.bincount(product))
+
+    first = np.cumsum(np.bincount(product))
+    return divisor[np.argsort(product, kind="stable")], first
 
 
 def reference_for(view: View, demand: DemandSpec, rules: Protocols) -> ReferenceProtocol | None:
-    """Return the protocol that would deliver a demand's pairs if it were alone, at any period.
+    """Return the protocol that would serve a demand alone, at any period; `None` if there is none.
 
-    Under a qubit budget, that of the even allocation is preferred, so that it is a fair baseline.
+    Under a qubit budget, a protocol that works with the budget spread evenly over the nodes is
+    preferred, so that this even allocation is a fair baseline.
     """
-    for network in filter(None, (view.network.even, view.network)):
+    networks = [view.network]
+    if view.network.even is not None:
+        networks = [view.network.even, view.network]
+
+    for network in networks:
         candidates = all_candidates(network, *demand.ends_and_fidelity, rules)
         reference = select_reference(
             demand.request, candidates, network, mandatory=demand.mandatory

@@ -1,7 +1,17 @@
 """Reduced-load (Erlang fixed point) approximation of a multirate loss network with retries.
 
-Routers are taken to refuse independently. Each is offered, as Poisson traffic, the attempts that
-fit at the other routers of their route. All functions work on P allocations at once.
+Callers request memories at every router of a route, and are refused if one router has too few free.
+This module predicts the requests granted per second, assuming that routers refuse independently.
+The fit probability is the chance that a router has enough free memories for a request. Starting
+from a guess of all fit probabilities, `equilibrium` repeats these steps until they settle:
+
+1. An attempt is accepted with the product of the fit probabilities along its route.
+2. Each router is offered, as Poisson traffic, the attempts that fit at the other routers.
+3. The Kaufman-Roberts recursion gives the router's new fit probabilities under that traffic.
+
+All functions work on P allocations of memories to n routers at once. There are R streams (the
+requests of one caller to one destination) and S request sizes. An axis of length 2 is the router's
+role on a route: an end needs one memory per unit of size, and a swapping router needs two.
 """
 
 from typing import NamedTuple
@@ -12,10 +22,11 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.entanglement_scheduling.compiled.traffic import Traffic
 
 MAX_ITERATIONS = 500
+"""A tuning value. An allocation that needs more iterations is reported as not converged."""
 STEP_RANGE = (0.05, 10.0)
 """Limits of the relaxation factor, which damps oscillation and speeds up slow drift."""
 NEVER = 1e-100
-"""Stands for an acceptance probability of zero in a denominator."""
+"""Stands for zero in a denominator or a logarithm."""
 
 
 class Equilibrium(NamedTuple):
@@ -24,75 +35,131 @@ class Equilibrium(NamedTuple):
     grants: FloatArray
     """(P, R): requests granted per second."""
     log_fit: FloatArray
-    """(P, n, 2, S): log probability that a size fits at a router, as an end and as a swap."""
+    """(P, n, 2, S): logarithms of the fit probabilities."""
     has_converged: BoolArray
+    """(P,)."""
 
 
 def equilibrium(
     traffic: Traffic, memories: IntArray, start: FloatArray | float = 0.0, tolerance: float = 1e-10
 ) -> Equilibrium:
-    """Iterate from `start`, a `log_fit`, for `memories` (P, n); steps are Barzilai-Borwein's."""
-    need, by_role = traffic.need, traffic.roles.T
-    is_possible = need <= memories[..., None, None]
+    """Return the fixed point of each allocation, by relaxed iteration on the log fit probabilities.
+
+    Parameters
+    ----------
+    memories
+        (P, n): the memories of each router.
+    start
+        The first guess of `Equilibrium.log_fit`. By default, every request fits.
+    tolerance
+        An allocation has converged once no entry of its residual is larger than this.
+
+    """
+    allocations = len(memories)
+    need = traffic.need
+    streams_by_role = traffic.roles.T  # (2n, R)
+    can_ever_fit = need <= memories[..., None, None]
+
     # Poisson traffic has no peak, so the recursion would refuse even where all callers fit at once.
-    scarce = np.where(traffic.is_contended & (memories < traffic.ample), memories, 0)
-    log_fit = np.where(is_possible, start, 0.0)
-    residual, step = np.zeros_like(log_fit), np.full(len(memories), 0.5)
-    grants, active = np.zeros((len(memories), len(traffic.use))), np.arange(len(memories))
+    # Such routers are passed to it with 0 memories, for which it returns a probability of 1.
+    can_refuse = traffic.is_contended & (memories < traffic.ample)
+    scarce_memories = np.where(can_refuse, memories, 0)
+
+    log_fit = np.where(can_ever_fit, start, 0.0)
+    last_residual = np.zeros_like(log_fit)
+    step = np.full(allocations, 0.5)
+    grants = np.zeros((allocations, len(traffic.use)))
+    active = np.arange(allocations)  # The allocations that have not converged yet.
+    per_allocation = (1, 2, 3)  # The axes of `log_fit` after the first.
+
     for iteration in range(MAX_ITERATIONS):
-        present = log_fit[active]
-        by_size = _grants(traffic, np.where(is_possible[active], present, -np.inf))
-        grants[active] = by_size.sum(axis=2)
-        carried = np.array([by_role @ each for each in by_size * traffic.duration[:, None]])
-        erlangs = carried.reshape(present.shape) * np.exp(-present)
-        latest = kaufman_roberts(erlangs, need, scarce[active]).clip(np.log(NEVER)) - present
-        if iteration:
-            change = residual[active] - latest
-            progress = (residual[active] * change).sum(axis=(1, 2, 3))
-            secant = step[active] * progress / ((change**2).sum(axis=(1, 2, 3)) + NEVER)
+        current = log_fit[active]
+        grants_by_size = _grants(traffic, np.where(can_ever_fit[active], current, -np.inf))
+        grants[active] = grants_by_size.sum(axis=2)
+
+        # A router's offered load is its carried load over its own fit probability, in erlangs.
+        stream_loads = grants_by_size * traffic.duration[:, None]
+        carried = np.array([streams_by_role @ load for load in stream_loads])
+        offered = carried.reshape(current.shape) * np.exp(-current)
+        target = kaufman_roberts(offered, need, scarce_memories[active]).clip(np.log(NEVER))
+        residual = target - current
+
+        # Barzilai-Borwein step s.y / y.y, for the last move s and the fall y in the residual.
+        if iteration > 0:
+            fall = last_residual[active] - residual
+            progress = (last_residual[active] * fall).sum(axis=per_allocation)
+            secant = step[active] * progress / ((fall**2).sum(axis=per_allocation) + NEVER)
             step[active] = np.where(secant > 0, secant.clip(*STEP_RANGE), 1)
-        residual[active] = latest
-        moved = present + step[active, None, None, None] * latest
+        last_residual[active] = residual
+
+        moved = current + step[active, None, None, None] * residual
         log_fit[active] = moved.clip(np.log(NEVER), 0)
-        active = active[abs(latest).max(axis=(1, 2, 3)) > tolerance]
+
+        active = active[abs(residual).max(axis=per_allocation) > tolerance]
         if not len(active):
             break
-    return Equilibrium(grants, log_fit, ~np.isin(np.arange(len(memories)), active))
+
+    has_converged = ~np.isin(np.arange(allocations), active)
+    return Equilibrium(grants, log_fit, has_converged)
 
 
 def _grants(traffic: Traffic, log_fit: FloatArray) -> FloatArray:
     """Return the grants per second of each stream and size, (P, R, S)."""
-    along_route = [traffic.roles @ each.reshape(-1, len(traffic.sizes)) for each in log_fit]
-    accepted = np.exp(along_route) * traffic.share
-    tries = 1 / (accepted.sum(axis=2) + NEVER)
-    # A caller keeps its destination until it is granted, so all its streams have the same rate.
-    seconds = np.add.reduceat(traffic.cycle + traffic.retry * (tries - 1), traffic.first, axis=1)
-    attempts = np.where(traffic.arrivals, traffic.arrivals, tries / seconds[:, traffic.caller])
-    return np.asarray(attempts[..., None] * accepted)
+    # The probability that an attempt has a given size, and fits at every router of its route.
+    sizes = len(traffic.sizes)
+    log_route_fit = [traffic.roles @ by_router.reshape(-1, sizes) for by_router in log_fit]
+    accepted = np.exp(log_route_fit) * traffic.share
+    tries_per_grant = 1 / (accepted.sum(axis=2) + NEVER)
+
+    # A caller that retries keeps its destination until it is granted. On average, each of its
+    # streams thus gets one grant in the sum of their times per grant, which is (P, callers).
+    seconds_per_grant = traffic.cycle + traffic.retry * (tries_per_grant - 1)
+    caller_seconds = np.add.reduceat(seconds_per_grant, traffic.first, axis=1)
+    retrying_rate = tries_per_grant / caller_seconds[:, traffic.caller]
+
+    # Poisson streams, whose `arrivals` are not zero, attempt at a fixed rate instead.
+    attempt_rate = np.where(traffic.arrivals, traffic.arrivals, retrying_rate)
+    return np.asarray(attempt_rate[..., None] * accepted)
 
 
 def kaufman_roberts(erlangs: FloatArray, need: IntArray, memories: IntArray) -> FloatArray:
     """Return the log probability that `need` (2, S) memories are free, for `erlangs` (P, n, 2, S).
 
-    With a(b) erlangs of requests for b memories, k g(k) = sum of b a(b) g(k - b) is proportional
-    to the probability that k are busy. If G accumulates g, b of C memories are free with
-    probability G(C - b) / G(C). Each step is rescaled to G(k) = 1, so nothing overflows. The value
-    for b > C is that for b = C.
+    With a(b) erlangs of requests for b memories, the recursion k g(k) = sum of b a(b) g(k - b)
+    gives the relative probability g(k) that k memories are busy. If G is the cumulative sum of g,
+    then b of a router's C memories are free with probability G(C - b) / G(C). The value for b > C
+    is that for b = C. `memories` (P, n) holds C, and the result has the shape of `erlangs`.
     """
-    width, order = need.max(), np.argsort(-memories, axis=None)
-    capacity, routers = memories.ravel()[order], np.arange(len(order))
-    load = np.zeros((width, len(order)))  # Row i is for b = width - i, as in a window of g.
+    # The routers of all allocations become columns, the largest first. Step k of the recursion
+    # then concerns only the leading columns, which have C >= k.
+    order = np.argsort(-memories, axis=None)
+    capacity = memories.ravel()[order]
+    routers = len(order)
+    max_capacity = capacity[0]
+    max_need = need.max()
+
+    # Row max_need - b holds b a(b), so that the rows line up with g(k - max_need) ... g(k - 1).
+    load = np.zeros((max_need, routers))
     for role, sizes in enumerate(need):
-        load[width - sizes] += (erlangs[..., role, :] * sizes).reshape(len(order), -1)[order].T
-    busy = np.zeros((width + capacity[0] + 1, len(order)))  # Row width + k is g(k).
-    busy[width] = 1
-    growth = np.ones((capacity[0] + 1, len(order)))  # G(k) / G(k - 1)
-    levels = np.arange(1, capacity[0] + 1)
-    for k, count in enumerate(np.searchsorted(-capacity, -levels, "right").tolist(), 1):
-        window = busy[k : k + width + 1, :count]
-        window[-1] = np.einsum("br,br->r", load[:, :count], window[:-1]) / k
-        growth[k, :count] += window[-1]
-        window /= growth[k, :count]
+        load[max_need - sizes] += (erlangs[..., role, :] * sizes).reshape(routers, -1)[order].T
+
+    # Row max_need + k of `g` is g(k), after zeros for negative k. Each step rescales the rows that
+    # are still needed to G(k) = 1, so that nothing overflows.
+    g = np.zeros((max_need + max_capacity + 1, routers))
+    g[max_need] = 1
+    growth = np.ones((max_capacity + 1, routers))  # Row k is G(k) / G(k - 1).
+    levels = np.arange(1, max_capacity + 1)
+    columns_by_level = np.searchsorted(-capacity, -levels, "right").tolist()
+    for k, columns in enumerate(columns_by_level, 1):
+        window = g[k : k + max_need + 1, :columns]  # g(k - max_need) ... g(k)
+        window[-1] = np.einsum("br,br->r", load[:, :columns], window[:-1]) / k
+        growth[k, :columns] += window[-1]
+        window /= growth[k, :columns]
+
+    # Row k of `log_total` is log G(k). It is constant from k = C on, so the last row is log G(C).
     log_total = np.log(growth).cumsum(axis=0)
-    log_fit = log_total[(capacity - need.reshape(-1, 1)).clip(0), routers] - log_total[-1]
-    return np.asarray(log_fit.T[np.argsort(order)].reshape(erlangs.shape))
+    max_busy = (capacity - need.reshape(-1, 1)).clip(0)  # C - b, (2S, routers)
+    log_fit = log_total[max_busy, np.arange(routers)] - log_total[-1]
+
+    original_order = np.argsort(order)
+    return np.asarray(log_fit.T[original_order].reshape(erlangs.shape))

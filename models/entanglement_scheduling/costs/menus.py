@@ -1,4 +1,17 @@
-"""The useful periods of each demand, a slot that resolves them, and menus of harmonic periods."""
+"""Candidate periods for each demand, and the length of the time slot in which they are counted.
+
+A demand runs its protocol once per period, in one or more parallel copies (lanes). Demands share
+qubits best if their periods divide one another, so a search takes all periods from one menu: for an
+odd base b, the periods of b 2^i and 3 b 2^i slots. `Menus` prepares that search in three steps:
+
+1. It samples each demand's protocols to find its range of useful periods, in seconds. A protocol is
+   useful if it takes at most twice the least qubit time per delivered pair.
+2. Unless the slot is fixed, it chooses one that is short enough to resolve these periods.
+3. For a given base, `Menus.options` takes the menu's periods within a demand's range, and returns
+   protocols whose generation times are fitted to each period.
+
+The numeric factors in this module are tuning values, unless a reason is given.
+"""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -18,122 +31,196 @@ from planner.models.entanglement_scheduling.protocols.fitted.options import (
 from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
 BASES = (1, 5, 7, 9)
-"""A menu has the periods b 2^i and 3 b 2^i slots for a base b."""
-PERIOD_SLOTS, PROTOCOL_SLOTS, TYPICAL_PROTOCOL_SLOTS = 200, 4, 25
-"""Fewest slots in a longest useful period, in its protocol, and in the median of those."""
+"""The bases of the menus that are tried for all demands."""
+PERIOD_SLOTS = 200
+"""Fewest slots wanted in each demand's longest useful period."""
+PROTOCOL_SLOTS = 4
+"""Fewest slots wanted in each demand's longest useful protocol."""
+TYPICAL_PROTOCOL_SLOTS = 25
+"""Fewest slots wanted in the median of those protocols."""
 SHORT_PERIOD = 32
-"""Slots up to which a menu has every divisor of its cycle, since rounding matters most there."""
+"""Up to this many slots, where rounding matters most, a period need not be a multiple of the base.
+It only has to divide the menu's longest period."""
 SPREAD = 16
-"""Ratio of periods beyond which a slow demand makes shorter attempts more often."""
+"""The periods of a slow demand are limited to about this multiple of `Menus.fast`. It then makes
+shorter attempts more often."""
 WINDOW_PERIODS = 6
-"""Fewest periods in the window of a guarantee, of which one is lost."""
+"""Fewest periods in the time window of a rate guarantee. A window that begins in the middle of a
+period loses one of them."""
 DENSE_PERIODS = 6
-"""A demand tries this many of its longest periods, and every other one of the rest."""
+"""A demand tries this many of its longest periods, and every second one of the rest."""
 
 
 class PeriodRange(NamedTuple):
-    """The periods that serve a demand alone, in seconds."""
+    """The periods that serve a demand if it is alone in the network, in seconds."""
 
     shortest: float
+    """The length of the shortest protocol that reaches the rate."""
     longest: float
-    """Beyond it, a pair takes over twice the least qubit time."""
+    """The longest period in which a useful protocol reaches the rate."""
     safest: float
-    """The period with the largest margin in rate."""
-    protocol: float
-    """Length of the longest useful protocol."""
+    """A period for the protocol that exceeds the rate by most."""
+    longest_protocol: float
+    """The length of the longest useful protocol."""
     samples: int
-    """Sampled protocols that serve the demand."""
+    """Number of sampled protocols that reach the rate."""
+
+
+class Menus:
+    """The periods to try for some demands of an instance.
+
+    Parameters
+    ----------
+    demands
+        Indices of the demands to consider.
+    refinement
+        Factor by which a freely chosen slot should be shorter than usual.
+
+    Attributes
+    ----------
+    view
+        The instance compiled in the chosen slot. Its periods are placeholders.
+    ranges
+        The useful periods by demand. Demands that no sampled protocol serves are left out.
+    samples
+        Number of sampled protocols that serve their demand.
+    fastest, fast
+        The minimum and the lower quartile of the demands' longest useful periods, in seconds.
+
+    """
+
+    def __init__(self, instance: Fields, demands: Iterable[int], refinement: int = 1) -> None:
+        hardware = instance.hardware
+        is_slot_free = has_free_slot(instance)
+        slot = min(hardware.slot, hardware.fine_slot or hardware.slot)
+
+        # If the slot is still to be chosen, sample in the shortest one, which rounds least.
+        sampling_view = _view_at(instance, ROUND_SLOTS[0] if is_slot_free else slot)
+        self.ranges: dict[int, PeriodRange] = {}
+        for demand in demands:
+            useful = _range_of(sampling_view, demand)
+            if useful is not None:
+                self.ranges[demand] = useful
+        self.samples = sum(useful.samples for useful in self.ranges.values())
+
+        if is_slot_free and self.ranges:
+            slot = _slot_for(instance, list(self.ranges.values()), refinement)
+        self.view = _view_at(instance, slot)
+
+        # The quartile is weighted by value, so that one minor demand cannot shorten all periods.
+        order = sorted(self.ranges, key=lambda demand: self.ranges[demand].longest)
+        cumulative_value = demand_values(self.view)[order].cumsum()
+        quartile = np.searchsorted(cumulative_value, cumulative_value.max(initial=0) / 4)
+        periods = [self.ranges[demand].longest for demand in order] or [slot]
+        self.fastest = periods[0]
+        self.fast = periods[quartile]
+
+    def own_base(self, demand: int) -> int:
+        """Return a base whose menu comes within 1 % of a demand's safest period."""
+        slots = self.ranges[demand].safest / self.view.slot
+
+        # Round to seven significant bits, and then divide out the remaining factors of two.
+        halvings = max(0, int(slots).bit_length() - 7)
+        rounded = max(1, round(slots / (1 << halvings)))
+        lowest_set_bit = rounded & -rounded
+        return rounded // lowest_set_bit
+
+    def options(self, demand: int, base: int) -> list[Option]:
+        """Return the ways to serve a demand in its useful periods from the menu of `base`."""
+        view = self.view
+        useful = self.ranges[demand]
+
+        # The cycle is the menu's longest period: 3 * base, doubled as often as the limit allows.
+        limit = view.instance.limits.hyperperiod
+        cycle = 3 * base if 3 * base <= limit else min(base, limit)
+        doublings = (limit // cycle).bit_length() - 1
+        cycle <<= doublings
+
+        # The range to try, in seconds. It reaches a little beyond the sampled range at both ends,
+        # but omits periods that are short both for this demand and for the fastest one.
+        spread_limit = max(SPREAD * self.fast, 4 * useful.shortest)
+        longest = 1.25 * min(useful.longest, spread_limit)
+        longest = min(longest, cycle * view.slot)
+        shortest = max(0.8 * useful.shortest, min(longest / 6, self.fastest / 3))
+
+        periods = []
+        for period in divisors_of(cycle):
+            is_on_menu = period % base == 0 or period <= SHORT_PERIOD
+            if is_on_menu and shortest <= period * view.slot <= longest:
+                periods.append(period)
+
+        periods = periods[:-DENSE_PERIODS:2] + periods[-DENSE_PERIODS:]
+        return options_of(view.network, view.demands[demand], view.instance.protocols, periods)
 
 
 def _view_at(instance: Fields, slot: float) -> View:
-    """Return a view in a slot, with periods that are too long to imply any jitter limit."""
+    """Compile an instance in a slot, with placeholder periods that keep all its jitter limits."""
     periods = [MAX_PERIOD] * count_demands(instance)
     return compile_view(instance._with_chosen("hardware", slot=slot)._with_periods(periods))
 
 
 def _range_of(view: View, index: int) -> PeriodRange | None:
+    """Return the useful periods of a demand; `None` if no sampled protocol reaches its rate."""
     demand = view.demands[index]
-    found = survey(view.network, demand, view.instance.protocols)
-    slots = np.rint(found.length / view.slot).astype(np.int64)
-    margin = found.success / demand.request.least_success(slots, found.lanes.astype(np.int64))
-    if not (works := margin >= 0.99).any():  # The peak may lie between two samples.
+    sampled = survey(view.network, demand, view.instance.protocols)
+
+    # A protocol's margin is its success probability over the one that the rate needs, if as many
+    # lanes as fit run back to back. The best protocol may lie between two samples, so 0.99 counts.
+    slots = np.rint(sampled.length / view.slot).astype(np.int64)
+    margin = sampled.success / demand.request.least_success(slots, sampled.lanes.astype(np.int64))
+    reaches_rate = margin >= 0.99
+    if not reaches_rate.any():
         return None
-    length, cost = found.length[works], (found.load / found.success)[works]
-    one_lane = found.success[works] / demand.requested_rate
-    period = one_lane * np.minimum(np.ceil(length / one_lane), found.lanes[works])
+
+    # Each protocol's period is the longest one with the fewest lanes that leave time to run it.
+    length = sampled.length[reaches_rate]
+    one_lane_period = sampled.success[reaches_rate] / demand.requested_rate
+    lanes = np.minimum(np.ceil(length / one_lane_period), sampled.lanes[reaches_rate])
+    period = one_lane_period * lanes
     if demand.request.window is not None:
         period = np.minimum(period, np.maximum(length, demand.request.window / WINDOW_PERIODS))
-    is_useful = cost <= 2 * cost.min()
-    safest = found.length[margin.argmax()] * np.sqrt(margin.max())
+
+    qubit_time_per_pair = (sampled.load / sampled.success)[reaches_rate]
+    is_useful = qubit_time_per_pair <= 2 * qubit_time_per_pair.min()
+
+    # A protocol works in periods from its length to about `margin` times that. The geometric mean
+    # is equally far from both ends.
+    safest = sampled.length[margin.argmax()] * np.sqrt(margin.max())
     return PeriodRange(
-        length.min(), period[is_useful].max(), safest, length[is_useful].max(), len(length)
+        shortest=length.min(),
+        longest=period[is_useful].max(),
+        safest=safest,
+        longest_protocol=length[is_useful].max(),
+        samples=len(length),
     )
 
 
 def _slot_for(instance: Fields, ranges: list[PeriodRange], refinement: int) -> float:
-    """Return the longest round slot that resolves the demands, within the limits on slots."""
-    hardware = instance.hardware
+    """Return the longest slot of 1, 2 or 5 times a power of ten that resolves the demands."""
+    protocol_lengths = [useful.longest_protocol for useful in ranges]
     wanted = min(
-        min(own.longest for own in ranges) / PERIOD_SLOTS,
-        min(own.protocol for own in ranges) / PROTOCOL_SLOTS,
-        float(np.median([own.protocol for own in ranges])) / TYPICAL_PROTOCOL_SLOTS,
+        min(useful.longest for useful in ranges) / PERIOD_SLOTS,
+        min(protocol_lengths) / PROTOCOL_SLOTS,
+        float(np.median(protocol_lengths)) / TYPICAL_PROTOCOL_SLOTS,
     )
-    least = max(
-        6 * max(own.shortest for own in ranges) / instance.limits.hyperperiod,
+
+    # In too short a slot, periods and operations would exceed the limits on numbers of slots.
+    hardware = instance.hardware
+    shortest_allowed = max(
+        6 * max(useful.shortest for useful in ranges) / instance.limits.hyperperiod,
         max(hardware.swap, hardware.distillation) / MAX_PERIOD,
         min(1e-6, hardware.fine_slot or 0),  # SeQUeNCe runs no slot below a microsecond.
     )
-    return round_slot(wanted / refinement, least)
-
-
-class Menus:
-    """The periods to try for some demands of an instance, and the view in their slot."""
-
-    def __init__(self, instance: Fields, demands: Iterable[int], refinement: int = 1) -> None:
-        hardware, is_free = instance.hardware, has_free_slot(instance)
-        slot = min(hardware.slot, hardware.fine_slot or hardware.slot)
-        fine = _view_at(instance, ROUND_SLOTS[0] if is_free else slot)
-        self.ranges = {j: own for j in demands if (own := _range_of(fine, j))}
-        self.samples = sum(own.samples for own in self.ranges.values())
-        if is_free and self.ranges:
-            slot = _slot_for(instance, list(self.ranges.values()), refinement)
-        self.view = _view_at(instance, slot)
-        # The lower quartile by value, so that one minor demand cannot shorten all periods.
-        order = sorted(self.ranges, key=lambda j: self.ranges[j].longest)
-        value = demand_values(self.view)[order].cumsum()
-        periods = [self.ranges[j].longest for j in order] or [slot]
-        self.fastest = periods[0]
-        self.fast = periods[np.searchsorted(value, value.max(initial=0) / 4)]
-
-    def own_base(self, demand: int) -> int:
-        """Return a base whose menu comes within 1 % of a demand's safest period."""
-        slots = self.ranges[demand].safest / self.view.slot
-        halvings = max(0, int(slots).bit_length() - 7)
-        rounded = max(1, round(slots / (1 << halvings)))
-        return rounded // (rounded & -rounded)
-
-    def options(self, demand: int, base: int) -> list[Option]:
-        """Return the options of a demand in the useful periods of a menu."""
-        view, own, limit = self.view, self.ranges[demand], self.view.instance.limits.hyperperiod
-        cycle = 3 * base if 3 * base <= limit else min(base, limit)
-        cycle <<= (limit // cycle).bit_length() - 1
-        longest = 1.25 * min(own.longest, max(SPREAD * self.fast, 4 * own.shortest))
-        longest = min(longest, cycle * view.slot)
-        shortest = max(0.8 * own.shortest, min(longest / 6, self.fastest / 3))
-        periods = [
-            period
-            for period in divisors_of(cycle)
-            if shortest <= period * view.slot <= longest
-            and (period % base == 0 or period <= SHORT_PERIOD)
-        ]
-        periods = periods[:-DENSE_PERIODS:2] + periods[-DENSE_PERIODS:]
-        return options_of(view.network, view.demands[demand], view.instance.protocols, periods)
+    return round_slot(wanted / refinement, shortest_allowed)
 
 
 def serves_alone(instance: Fields) -> bool:
     """Return whether some period of a menu serves the only demand of an instance."""
-    for is_wide in (False, True):
-        menus = Menus(instance._with_chosen("protocols", widened=is_wide), [0])
-        if menus.ranges and any(menus.options(0, base) for base in (*BASES, menus.own_base(0))):
+    # Try swaps on the shortest route first, and then further routes and distillation.
+    for is_widened in (False, True):
+        menus = Menus(instance._with_chosen("protocols", widened=is_widened), [0])
+        if not menus.ranges:
+            continue
+        if any(menus.options(0, base) for base in (*BASES, menus.own_base(0))):
             return True
     return False

@@ -1,4 +1,27 @@
-"""Rate and mean fidelity of a standing reservation, by moment matching over its nested swaps."""
+"""Rate and mean fidelity of a repeater chain, by moment matching over its nested swaps.
+
+A standing reservation holds the same number of memories (communication qubits) at both ends of each
+link, or hop, of a route. A link generates an entangled pair after an exponential time, and a
+repeater swaps as soon as it has a pair on both sides. Pairs are Werner states, whose parameter
+w = (4F - 1) / 3 decays while they wait.
+
+A span is a run of consecutive hops. `predict` splits the route recursively into two spans, and
+`_swap` joins them again:
+
+1. The time that a span takes for a pair is approximated by a gamma distribution.
+2. A round waits for the later of the two pairs, and swaps them. Rounds repeat until a swap
+   succeeds. The mean and variance of the total time give the joined span's gamma distribution.
+3. The Werner parameters are multiplied, and decay for the time that the pairs have waited.
+
+Two corrections shorten the rounds:
+
+- Pooling. With several memories, a pair can be swapped with the pair of any other memory. This
+  evens out the waits, which is modelled as a smaller variance.
+- Working ahead. A span's finished pair blocks only its first and last link. Its inner links already
+  generate for the next pair, which therefore comes sooner; see `_Span`.
+
+All times are in seconds.
+"""
 
 import math
 from collections.abc import Sequence
@@ -8,20 +31,26 @@ from planner.models.entanglement_scheduling.compiled.network import SWAP_MESSAGE
 from planner.models.entanglement_scheduling.input.hardware import Hardware
 from planner.models.entanglement_scheduling.protocols import physics
 
-RATE_SHARE, FIDELITY_MARGIN = 0.95, 0.005
-"""A plan promises this share of the predicted rate, and the predicted fidelity less this margin."""
+RATE_SHARE = 0.95
+"""A plan promises this share of the predicted rate, to allow for the approximation's error."""
+FIDELITY_MARGIN = 0.005
+"""For the same reason, a plan promises the predicted fidelity less this margin."""
 POOLING = 1.6
-"""Gamma shape per further memory, matched to the birth-death chain of two equal links."""
+"""With k other memories to pair with, the variance of a span's time is divided by 1 + POOLING * k.
+The value is matched to the exact rate of two equal links, which form a birth-death chain."""
 NO_DECOHERENCE = 1e9
 """Seconds that stand for an unlimited coherence time."""
 _TINY = 1e-6
+"""Lower limit on ratios that must stay positive."""
 
 
 class Hop(NamedTuple):
-    """A link in one setting: pairs per second and memory, fidelity of a fresh pair, and delay."""
+    """One link of a route, in its chosen setting."""
 
     rate: float
+    """Pairs per second and memory."""
     fidelity: float
+    """Fidelity of a fresh pair."""
     delay: float
     """Seconds that a message takes."""
 
@@ -33,33 +62,41 @@ class Delivery(NamedTuple):
     fidelity: float
 
     def promised(self) -> "Delivery":
-        """Return a prediction less the margins for the error of the approximation."""
+        """Return a prediction less the margins; 0.25 is the fidelity of a fully mixed state."""
         return Delivery(RATE_SHARE * self.rate, max(0.25, self.fidelity - FIDELITY_MARGIN))
 
 
 class _Span(NamedTuple):
-    """Consecutive hops: the seconds that one memory takes for a pair across them, and its state."""
+    """Consecutive hops: the time that one memory takes for a pair across them, and its state.
+
+    The three savings say how much sooner the pair is ready if some links have a pair from the
+    outset, compared with a start in which no link has one. They are zero for a single hop.
+    """
 
     mean: float
+    """Mean time for one pair."""
     shape: float
-    """Of a gamma distribution: the squared mean over the variance."""
+    """Shape parameter of that time's gamma distribution: the squared mean over the variance."""
     werner: float
+    """Mean Werner parameter of the pair."""
     delay: float
-    """Seconds that a message takes from end to end."""
+    """Time that a message takes from end to end."""
     wait: float = 0.0
-    """Seconds that the pairs behind it spend waiting and in swaps, added up."""
+    """Total time that the shorter pairs, from which the pair is made, spend idle and in swaps."""
     hops: int = 1
     left_saving: float = 0.0
+    """Time saved if only the leftmost link still has to generate."""
     right_saving: float = 0.0
+    """Time saved if only the rightmost link still has to generate."""
     inner_saving: float = 0.0
-    """Seconds saved if all links have pairs, except at the left end, the right end, or both."""
+    """Time saved if only these two links still have to generate, as after working ahead."""
 
 
 def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
     """Return what a route delivers with `memories` communication qubits at each end of each hop.
 
-    Hops run from the source to the target, and swaps nest as in SeQUeNCe. Pairs are neither
-    distilled nor, except under `hardware.expiry`, discarded.
+    Hops run from the source to the target, and swaps nest as in the simulator SeQUeNCe. Pairs are
+    not distilled. Under `hardware.expiry` they do not decay, but are lost if they wait too long.
     """
     span = _span(hops, memories, hardware)
     survival = _survival(span, hardware.communication_time) if hardware.expiry else 1
@@ -72,86 +109,122 @@ def depolarising_time(hardware: Hardware) -> float:
 
 
 def _survival(span: _Span, cutoff: float) -> float:
-    """Return the share of pairs that arrive in time, as if all their waits were one exponential.
+    """Return the share of pairs that are delivered before they expire at the age `cutoff`.
 
-    This is cautious, since waits overlap and a link replaces an expired pair at once.
+    The total wait is treated as one exponential time. This is cautious, since waits overlap and a
+    link replaces an expired pair at once.
     """
-    spare = max(cutoff - SWAP_MESSAGES * span.delay, 0)
-    return max(-math.expm1(-spare / max(span.wait, _TINY * cutoff)), _TINY)
+    allowed_wait = max(cutoff - SWAP_MESSAGES * span.delay, 0)
+    mean_wait = max(span.wait, _TINY * cutoff)
+    return max(-math.expm1(-allowed_wait / mean_wait), _TINY)
 
 
 def _span(hops: Sequence[Hop], memories: int, hardware: Hardware) -> _Span:
+    """Return the span of consecutive hops, by splitting them in two recursively."""
     if len(hops) == 1:
         (hop,) = hops
-        # Both halves wait while the photons fly to the midpoint and the herald returns.
+        # Both qubits wait while the photons fly to the midpoint and the herald returns.
         decay = math.exp(-2 * hop.delay / depolarising_time(hardware))
-        return _Span(1 / hop.rate, 1, physics.parameter(hop.fidelity) * decay, hop.delay)
+        werner = physics.parameter(hop.fidelity) * decay
+        return _Span(mean=1 / hop.rate, shape=1, werner=werner, delay=hop.delay)
+
     split = 2 ** ((len(hops) - 1).bit_length() - 1)  # The largest power of two below the count.
-    left, right = (_span(side, memories, hardware) for side in (hops[:split], hops[split:]))
+    left = _span(hops[:split], memories, hardware)
+    right = _span(hops[split:], memories, hardware)
     return _swap(left, right, memories, hardware)
 
 
-def _maximum(
-    left: _Span, right: _Span, pooling: float, savings: Sequence[float] = (0, 0)
-) -> tuple[float, float]:
-    """Return the mean and variance of the later of two gamma times, each less its saving."""
-    from scipy.special import betainc
-
-    times = []
-    for side, saving in zip((left, right), savings, strict=True):
-        # A saving leaves the variance as it is.
-        kept = max(1 - saving / side.mean, _TINY)
-        times.append((side.mean * kept, side.shape * pooling * kept**2))
-    first_moment = second_moment = 0.0
-    for (mean, shape), (other_mean, other_shape) in (times, times[::-1]):
-        share = mean * other_shape / (mean * other_shape + other_mean * shape)
-        first_moment += mean * float(betainc(other_shape, shape + 1, share))
-        second_moment += mean**2 * (1 + 1 / shape) * float(betainc(other_shape, shape + 2, share))
-    return first_moment, second_moment - first_moment**2
-
-
 def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span:
-    """Join two spans, in rounds of a wait for both and a swap."""
+    """Join two adjacent spans, in rounds that each wait for both pairs and then try a swap."""
+    success = hardware.swap_success
     delay = max(left.delay, right.delay)
-    duration = max(hardware.swap, SWAP_MESSAGES * delay)
-    # A pair is matched with that of any memory which is not in a swap, and this evens out waits.
-    slower = max(left.mean, right.mean)
-    other_memories = (memories - 1) * slower / (slower + duration)
-    pooling, success = 1 + POOLING * other_memories, hardware.swap_success
-    both_ready, variance = _maximum(left, right, pooling)
-    savings = []
-    for side in (left, right):
-        # Inner links work ahead while the pair is held: a race with one round of the side.
-        held = both_ready - side.mean + duration
-        savings.append(side.inner_saving * held / (held + side.mean * success))
-    if any(savings):
-        both_ready, variance = _maximum(left, right, pooling, savings)
-    mean = (both_ready + duration) / success
-    variance = pooling * variance / success + (1 - success) * mean**2
+    swap_time = max(hardware.swap, SWAP_MESSAGES * delay)
 
+    # Pooling: another memory counts for the share of the time in which it is not in a swap.
+    slower_mean = max(left.mean, right.mean)
+    other_memories = (memories - 1) * slower_mean / (slower_mean + swap_time)
+    pooling = 1 + POOLING * other_memories
+
+    # The wait for both pairs: first from a cold start, then with the savings of working ahead.
+    both_ready, round_variance = _later_of(left, right, pooling)
+    savings = [_expected_saving(side, both_ready, swap_time, success) for side in (left, right)]
+    if any(savings):
+        both_ready, round_variance = _later_of(left, right, pooling, savings)
+
+    # The number of rounds is geometric. A span describes one memory, and the next swap applies its
+    # own pooling, so the variance is scaled back by the factor that `_later_of` divided it by.
+    mean = (both_ready + swap_time) / success
+    variance = pooling * round_variance / success + (1 - success) * mean**2
+
+    # The mean time that pairs are idle before the swap, added up over both sides.
     wait = 0.0
     for side, saving in zip((left, right), savings, strict=True):
         idle = both_ready - side.mean + saving
         wait += idle
         if side.hops > 2:
-            # While a long span's pair is held, its inner links make pairs that can only wait:
-            # one per two hops. They are part of its next pair if two swaps succeed.
-            wait += (side.hops // 2) * success**2 * (idle + duration)
-    # The wait is exponential for one memory, and more regular in a queue: a gamma distribution.
-    lifetime, shape = depolarising_time(hardware), 1 + other_memories
-    decay = (1 + 2 * wait / (shape * lifetime)) ** -shape
-    # The inner halves then wait for the replies, and the outer halves for the outcome.
-    decay *= math.exp(-2 * (2 * delay + duration) / lifetime)
-    werner = left.werner * right.werner * decay * (1 - hardware.swap_error)
-    ends_ready, _ = _maximum(left, right, pooling, (left.left_saving, right.right_saving))
+            # The pairs that inner links make ahead are idle too. As an estimate, there is one per
+            # two hops, and it becomes part of the side's next pair if two swaps succeed.
+            wait += (side.hops // 2) * success**2 * (idle + swap_time)
+
+    # Both qubits of a pair decay, so the factor is the mean of exp(-2 wait / lifetime). The wait is
+    # taken as gamma distributed: exponential for one memory, and more regular in a queue.
+    lifetime = depolarising_time(hardware)
+    wait_shape = 1 + other_memories
+    decay = (1 + 2 * wait / (wait_shape * lifetime)) ** -wait_shape
+    # The repeater's two qubits then wait for the ends' replies, and the outer two for the outcome.
+    decay *= math.exp(-2 * (2 * delay + swap_time) / lifetime)
+
+    # The savings of the joined span. If only its leftmost link has to generate, the right side is
+    # ready, so the wait falls from `both_ready` to `left.mean - left.left_saving`; likewise on the
+    # right. If both end links have to generate, the wait is the later of these two times.
+    ends_ready, _ = _later_of(left, right, pooling, (left.left_saving, right.right_saving))
     return _Span(
         mean=mean,
         shape=1 / max(variance / mean**2, _TINY),
-        werner=werner,
+        werner=left.werner * right.werner * decay * (1 - hardware.swap_error),
         delay=left.delay + right.delay,
-        wait=left.wait + right.wait + wait + duration,
+        wait=left.wait + right.wait + wait + swap_time,
         hops=left.hops + right.hops,
         left_saving=both_ready - left.mean + left.left_saving,
         right_saving=both_ready - right.mean + right.right_saving,
         inner_saving=both_ready - ends_ready,
     )
+
+
+def _expected_saving(side: _Span, both_ready: float, swap_time: float, success: float) -> float:
+    """Return the mean time that one side of a swap saves because its inner links work ahead.
+
+    The side saves `inner_saving` if these links finish while its previous pair is still held. They
+    are given the time of one of the side's rounds. If both times are exponential, the round ends
+    first with probability hold_time / (hold_time + round_time).
+    """
+    hold_time = both_ready - side.mean + swap_time
+    round_time = side.mean * success
+    return side.inner_saving * hold_time / (hold_time + round_time)
+
+
+def _later_of(
+    left: _Span, right: _Span, pooling: float, savings: Sequence[float] = (0, 0)
+) -> tuple[float, float]:
+    """Return the mean and variance of the time until both spans have a pair.
+
+    Each span's mean is first reduced by its saving, and its variance is divided by `pooling`.
+
+    For independent gamma times X and Y with shapes a and b, E[max(X, Y)^k] is the sum of
+    E[X^k; X > Y] = E[X^k] I_x(b, a + k) and the same term with X and Y exchanged. Here I is the
+    regularised incomplete beta function, and x is the scale of X over the sum of both scales.
+    """
+    from scipy.special import betainc
+
+    gammas = []  # (mean, shape)
+    for side, saving in zip((left, right), savings, strict=True):
+        # The shape shrinks with the squared mean, so that a saving leaves the variance unchanged.
+        remaining = max(1 - saving / side.mean, _TINY)
+        gammas.append((side.mean * remaining, side.shape * pooling * remaining**2))
+
+    first_moment = second_moment = 0.0
+    for (mean, shape), (other_mean, other_shape) in (gammas, gammas[::-1]):
+        x = mean * other_shape / (mean * other_shape + other_mean * shape)
+        first_moment += mean * float(betainc(other_shape, shape + 1, x))
+        second_moment += mean**2 * (1 + 1 / shape) * float(betainc(other_shape, shape + 2, x))
+    return first_moment, second_moment - first_moment**2

@@ -1,4 +1,18 @@
-"""Candidates: the sets of reservations with the fewest memories that serve a demand."""
+"""Enumeration of the smallest sets of standing reservations that serve a demand.
+
+A reservation of size m permanently holds m memories (communication qubits) at both ends of each
+link of a route. Each link runs in one of its settings, which trade fidelity against rate.
+`reservation_physics` predicts the rate and fidelity; less a safety margin, these are promised.
+
+A candidate is one or more reservations whose promised rates add up to a demand's rate, each at the
+demand's fidelity. Solvers choose one candidate per admitted demand. `candidates_of` finds them:
+
+1. On each route, search for the fewest memories that reach the rate alone.
+2. Split the rate among several routes, in a limited number of ways.
+3. Drop each candidate that holds at least as many memories as another at every node.
+
+The limits below are tuning values that bound the work.
+"""
 
 import bisect
 import itertools
@@ -17,95 +31,127 @@ from planner.models.entanglement_scheduling.protocols.routes import Path, reserv
 from planner.models.entanglement_scheduling.view import View
 
 SCOPE = "standing reservations on the candidate routes"
+"""The class of plans for which a bound over the candidates is valid."""
 FULL_ROUTING_WORK = 10_000
-"""Demands times links above which `auto` searches for fewer routes."""
+"""Demands times links above which `protocols.routes: auto` searches for fewer routes."""
 MAX_SETTINGS = 16
 """Combinations of link settings on a route up to which all are tried."""
-MAX_SPLITS, SPLIT_STEPS, SPLIT_ROUTES = 40, 4, 5
-"""Most ways to split a demand, sizes tried on each route, and routes that take part."""
+MAX_SPLITS = 40
+"""Most candidates of a demand beyond one per route."""
+SPLIT_STEPS = 4
+"""About this many sizes are tried on each route of a split."""
+SPLIT_ROUTES = 5
+"""Only this many of the shortest routes take part in splits."""
 
 
 class Candidate(NamedTuple):
-    """Reservations that together serve one demand, and the memories (nodes,) that they hold."""
+    """Reservations that together serve one demand."""
 
     reservations: tuple[Reservation, ...]
     held: IntArray
+    """(nodes,): the memories that they hold."""
 
 
 def nodes_of(view: View, reservation: Reservation) -> list[int]:
     """Return the nodes from the requesting one on; none unless the links are a loopless route."""
     source, target, _ = view.demands[reservation.demand].ends_and_fidelity
-    nodes, last = ([target], source) if reservation.reverse else ([source], target)
+    first, last = (target, source) if reservation.reverse else (source, target)
+
+    nodes = [first]
     for a, b in view.network.ends[list(reservation.links)].tolist():
         if nodes[-1] not in (a, b):
             return []
         nodes.append(b if nodes[-1] == a else a)
-    return nodes if nodes[-1] == last and len(set(nodes)) == len(nodes) else []
+
+    is_loopless = len(set(nodes)) == len(nodes)
+    return nodes if nodes[-1] == last and is_loopless else []
 
 
 def memories_held(view: View, reservations: Iterable[Reservation]) -> IntArray:
     """Return the communication qubits that reservations hold at each node."""
     held = np.zeros(len(view.network.names), dtype=np.int64)
-    for each in reservations:
-        np.add.at(held, view.network.ends[list(each.links)], each.memories)
+    for reservation in reservations:
+        np.add.at(held, view.network.ends[list(reservation.links)], reservation.memories)
     return held
 
 
 def hops_of(view: View, reservation: Reservation) -> list[Hop]:
     """Return the links of a valid reservation, with their rates in its direction."""
-    network, hops = view.network, []
-    entries = nodes_of(view, reservation)[:-1]
-    for link, index, entry in zip(reservation.links, reservation.settings, entries, strict=True):
-        setting = network.settings[link][index]
+    network = view.network
+    entry_nodes = nodes_of(view, reservation)[:-1]
+
+    hops = []
+    links = zip(reservation.links, reservation.settings, entry_nodes, strict=True)
+    for link, setting_index, entry_node in links:
+        setting = network.settings[link][setting_index]
+        # A link may be faster if the request enters it at one end than at the other.
         from_a, from_b = network.speedups.get(link, (1, 1))
-        speedup = from_a if entry == network.ends[link, 0] else from_b
+        speedup = from_a if entry_node == network.ends[link, 0] else from_b
         hops.append(Hop(speedup * setting.rate, setting.fidelity, network.delay(link)))
     return hops
 
 
 def predicted(view: View, reservation: Reservation, memories: int | None = None) -> Delivery:
-    """Return the rate and mean fidelity of a reservation, with its own or other memories."""
+    """Return the rate and mean fidelity of a reservation; `memories` overrides its size."""
     hops = hops_of(view, reservation)
     return predict(hops, memories or reservation.memories, view.instance.hardware)
 
 
 class Route:
-    """A route of a demand, with the best link settings and direction for each size."""
+    """A route of a demand, with the best link settings and direction for each size.
+
+    Attributes
+    ----------
+    variants
+        One reservation of size 1 for each choice of link settings and direction that is tried.
+    most
+        The largest size that the nodes have qubits for, if there are no other reservations.
+
+    """
 
     def __init__(self, view: View, demand: int, links: Path) -> None:
         self.view = view
-        self.min_fidelity = view.demands[demand].ends_and_fidelity[2]
+        _, _, self.min_fidelity = view.demands[demand].ends_and_fidelity
+
         # The nesting of swaps depends on the direction from three links on.
         is_directed = len(links) > 2 or any(link in view.network.speedups for link in links)
+        directions = (1, -1) if is_directed else (1,)
         self.variants = [
             Reservation(
                 demand=demand,
-                links=links[::step],
-                settings=settings[::step],
+                links=links[::direction],
+                settings=settings[::direction],
                 memories=1,
-                reverse=step < 0,
+                reverse=direction < 0,
             )
             for settings in _settings_to_try(view, links, self.min_fidelity)
-            for step in ((1, -1) if is_directed else (1,))
+            for direction in directions
         ]
+
         self.most = self.most_beside(0)
-        """Most memories that the qubits allow without other reservations."""
-        self._known: dict[tuple[int, int], Delivery] = {}
+        self._promises: dict[tuple[int, int], Delivery] = {}
 
     def most_beside(self, held: IntArray | int) -> int:
-        """Return the most memories that fit beside those held at each node."""
-        own, network = memories_held(self.view, self.variants[:1]), self.view.network
+        """Return the largest size that fits if each node has `held` memories in use already."""
+        network = self.view.network
+        per_size = memories_held(self.view, self.variants[:1])
         limit = network.communication.max()
-        return _first(lambda m: not network.affords(held + m * own), limit) - 1
+        too_large = _first_true(lambda size: not network.affords(held + size * per_size), limit)
+        return too_large - 1
 
     def _promise(self, variant: int, memories: int) -> Delivery:
-        if (key := (variant, memories)) not in self._known:
-            self._known[key] = predicted(self.view, self.variants[variant], memories).promised()
-        return self._known[key]
+        """Return the promised rate and fidelity of a variant in one size; results are cached."""
+        key = (variant, memories)
+        if key not in self._promises:
+            self._promises[key] = predicted(self.view, self.variants[variant], memories).promised()
+        return self._promises[key]
 
     def _rates(self, memories: int) -> list[float]:
+        """Return the promised rate of each variant, or zero where the fidelity is too low."""
         promises = (self._promise(variant, memories) for variant in range(len(self.variants)))
-        return [each.rate * (each.fidelity >= self.min_fidelity) for each in promises]
+        return [
+            promise.rate if promise.fidelity >= self.min_fidelity else 0.0 for promise in promises
+        ]
 
     def _needs_no_more(self, variant: int, rate: float, memories: int) -> bool:
         """Return whether a rate is reached, and the fidelity suffices or has passed its peak."""
@@ -120,13 +166,18 @@ class Route:
         return max(self._rates(memories)) if memories else 0.0
 
     def fewest(self, rate: float, limit: int) -> int:
-        """Return the fewest memories that promise a rate; `limit` + 1 if it takes more."""
+        """Return the smallest size that promises `rate` at the demand's fidelity.
+
+        The result is `limit` + 1 if no size up to `limit` does.
+        """
         if limit == 0:
             return 1
+
         fewest = limit + 1
         for variant in range(len(self.variants)):
-            # On unequal links, many memories lower the fidelity again: pairs wait in a queue.
-            memories = _first(partial(self._needs_no_more, variant, rate), fewest - 1)
+            # The rate rises with the size, but the fidelity has a peak: on unequal links, the
+            # pairs of many memories wait in a queue. The search must not pass that peak.
+            memories = _first_true(partial(self._needs_no_more, variant, rate), fewest - 1)
             if self._promise(variant, memories).fidelity >= self.min_fidelity:
                 fewest = memories
         return fewest
@@ -137,34 +188,48 @@ class Route:
         return best.model_copy(update={"memories": memories})
 
 
-def _first(holds: Callable[[int], bool], limit: int) -> int:
-    """Return the least of 1 to `limit` + 1 from which a condition holds, by exponential search."""
+def _first_true(condition: Callable[[int], bool], limit: int) -> int:
+    """Return the first of 1 to `limit` that meets a monotone condition, or else `limit` + 1."""
+    # Exponential search: double until the condition holds, then bisect the last interval.
     high = 1
-    while high <= limit and not holds(high):
+    while high <= limit and not condition(high):
         high *= 2
-    return bisect.bisect_left(range(min(high, limit + 1)), True, lo=high // 2 + 1, key=holds)
+    return bisect.bisect_left(range(min(high, limit + 1)), True, lo=high // 2 + 1, key=condition)
 
 
 def _settings_to_try(view: View, links: Path, min_fidelity: float) -> Iterator[tuple[int, ...]]:
-    """Yield all settings if they are few; else speed up the slowest link, from the cleanest on."""
+    """Yield choices of one setting index per link: all if they are few, else a greedy sequence.
+
+    The sequence starts with the highest fidelities. Each step speeds up the slowest link that has a
+    faster setting, until even pairs that never wait would miss `min_fidelity`.
+    """
     offered = [view.network.settings[link] for link in links]
     if math.prod(map(len, offered)) <= MAX_SETTINGS:
-        yield from itertools.product(*(range(len(own)) for own in offered))
+        yield from itertools.product(*(range(len(settings)) for settings in offered))
         return
-    cleanest_first = [sorted(own, key=lambda each: (-each.fidelity, -each.rate)) for own in offered]
-    chosen = [own[0] for own in cleanest_first]
+
+    by_fidelity = [
+        sorted(settings, key=lambda setting: (-setting.fidelity, -setting.rate))
+        for settings in offered
+    ]
+    chosen = [settings[0] for settings in by_fidelity]
     while True:
-        yield tuple(own.index(each) for own, each in zip(offered, chosen, strict=True))
-        faster = [
-            (chosen[hop].rate, hop, each)
-            for hop, own in enumerate(cleanest_first)
-            for each in own
-            if each.rate > chosen[hop].rate
-        ]
-        if not faster:
+        yield tuple(offered[hop].index(setting) for hop, setting in enumerate(chosen))
+
+        # For each hop that can be sped up, the faster setting with the highest fidelity.
+        upgrades = {}
+        for hop, settings in enumerate(by_fidelity):
+            faster = [setting for setting in settings if setting.rate > chosen[hop].rate]
+            if faster:
+                upgrades[hop] = faster[0]
+        if not upgrades:
             return
-        _, hop, chosen[hop] = min(faster, key=lambda step: step[0])
-        if math.prod(parameter(each.fidelity) for each in chosen) < parameter(min_fidelity):
+
+        slowest = min(upgrades, key=lambda hop: chosen[hop].rate)
+        chosen[slowest] = upgrades[slowest]
+
+        # Swaps multiply the Werner parameters of the links.
+        if math.prod(parameter(setting.fidelity) for setting in chosen) < parameter(min_fidelity):
             return
 
 
@@ -172,15 +237,15 @@ def routes_for(view: View, demand: int) -> list[Route]:
     """Return the routes that `protocols.routes` selects, the shortest first."""
     if demand not in view.known_routes:
         source, target, _ = view.demands[demand].ends_and_fidelity
-        most = view.instance.protocols.reservation_routes or view.instance.protocols.routes
+        count = view.instance.protocols.reservation_routes or view.instance.protocols.routes
         is_large = len(view.demands) * len(view.network.ends) > FULL_ROUTING_WORK
-        paths = reservation_routes(view.network, source, target, most, is_large=is_large)
+        paths = reservation_routes(view.network, source, target, count, is_large=is_large)
         view.known_routes[demand] = [Route(view, demand, links) for links in paths]
     return view.known_routes[demand]
 
 
 def candidates_of(view: View, demand: int) -> list[Candidate]:
-    """Return the undominated candidates that fit on their own, the smallest first."""
+    """Return the undominated candidates that fit an empty network, the smallest first."""
     if demand not in view.known_reservations:
         rate = view.demands[demand].requested_rate
         view.known_reservations[demand] = candidates_at(view, demand, rate)
@@ -189,38 +254,57 @@ def candidates_of(view: View, demand: int) -> list[Candidate]:
 
 def candidates_at(view: View, demand: int, rate: float) -> list[Candidate]:
     """Return the candidates that a demand would have if it requested this rate."""
-    routes = [x for x in routes_for(view, demand) if x.fewest(0, x.most) <= x.most]
-    groups = (
-        group
-        for count in range(1, SPLIT_ROUTES + 1)
-        for group in itertools.combinations(routes[:SPLIT_ROUTES] if count > 1 else routes, count)
-    )
-    covers = (cover for group in groups for cover in _covers(group, rate))
-    found = (Candidate(cover, memories_held(view, cover)) for cover in covers)
-    fitting = (each for each in found if view.network.affords(each.held))
-    kept: list[Candidate] = []
-    first = itertools.islice(fitting, len(routes) + MAX_SPLITS)
-    for each in sorted(first, key=lambda each: each.held.sum()):
-        if not any((other.held <= each.held).all() for other in kept):
-            kept.append(each)
-    return kept
+    # A route is usable if some size that fits reaches the fidelity, at whatever rate.
+    routes = [
+        route for route in routes_for(view, demand) if route.fewest(0, route.most) <= route.most
+    ]
+    fitting = itertools.islice(_fitting_candidates(view, routes, rate), len(routes) + MAX_SPLITS)
+
+    undominated: list[Candidate] = []
+    for candidate in sorted(fitting, key=lambda candidate: candidate.held.sum()):
+        if not any((smaller.held <= candidate.held).all() for smaller in undominated):
+            undominated.append(candidate)
+    return undominated
 
 
-def _covers(routes: Sequence[Route], rate: float) -> Iterator[tuple[Reservation, ...]]:
-    """Yield one reservation on each route, such that the last just completes the rate."""
-    route, *others = routes
-    alone = route.fewest(rate, route.most)
-    if not others:
-        yield from [(route.reserve(alone),)] if alone <= route.most else []
+def _fitting_candidates(view: View, routes: list[Route], rate: float) -> Iterator[Candidate]:
+    """Yield the candidates that the nodes have qubits for: on one route, then on two, and so on."""
+    for count in range(1, SPLIT_ROUTES + 1):
+        eligible = routes if count == 1 else routes[:SPLIT_ROUTES]
+        for group in itertools.combinations(eligible, count):
+            for reservations in _splits(group, rate):
+                held = memories_held(view, reservations)
+                if view.network.affords(held):
+                    yield Candidate(reservations, held)
+
+
+def _splits(routes: Sequence[Route], rate: float) -> Iterator[tuple[Reservation, ...]]:
+    """Yield tuples of one reservation on each route, in which the last just completes the rate."""
+    route, *other_routes = routes
+    size_alone = route.fewest(rate, route.most)
+    if not other_routes:
+        if size_alone <= route.most:
+            yield (route.reserve(size_alone),)
         return
-    for memories in range(alone - 1, 0, -max(1, alone // SPLIT_STEPS)):
-        if share := route.rate(memories):
-            yield from ((route.reserve(memories), *rest) for rest in _covers(others, rate - share))
+
+    # Give the first route too few memories for the rate, and split the rest among the others.
+    step = max(1, size_alone // SPLIT_STEPS)
+    for memories in range(size_alone - 1, 0, -step):
+        partial_rate = route.rate(memories)
+        if not partial_rate:
+            continue
+        for others in _splits(other_routes, rate - partial_rate):
+            yield (route.reserve(memories), *others)
 
 
 def route_name(view: View, reservation: Reservation) -> str:
-    """Return `a > west > b`, from the requesting node, with the choice among parallel links."""
+    """Return a name such as `a > west > b`; links that have a parallel link are listed too."""
     name = " > ".join(view.network.names[node] for node in nodes_of(view, reservation))
+
     ends = np.sort(view.network.ends, axis=1)
-    parallel = [f"links[{k}]" for k in reservation.links if (ends == ends[k]).all(axis=1).sum() > 1]
+    parallel = []
+    for link in reservation.links:
+        has_same_ends = (ends == ends[link]).all(axis=1)
+        if has_same_ends.sum() > 1:
+            parallel.append(f"links[{link}]")
     return f"{name} via {', '.join(parallel)}" if parallel else name

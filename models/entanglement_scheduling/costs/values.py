@@ -1,4 +1,4 @@
-"""What each demand is worth to the objective, if it is admitted."""
+"""Objective coefficients: the value of admitting each demand."""
 
 import math
 from collections.abc import Collection
@@ -10,7 +10,7 @@ from planner.models.entanglement_scheduling.view import View
 
 
 def demand_values(view: View) -> FloatArray:
-    """Return (n,): the most that each demand adds to the objective."""
+    """Return the most that each demand adds to the objective: 1, its weight or its rate."""
     name = view.instance.objective
     if name == "demands":
         return np.ones(len(view.demands))
