@@ -1,7 +1,8 @@
 """The steps of the evaluator.
 
-`read_plan` turns a plan into a `timetable` of qubit reservations, through `preemption` if it
-pauses. `regularity`, `pool_limits`, `qubit_assignment`, `allocation` and `rates` check the
-constraints. `objective`, `delivery`, `metrics`, `warnings` and `scope` describe the result.
-`free_slots` fits one more demand in. `reservations` and `requests` evaluate the other kinds.
+- `read_plan` expands a plan into a `timetable`, through `preemption` if its protocols pause.
+- `regularity`, `pool_limits`, `qubit_assignment`, `allocation` and `rates` check the constraints.
+- `objective`, `delivery`, `metrics`, `warnings` and `scope` describe the result.
+- `free_slots` finds start times for one more demand in a given schedule.
+- `reservations` and `requests` evaluate the two kinds of plan that have no timetable.
 """

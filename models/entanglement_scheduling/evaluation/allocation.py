@@ -1,4 +1,12 @@
-"""Memory allocation: the communication qubits that a plan gives each node under a budget."""
+"""Memory allocation: the communication qubits that a plan gives each node under a budget.
+
+With `topology.qubit_budget`, the input gives each node only a minimum of communication qubits, and
+the rest of the budget is spare. A plan does not state how it divides the budget. Instead, each node
+is allocated its peak use, or its minimum if that is more, and the sum must be within the budget.
+
+There are n nodes and P = 2n pools: pool 2v is the communication qubits of node v, and pool 2v + 1
+its storage qubits. The schedule repeats after H slots.
+"""
 
 from collections.abc import Iterator
 
@@ -18,29 +26,37 @@ VIOLATIONS = {
     ),
 }
 MAX_PHASES = 64
-"""Most starts within a period that are tried for a rejected demand."""
+"""Most starts within a period that `budget_to_admit` tries. A tuning value."""
+
+COMMUNICATION_POOLS = slice(0, None, 2)
+STORAGE_POOLS = slice(1, None, 2)
 
 
-def peak_occupation(view: View, rows: Timetable, pools: int) -> IntArray:
+def peak_occupation(view: View, timetable: Timetable, pools: int) -> IntArray:
     """Return the most qubits of each pool that a timetable holds at once, (pools,)."""
     peak = np.zeros(pools, dtype=np.int64)
-    for used, count in occupations(view, rows):
-        peak[used] = count.max(axis=1)
+    for batch, in_use in occupations(view, timetable):
+        peak[batch] = in_use.max(axis=1)
     return peak
 
 
-def with_allocation(view: View, rows: Timetable) -> View:
-    """Return the view in which each node has its peak use, or its minimum if that is more."""
+def with_allocation(view: View, timetable: Timetable) -> View:
+    """Return the view with the timetable's allocation; it is unchanged without spare qubits."""
     if not view.network.spare:
         return view
-    peak = peak_occupation(view, rows, len(view.pools))
-    return view.with_qubits(np.maximum(peak[::2], view.network.minimum))
+    peak = peak_occupation(view, timetable, len(view.pools))
+    return view.with_qubits(np.maximum(peak[COMMUNICATION_POOLS], view.network.minimum))
 
 
 def allocation_metrics(view: View, needed: IntArray) -> dict[str, Metric]:
-    """Return the allocation of a plan that holds `needed` qubits, (n,); none without a budget."""
-    if (budget := view.instance.topology.qubit_budget) is None:
+    """Return the allocation for a peak use of `needed` qubits, (n,); nothing without a budget.
+
+    `full_allocation` also hands out the unused part of the budget, favouring the busier nodes.
+    """
+    budget = view.instance.topology.qubit_budget
+    if budget is None:
         return {}
+
     allocation = np.maximum(needed, view.network.minimum)
     use = needed if needed.any() else allocation
     return {
@@ -68,16 +84,23 @@ def budget_violations(allocated: View) -> Iterator[Violation]:
 def budget_to_admit(view: View, held: IntArray, demand: int) -> int | None:
     """Return a budget with which one more demand fits, strictly periodic, beside a schedule.
 
-    `held` is the qubits in use, (P, H). `None` if it has no protocol or too few storage qubits.
+    `held` (P, H) is the qubits that the schedule has in use. The result is the smallest over the
+    demand's protocols and the starts that are tried. It is `None` if the demand has no protocol, or
+    if the storage qubits, which no budget adds to, are always too few.
     """
-    period, pools = view.demands[demand].period, np.arange(len(view.pools))
+    period = view.demands[demand].period
+    pools = np.arange(len(view.pools))
+    allocation = np.maximum(held[COMMUNICATION_POOLS].max(axis=1), view.network.minimum)
+
+    # The demand runs at the same offset in every period, so the busiest period counts: (P, period).
     busiest = held.reshape(len(pools), -1, period).max(axis=1)
-    allocation = np.maximum(held[::2].max(axis=1), view.network.minimum)
+
     budgets = []
     for shape in view.shapes[demand]:
-        profile, last = shape.profile(pools, shape.length), period - shape.length
-        for start in range(0, last + 1, 1 + last // MAX_PHASES):
-            peak = (busiest[:, start : start + shape.length] + profile).max(axis=1)
-            if (peak[1::2] <= view.network.storage).all():
-                budgets.append(int(np.maximum(peak[::2], allocation).sum()))
+        protocol_use = shape.profile(pools, shape.length)
+        latest_start = period - shape.length
+        for start in range(0, latest_start + 1, 1 + latest_start // MAX_PHASES):
+            peak = (busiest[:, start : start + shape.length] + protocol_use).max(axis=1)
+            if (peak[STORAGE_POOLS] <= view.network.storage).all():
+                budgets.append(int(np.maximum(peak[COMMUNICATION_POOLS], allocation).sum()))
     return min(budgets, default=None)

@@ -1,9 +1,17 @@
-"""Delivered fidelity, success probability and confidence of each admitted demand."""
+"""Delivered fidelity, success probability and confidence of each admitted demand.
+
+A `Quality` holds a protocol's success probability, and the fidelity of its pair without and with
+decoherence. Parsing a plan gives the quality of a run without interruptions. In a preempted plan,
+each repetition of a protocol runs in pieces with pauses between them, so this module assesses the
+protocol again with those pauses. A row is an admitted demand's position in the plan.
+"""
 
 from dataclasses import replace
+from typing import NamedTuple
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.evaluation.preemption import with_pauses
 from planner.models.entanglement_scheduling.evaluation.read_plan import ParsedPlan
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
@@ -13,10 +21,19 @@ from planner.models.entanglement_scheduling.protocols.quality import Quality, as
 from planner.models.entanglement_scheduling.view import View
 
 
+class _PausePattern(NamedTuple):
+    """The pieces of one repetition, in order of time."""
+
+    begin: IntArray
+    """First slot of each piece within the protocol."""
+    start: IntArray
+    """Slot of the schedule in which each piece starts."""
+
+
 def delivered_qualities(
     view: View, plan: EntanglementPlan, parsed: ParsedPlan
 ) -> tuple[Quality, ...]:
-    """Return the quality of each admitted demand; none for rigid tasks.
+    """Return the quality of each admitted demand; none for tasks, which have no protocols.
 
     Under preemption, pairs decohere during the pauses, which also makes more distillations fail.
     The worst repetition of each demand counts.
@@ -30,45 +47,56 @@ def delivered_qualities(
         source, target = demand.source, demand.target
         assert source is not None
         assert target is not None
+
         worst = quality
-        for begin, start in _pause_patterns(plan, row):
-            waited = assess(
-                view.network, with_pauses(parsed.protocols[row], begin, start), source, target
-            )
-            if isinstance(waited, Quality) and waited.decohered < worst.decohered:
-                worst = replace(worst, decohered=waited.decohered)
-            if isinstance(waited, Quality) and view.counts_pairs:
-                worst = replace(worst, success=min(worst.success, waited.success))
+        for pattern in _pause_patterns(plan, row):
+            protocol = with_pauses(parsed.protocols[row], pattern.begin, pattern.start)
+            paused = assess(view.network, protocol, source, target)
+            if not isinstance(paused, Quality):
+                continue
+            if paused.decohered < worst.decohered:
+                worst = replace(worst, decohered=paused.decohered)
+            if view.counts_pairs:  # Rates count delivered pairs, rather than attempts.
+                worst = replace(worst, success=min(worst.success, paused.success))
         qualities.append(worst)
     return tuple(qualities)
 
 
-def _pause_patterns(plan: PreemptedPlan, row: int) -> list[tuple[np.ndarray, np.ndarray]]:
-    """Return the distinct (begin, start) arrays of the pieces of a row's repetitions."""
-    patterns: dict[tuple[tuple[int, int], ...], tuple[np.ndarray, np.ndarray]] = {}
+def _pause_patterns(plan: PreemptedPlan, row: int) -> list[_PausePattern]:
+    """Return the distinct ways in which the repetitions of a row pause."""
+    patterns: dict[tuple[tuple[int, int], ...], _PausePattern] = {}
     row_pieces = np.flatnonzero(plan.row == row)
     for repetition in np.unique(plan.repetition[row_pieces]):
         pieces = row_pieces[plan.repetition[row_pieces] == repetition]
         pieces = pieces[np.argsort(plan.start[pieces])]
-        begin, start = plan.begin[pieces], plan.start[pieces]
-        key = tuple(zip(begin.tolist(), (start - start[0]).tolist(), strict=True))
-        patterns[key] = begin, start
+        pattern = _PausePattern(plan.begin[pieces], plan.start[pieces])
+
+        # Repetitions that differ only by a shift in time have the same key.
+        relative_start = pattern.start - pattern.start[0]
+        key = tuple(zip(pattern.begin.tolist(), relative_start.tolist(), strict=True))
+        patterns[key] = pattern
     return list(patterns.values())
 
 
-def below_fidelity(view: View, rows: Timetable, qualities: tuple[Quality, ...]) -> int:
+def below_fidelity(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) -> int:
     """Return how many demands miss their fidelity after decoherence."""
-    targets = [view.demands[demand].min_fidelity for demand in rows.demand.tolist()]
-    return sum(
-        target is not None and not reaches(quality.decohered, target)
-        for target, quality in zip(targets, qualities, strict=False)
-    )
+    missed = 0
+    for demand, quality in zip(timetable.demand.tolist(), qualities, strict=False):
+        target = view.demands[demand].min_fidelity
+        if target is not None and not reaches(quality.decohered, target):
+            missed += 1
+    return missed
 
 
-def confidences(view: View, rows: Timetable, qualities: tuple[Quality, ...]) -> list[float | None]:
-    """Return the probability that each row's window brings its pairs; `None` without a window."""
-    demands = [view.demands[demand] for demand in rows.demand.tolist()]
+def confidences(
+    view: View, timetable: Timetable, qualities: tuple[Quality, ...]
+) -> list[float | None]:
+    """Return for each row the probability that a time window brings the requested pairs.
+
+    The entry is `None` for a demand that states no `window`.
+    """
+    demands = [view.demands[demand] for demand in timetable.demand.tolist()]
     return [
         spec.request.probability(quality.success, spec.period, shape.lanes)
-        for spec, quality, shape in zip(demands, qualities, rows.shapes, strict=True)
+        for spec, quality, shape in zip(demands, qualities, timetable.shapes, strict=True)
     ]

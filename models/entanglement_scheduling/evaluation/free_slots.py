@@ -1,7 +1,12 @@
 """First-fit search for the start times of one more periodic demand in a fixed schedule.
 
-Prefix sums over the slots that lack a qubit test all starts of a shape (a protocol's qubit
-reservations) at once. P is the number of qubit pools and H the hyperperiod.
+The schedule repeats after the hyperperiod of H slots, and has P pools of interchangeable qubits.
+The new demand must run its protocol once in each window; the windows are consecutive, and last one
+period each. The protocol's shape says when it holds qubits of which pool.
+
+`fitting_starts` first marks all slots in which the protocol could start, and `find_starts` then
+picks one in each window. If time is cyclic (`view.wraps`), the first window may open in any slot,
+which is called the release; otherwise it opens in slot 0.
 """
 
 import numpy as np
@@ -28,26 +33,32 @@ def find_starts(
     period
         Slots; a divisor of H.
     jitter
-        Limit in slots, or `None`.
+        Slots by which the time between two starts may differ from the period; `None` if unlimited.
 
     """
     if shape.length > period:
         return None
+
     fits = fitting_starts(free, shape)
-    slack = period - shape.length
-    by_window = np.reshape(fits, (-1, period))
+    fits_by_window = np.reshape(fits, (-1, period))
+    slack = period - shape.length  # The latest start within a window.
+
     if jitter is not None:
-        last = period if view.wraps else slack + 1
-        phases = np.flatnonzero(np.logical_and.reduce(by_window, axis=0)[:last])
-        return (
-            None
-            if not len(phases)
-            else _absolute_starts(np.full(len(by_window), phases[0]), period)
-        )
-    if not view.wraps:
-        inside = by_window[:, : slack + 1]
-        return _absolute_starts(inside.argmax(axis=1), period) if inside.any(axis=1).all() else None
-    return _cyclic_starts(fits, period, slack)
+        # Take the earliest offset that fits in every window.
+        allowed_offsets = period if view.wraps else slack + 1
+        offsets = np.flatnonzero(np.logical_and.reduce(fits_by_window, axis=0)[:allowed_offsets])
+        if not len(offsets):
+            return None
+        return _absolute_starts(np.full(len(fits_by_window), offsets[0]), period)
+
+    if view.wraps:
+        return _cyclic_starts(fits, period, slack)
+
+    # Take the earliest start in each window.
+    fits_in_time = fits_by_window[:, : slack + 1]
+    if not fits_in_time.any(axis=1).all():
+        return None
+    return _absolute_starts(fits_in_time.argmax(axis=1), period)
 
 
 def fitting_starts(free: IntArray, shape: Shape) -> Mask:
@@ -55,31 +66,38 @@ def fitting_starts(free: IntArray, shape: Shape) -> Mask:
     slots = free.shape[1]
     fits = np.ones(slots, dtype=bool)
     for pool, levels in levels_of(shape).items():
-        for level, spans in enumerate(levels):
-            lacking = free[pool] <= level
-            if not lacking.any():
+        # In each of `intervals`, the protocol holds more than `level` qubits of the pool.
+        for level, intervals in enumerate(levels):
+            is_blocked = free[pool] <= level
+            if not is_blocked.any():
                 continue
+
             # No shape is longer than its period, so it wraps around at most once.
-            padded = np.concatenate([[False], lacking, lacking[: shape.length]])
-            lacking_before = padded.cumsum(dtype=np.int32)
-            for begin, end in spans.tolist():
-                fits &= lacking_before[end : end + slots] == lacking_before[begin : begin + slots]
+            padded = np.concatenate([[False], is_blocked, is_blocked[: shape.length]])
+            blocked_before = padded.cumsum(dtype=np.int32)
+
+            # Start t fits if [t + begin, t + end) has no blocked slot, that is, if the prefix sums
+            # at both ends are equal. The slices test all t at once.
+            for begin, end in intervals.tolist():
+                fits &= blocked_before[end : end + slots] == blocked_before[begin : begin + slots]
     return fits
 
 
 def _cyclic_starts(fits: Mask, period: int, slack: int) -> IntArray | None:
-    """Return the earliest starts for the first release at which every window has one."""
-    count = len(fits) // period
-    fits_before = np.append(0, np.cumsum(np.tile(fits, 2)))
-    opens = np.arange(period)[:, None] + np.arange(count) * period
+    """Return each window's earliest start, for the first release at which all windows have one."""
+    windows = len(fits) // period
+    fits_twice = np.tile(fits, 2)  # The last window may reach into the next hyperperiod.
+    fits_before = np.append(0, np.cumsum(fits_twice))
+
+    # Both arrays are (releases, windows). A window opens in the slot `opens`.
+    opens = np.arange(period)[:, None] + np.arange(windows) * period
     has_start = fits_before[opens + slack + 1] > fits_before[opens]
     releases = np.flatnonzero(has_start.all(axis=1))
     if not len(releases):
         return None
-    release = int(releases[0])
-    feasible_starts = np.flatnonzero(np.tile(fits, 2))
-    opens = release + np.arange(count) * period
-    return feasible_starts[np.searchsorted(feasible_starts, opens)]
+
+    feasible_starts = np.flatnonzero(fits_twice)
+    return feasible_starts[np.searchsorted(feasible_starts, opens[releases[0]])]
 
 
 def _absolute_starts(offsets: IntArray, period: int) -> IntArray:

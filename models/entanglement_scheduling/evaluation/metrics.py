@@ -1,4 +1,12 @@
-"""Quality-of-service metrics of a schedule: throughput, fidelity, jitter and utilisation."""
+"""Quality-of-service metrics of a schedule: throughput, fidelity, jitter and utilisation.
+
+Each admitted demand runs its protocol once per period, in one or more parallel attempts (lanes).
+Throughput is the sum of the rates credited to these demands. Goodput is the expected rate of
+delivered pairs, after failed attempts. Rates are per second, and times are in seconds.
+
+`qualities` holds the fidelity and success probability of each admitted demand. It is empty for
+rigid tasks, whose input gives only their qubit usage.
+"""
 
 import math
 
@@ -16,49 +24,59 @@ from planner.models.entanglement_scheduling.view import View
 Values = np.ndarray[tuple[int, ...], np.dtype[np.floating]]
 
 
-def measure(view: View, rows: Timetable, qualities: tuple[Quality, ...]) -> dict[str, Metric]:
-    """Return the `METRICS` of a schedule; lists are per admitted demand, `utilisation` per node.
+def measure(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) -> dict[str, Metric]:
+    """Return the metrics of a schedule; lists are per admitted demand, `utilisation` per node.
 
     `jitter_variance` is the jitter of arXiv 2111.13124: the variance of the time between
     consecutive starts. `jitter` is instead the largest deviation of consecutive deliveries from the
     period.
     """
-    timing, slot = regularity(view, rows), view.slot
-    starts, deliveries = timing.start_jitter * slot, timing.delivery_jitter * slot
-    rates = credited_rates(view, rows)
-    requested = [view.demands[demand].requested_rate for demand in rows.demand.tolist()]
+    admitted = [view.demands[demand] for demand in timetable.demand.tolist()]
+
+    timing = regularity(view, timetable)
+    start_jitters = timing.start_jitter * view.slot
+    delivery_jitters = timing.delivery_jitter * view.slot
+    variances = timing.variance * view.slot**2
+    response_times = timing.response * view.slot
+
+    # If rates count delivered pairs, the credited rates allow for failed attempts already.
+    credited = credited_rates(view, timetable)
+    scheduled = scheduled_rates(view, timetable)
+    attempt_rates = scheduled if view.counts_pairs else credited
+
     return {
-        "admitted": len(rows.demand),
+        "admitted": len(admitted),
         "offered": len(view.demands),
-        "throughput": math.fsum(rates.tolist()),
+        "throughput": math.fsum(credited.tolist()),
         "offered_throughput": math.fsum(spec.requested_rate for spec in view.demands),
-        "requested_throughput": math.fsum(requested),
-        "scheduled_rate": scheduled_rates(view, rows).tolist(),
-        **_quality_metrics(scheduled_rates(view, rows) if view.counts_pairs else rates, qualities),
-        **_guarantee_metrics(view, rows, qualities),
-        "jitter_variance": _largest(timing.variance * slot**2),
-        "jitter": _largest(deliveries),
-        "mean_jitter": _mean(deliveries),
-        "start_jitter": _largest(starts),
-        "response_time": _largest(timing.response * slot),
-        **_utilisation(view, rows),
-        "demands": [view.demands[demand].name for demand in rows.demand.tolist()],
-        "protocol_slots": rows.length.tolist(),
-        "delivery_jitters": deliveries.tolist(),
-        "jitter_variances": (timing.variance * slot**2).tolist(),
-        "waiting_times": (timing.waiting * slot).tolist(),
-        "response_times": (timing.response * slot).tolist(),
+        "requested_throughput": math.fsum(spec.requested_rate for spec in admitted),
+        "scheduled_rate": scheduled.tolist(),
+        **_quality_metrics(attempt_rates, qualities),
+        **_guarantee_metrics(view, timetable, qualities),
+        "jitter_variance": _largest(variances),
+        "jitter": _largest(delivery_jitters),
+        "mean_jitter": _mean(delivery_jitters),
+        "start_jitter": _largest(start_jitters),
+        "response_time": _largest(response_times),
+        **_utilisation(view, timetable),
+        "demands": [spec.name for spec in admitted],
+        "protocol_slots": timetable.length.tolist(),
+        "delivery_jitters": delivery_jitters.tolist(),
+        "jitter_variances": variances.tolist(),
+        "waiting_times": (timing.waiting * view.slot).tolist(),
+        "response_times": response_times.tolist(),
     }
 
 
-def _quality_metrics(rates: FloatArray, qualities: tuple[Quality, ...]) -> dict[str, Metric]:
+def _quality_metrics(
+    attempt_rates: FloatArray, qualities: tuple[Quality, ...]
+) -> dict[str, Metric]:
     """Return fidelities and delivered rates, which are unknown for rigid tasks."""
-    if len(qualities) != len(rates):
+    if len(qualities) != len(attempt_rates):
         return {"goodput": None}
+
     success = [quality.success for quality in qualities]
-    delivered = [
-        rate * probability for rate, probability in zip(rates.tolist(), success, strict=True)
-    ]
+    delivered = (attempt_rates * success).tolist()
     return {
         "goodput": math.fsum(delivered),
         "fidelity": [quality.fidelity for quality in qualities],
@@ -69,35 +87,40 @@ def _quality_metrics(rates: FloatArray, qualities: tuple[Quality, ...]) -> dict[
 
 
 def _guarantee_metrics(
-    view: View, rows: Timetable, qualities: tuple[Quality, ...]
+    view: View, timetable: Timetable, qualities: tuple[Quality, ...]
 ) -> dict[str, Metric]:
-    """Return how well the requested fidelities and confidences are met."""
-    if len(qualities) != len(rows.demand):
+    """Return how well the requested fidelities and confidences are met; nothing for rigid tasks."""
+    if len(qualities) != len(timetable.demand):
         return {}
-    metrics: dict[str, Metric] = {"below_fidelity": below_fidelity(view, rows, qualities)}
+
+    metrics: dict[str, Metric] = {"below_fidelity": below_fidelity(view, timetable, qualities)}
     if view.counts_pairs:
-        metrics["lanes"] = rows.lanes.tolist()
+        metrics["lanes"] = timetable.lanes.tolist()
     if any(demand.request.window is not None for demand in view.demands):
-        metrics["confidence"] = confidences(view, rows, qualities)
+        metrics["confidence"] = confidences(view, timetable, qualities)
     return metrics
 
 
-def _utilisation(view: View, rows: Timetable) -> dict[str, Metric]:
-    """Return the share of qubit-slots held, per node and of the busiest pool."""
-    held = rows.held
-    slots = np.bincount(held.pool, held.end - held.begin, minlength=len(view.capacity))
+def _utilisation(view: View, timetable: Timetable) -> dict[str, Metric]:
+    """Return the share of qubit time in use, per node and in the busiest pool of qubits."""
+    # Qubits times slots, added up by pool. A pool without qubits has a share of zero.
+    held = timetable.held
+    pools = len(view.capacity)
+    used = np.bincount(held.pool, held.end - held.begin, minlength=pools)
     available = view.capacity * view.hyperperiod
-    share = np.divide(slots, available, out=np.zeros(len(available)), where=available > 0)
+    pool_share = np.divide(used, available, out=np.zeros(pools), where=available > 0)
+
+    # The same, added up over the pools of each node.
     nodes = len(view.network.names)
-    node_used = np.bincount(view.pool_node, slots, minlength=nodes)
+    node_used = np.bincount(view.pool_node, used, minlength=nodes)
     node_available = np.bincount(view.pool_node, available, minlength=nodes)
-    busiest = int(np.argmax(share)) if len(rows.demand) else None
+    node_share = np.divide(node_used, node_available, out=np.zeros(nodes), where=node_available > 0)
+
+    busiest = int(np.argmax(pool_share)) if len(timetable.demand) else None
     return {
-        "utilisation": np.divide(
-            node_used, node_available, out=np.zeros(nodes), where=node_available > 0
-        ).tolist(),
+        "utilisation": node_share.tolist(),
         "busiest_pool": None if busiest is None else view.pools[busiest],
-        "busiest_utilisation": None if busiest is None else float(share[busiest]),
+        "busiest_utilisation": None if busiest is None else float(pool_share[busiest]),
     }
 
 

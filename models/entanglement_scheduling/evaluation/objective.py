@@ -1,4 +1,12 @@
-"""The objective value of a schedule, and the objective coefficient of each alternative."""
+"""The objective value of a schedule, and the objective coefficient of each candidate protocol.
+
+Every objective is a sum over the admitted demands. Each demand adds
+
+- its rate under `throughput`,
+- its rate times its protocol's success probability under `goodput`,
+- 1 under `demands`, and its weight under `weight`,
+- the slots that its protocol takes under `latency`, the only objective that is minimised.
+"""
 
 import math
 from collections.abc import Iterator
@@ -16,13 +24,18 @@ UNITS = {"throughput": "ebit/s", "goodput": "ebit/s", "latency": "slots"}
 
 
 def objective_of(
-    view: View, rows: Timetable | None, qualities: tuple[Quality, ...] = ()
+    view: View, timetable: Timetable | None, qualities: tuple[Quality, ...] = ()
 ) -> Objective:
-    """Return the objective of a timetable; its value is `None` if unknown."""
+    """Return the objective of a timetable; its value is `None` if unknown or without a timetable.
+
+    The goodput of rigid tasks is unknown, since the input gives only their qubit usage.
+    """
     name = view.instance.objective
+    is_unknown = name == "goodput" and view.is_rigid
     value = None
-    if rows is not None and not (name == "goodput" and view.is_rigid):
-        value = objective_value(view, rows, qualities)
+    if timetable is not None and not is_unknown:
+        value = objective_value(view, timetable, qualities)
+
     sense = "min" if name == "latency" else "max"
     return Objective(name=name, value=value, unit=UNITS.get(name, "1"), sense=sense)
 
@@ -35,45 +48,51 @@ def mandatory_violations(view: View, demands: IntArray) -> Iterator[Violation]:
             yield Violation(code="mandatory-missing", constraint=demand.field, where=demand.name)
 
 
-def objective_value(view: View, rows: Timetable, qualities: tuple[Quality, ...]) -> float:
-    """Return the objective value of a timetable; only goodput needs the `qualities`."""
+def objective_value(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) -> float:
+    """Return the objective value; only goodput needs `qualities`, one per admitted demand."""
     name = view.instance.objective
     if name == "latency":
-        spans = rows.end - rows.start
-        first = np.cumsum(rows.count) - rows.count
-        # The longest repetition of a row counts; without pauses all are equally long.
-        return float(np.maximum.reduceat(spans, first).sum()) if len(first) else 0.0
+        return _total_latency(timetable)
     if name == "demands":
-        return float(len(rows.demand))
+        return float(len(timetable.demand))
     if name == "weight":
-        return math.fsum(view.demands[demand].weight for demand in rows.demand.tolist())
-    rates = credited_rates(view, rows).tolist()
+        return math.fsum(view.demands[demand].weight for demand in timetable.demand.tolist())
+
+    rates = credited_rates(view, timetable).tolist()
     if name == "goodput":
-        pairs = zip(rates, qualities, strict=True)
-        return math.fsum(rate * quality.success for rate, quality in pairs)
+        admitted = zip(rates, qualities, strict=True)
+        return math.fsum(rate * quality.success for rate, quality in admitted)
     return math.fsum(rates)
 
 
-def alternative_values(view: View) -> tuple[FloatArray, ...]:
-    """Return the objective coefficients of each demand, one per alternative (protocol).
+def _total_latency(timetable: Timetable) -> float:
+    """Add up the slots of each demand's longest repetition; without pauses all are equally long."""
+    if not len(timetable.count):
+        return 0.0
 
-    Rate, 1, weight, or rate times success probability, to maximise; under `latency` the slots of
-    the protocol, to minimise.
-    """
+    durations = timetable.end - timetable.start
+    first_repetition = np.cumsum(timetable.count) - timetable.count
+    longest_by_demand = np.maximum.reduceat(durations, first_repetition)
+    return float(longest_by_demand.sum())
+
+
+def alternative_values(view: View) -> tuple[FloatArray, ...]:
+    """Return each demand's objective coefficients, one per alternative (candidate protocol)."""
     name = view.instance.objective
     if name == "latency":
         return tuple(
             np.array([shape.length for shape in alternatives], dtype=np.float64)
             for alternatives in view.shapes
         )
+
     if name == "goodput":
-        return tuple(
-            np.array(
-                [demand.rate * candidate.quality.success for candidate in alternatives],
-                dtype=np.float64,
-            )
-            for demand, alternatives in zip(view.demands, view.candidates, strict=True)
-        )
+        goodputs = []
+        for demand, candidates in zip(view.demands, view.candidates, strict=True):
+            delivered = [demand.rate * candidate.quality.success for candidate in candidates]
+            goodputs.append(np.array(delivered, dtype=np.float64))
+        return tuple(goodputs)
+
+    # The other objectives do not depend on the protocol.
     coefficients = {
         "throughput": [demand.rate for demand in view.demands],
         "demands": [1.0] * len(view.demands),

@@ -1,4 +1,13 @@
-"""Check of the cumulative constraints: no pool holds more qubits at once than it has."""
+"""Check of the cumulative resource constraints: no pool has more qubits in use than it owns.
+
+A pool is a set of interchangeable qubits. Pool 2v is the communication qubits of node v, and is
+named `<node>-C`; pool 2v + 1 is its storage qubits, `<node>-S`. Rigid tasks name the qubits that
+they use, so there each qubit is a pool, such as `<node>-C0`.
+
+A timetable holds qubits in intervals of slots, and repeats after the hyperperiod of H slots. The
+check counts the intervals that cover each slot. In cyclic time (`view.wraps`), intervals may cross
+the end of the hyperperiod, and it also looks for an assignment of physical qubits.
+"""
 
 from collections.abc import Iterator
 
@@ -30,38 +39,47 @@ Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
 BATCH_CELLS = 4_000_000
 """Pools times slots that are counted in one batch, to limit memory."""
 
+MAX_NAMES_SHOWN = 8
+"""Most demands that a message lists."""
 
-def pool_violations(view: View, rows: Timetable) -> Iterator[Violation]:
+
+def pool_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
     """Yield the pools that exceed their capacity or have no assignment of physical qubits.
 
     `pool-exceeded` reports the first such slot and the largest excess. `qubits-not-assignable`
     occurs only in cyclic time: an interval graph can be coloured with as many colours as its
     largest clique has vertices, but a circular-arc graph may need more.
     """
-    for pools, count in occupations(view, rows):
-        excess = count - view.capacity[pools, None]
-        for index in np.flatnonzero(excess.max(axis=1) > 0).tolist():
-            yield _capacity_violation(view, rows, int(pools[index]), excess[index])
+    for pools, in_use in occupations(view, timetable):
+        excess = in_use - view.capacity[pools, None]
+        peak_excess = excess.max(axis=1)
+        for index in np.flatnonzero(peak_excess > 0).tolist():
+            yield _capacity_violation(view, timetable, int(pools[index]), excess[index])
+
         if view.wraps:
-            fits = pools[(excess.max(axis=1) <= 0) & (view.capacity[pools] > 1)]
-            yield from _assignment_violations(view, rows, fits)
+            # A pool of one qubit leaves nothing to assign.
+            needs_assignment = (peak_excess <= 0) & (view.capacity[pools] > 1)
+            yield from _assignment_violations(view, timetable, pools[needs_assignment])
 
 
-def occupations(view: View, rows: Timetable) -> Iterator[tuple[IntArray, IntArray]]:
+def occupations(view: View, timetable: Timetable) -> Iterator[tuple[IntArray, IntArray]]:
     """Yield batches of used pools, (pools,), with their qubits in use in each slot, (pools, H)."""
-    used = np.unique(rows.held.pool)
-    step = max(1, BATCH_CELLS // view.hyperperiod)
-    for begin in range(0, len(used), step):
-        pools = used[begin : begin + step]
-        selected = np.isin(rows.held.pool, pools)
-        held = _select(rows.held, selected, np.searchsorted(pools, rows.held.pool[selected]))
-        yield pools, occupied(held, len(pools), view.hyperperiod)
+    held = timetable.held
+    used_pools = np.unique(held.pool)
+    batch_size = max(1, BATCH_CELLS // view.hyperperiod)
+
+    for begin in range(0, len(used_pools), batch_size):
+        pools = used_pools[begin : begin + batch_size]
+        is_in_batch = np.isin(held.pool, pools)
+        index_in_batch = np.searchsorted(pools, held.pool[is_in_batch])
+        intervals = _select(held, is_in_batch, index_in_batch)
+        yield pools, occupied(intervals, len(pools), view.hyperperiod)
 
 
-def _select(held: Reservations, selected: Mask, pool: IntArray | None = None) -> Reservations:
-    """Return the intervals that a mask selects, with pools renumbered if given."""
+def _select(held: Reservations, selected: Mask, new_pool: IntArray) -> Reservations:
+    """Return the intervals that a mask selects, with `new_pool` as their pool numbers."""
     return Reservations(
-        pool=held.pool[selected] if pool is None else pool,
+        pool=new_pool,
         begin=held.begin[selected],
         end=held.end[selected],
         row=held.row[selected],
@@ -70,13 +88,18 @@ def _select(held: Reservations, selected: Mask, pool: IntArray | None = None) ->
     )
 
 
-def _capacity_violation(view: View, rows: Timetable, pool: int, excess: IntArray) -> Violation:
+def _capacity_violation(view: View, timetable: Timetable, pool: int, excess: IntArray) -> Violation:
+    """Name the first slot with a positive `excess`, (H,), and the demands that use the pool then."""
     slot = int(np.flatnonzero(excess > 0)[0])
-    held = rows.held
+    held = timetable.held
     since_begin = (slot - held.begin) % view.hyperperiod
     is_holding = (held.pool == pool) & (since_begin < held.end - held.begin)
-    names = [view.demands[int(rows.demand[row])].name for row in np.unique(held.row[is_holding])]
-    shown = ", ".join(names[:8]) + (", ..." if len(names) > 8 else "")
+    holders = timetable.demand[np.unique(held.row[is_holding])]
+
+    names = [view.demands[demand].name for demand in holders.tolist()]
+    shown = ", ".join(names[:MAX_NAMES_SHOWN])
+    if len(names) > MAX_NAMES_SHOWN:
+        shown += ", ..."
     return Violation(
         code="pool-exceeded",
         constraint=pool_field(view, pool),
@@ -88,34 +111,40 @@ def _capacity_violation(view: View, rows: Timetable, pool: int, excess: IntArray
 
 def pool_field(view: View, pool: int) -> str:
     """Return the field of the instance that says how many qubits a pool has."""
-    node = view.network.names[int(view.pool_node[pool])]
-    kind = view.pools[pool][len(node) + 1]
-    if kind == "C" and view.instance.topology.qubit_budget is not None:
+    topology = view.instance.topology
+    node = int(view.pool_node[pool])
+    kind = view.pools[pool][len(view.network.names[node]) + 1]  # The letter after `<node>-`.
+    if kind == "C" and topology.qubit_budget is not None:
         return "topology.qubit_budget"
-    name = "communication_qubits" if kind == "C" else "storage_qubits"
-    nodes = getattr(view.instance.topology, "nodes", ())
-    is_overridden = nodes and getattr(nodes[int(view.pool_node[pool])], name) is not None
-    return (
-        f"topology.nodes[{int(view.pool_node[pool])}].{name}"
-        if is_overridden
-        else f"topology.{name}"
-    )
+
+    # A listed node may override the topology's default.
+    field = "communication_qubits" if kind == "C" else "storage_qubits"
+    listed_nodes = getattr(topology, "nodes", ())
+    if listed_nodes and getattr(listed_nodes[node], field) is not None:
+        return f"topology.nodes[{node}].{field}"
+    return f"topology.{field}"
 
 
 def pool_words(view: View, pool: int) -> str:
-    """Return `the storage qubits of west`; rigid tasks name single qubits, such as `0-C0`."""
+    """Return a pool's name for messages, such as `the storage qubits of west`."""
     if view.is_rigid:
         return f"the qubit {view.pools[pool]}"
+
     use = "storage" if pool % 2 else "communication"
     noun = "qubit" if view.capacity[pool] == 1 and not view.network.spare else "qubits"
     return f"the {use} {noun} of {view.network.names[pool // 2]}"
 
 
-def _assignment_violations(view: View, rows: Timetable, pools: IntArray) -> Iterator[Violation]:
+def _assignment_violations(
+    view: View, timetable: Timetable, pools: IntArray
+) -> Iterator[Violation]:
+    """Yield those of `pools` for whose intervals no assignment of physical qubits is found."""
+    held = timetable.held
     for pool in pools.tolist():
-        selected = np.flatnonzero(rows.held.pool == pool)
-        begin, end = rows.held.begin[selected], rows.held.end[selected]
+        selected = np.flatnonzero(held.pool == pool)
+        begin, end = held.begin[selected], held.end[selected]
         if colour_arcs(begin, end, int(view.capacity[pool]), view.hyperperiod) is None:
             where = f"{view.pools[pool]}: no assignment of its qubits repeats with the hyperperiod"
-            yield Violation(code="qubits-not-assignable", constraint=pool_field(view, pool),
-                            where=where)  # fmt: skip
+            yield Violation(
+                code="qubits-not-assignable", constraint=pool_field(view, pool), where=where
+            )

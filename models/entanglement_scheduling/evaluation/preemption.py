@@ -1,10 +1,16 @@
 """Validation and qubit reservations of preemptive schedules.
 
-Each repetition of a protocol (a job) runs in pieces, which must cover it once and in order. A qubit
-that holds a pair stays reserved during the pauses.
+A plan has one row per admitted demand, which repeats its protocol once per period. Each repetition
+is a job; jobs are numbered row after row. A job runs in pieces: a piece executes the protocol's
+slots [begin, end), from the schedule's slot `start` on. The pieces of a job must cover its protocol
+once and in order.
+
+`preempted_timetable` checks this, builds the timetable as if no job paused, and then stretches each
+qubit reservation over the pauses within it, since a qubit that holds a pair stays occupied.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -28,40 +34,57 @@ VIOLATIONS = {
 }
 
 
+@dataclass(frozen=True, slots=True)
+class _Pieces:
+    """The pieces of all jobs, sorted by job and start; each array has one entry per piece."""
+
+    job: IntArray
+    begin: IntArray
+    end: IntArray
+    start: IntArray
+
+    def schedule_slot(self, job: IntArray, slot: IntArray) -> IntArray:
+        """Return the slots of the schedule in which jobs run the given slots of their protocols."""
+        # Find each job's last piece with begin <= slot. The key job * width + slot sorts like the
+        # pair (job, slot), so one binary search serves all jobs.
+        width = 1 + max(int(self.begin.max(initial=0)), int(slot.max(initial=0)))
+        piece = np.searchsorted(self.job * width + self.begin, job * width + slot, side="right") - 1
+
+        times: IntArray = self.start[piece] + slot - self.begin[piece]
+        return times
+
+
 def preempted_timetable(
     view: View, plan: PreemptedPlan, shapes: Sequence[Shape]
 ) -> Timetable | Violation:
     """Return the timetable of a preemptive plan, or the first violation among its pieces.
 
-    A segment [b, e) of a shape is held from where slot b runs to the end of where slot e - 1 runs,
-    pauses between them included.
+    `shapes` gives the length and the qubit usage of each row's protocol, without pauses.
     """
-    violation = _column_violation(plan)
+    repetitions = view.hyperperiod // view.period[plan.demand]
+    violation = _column_violation(plan, repetitions)
     if violation is not None:
         return violation
-    length = np.array([shape.length for shape in shapes], dtype=np.int64)
-    count = view.hyperperiod // view.period[plan.demand]
-    first = np.cumsum(count) - count
-    if not ((plan.row >= 0) & (plan.row < len(count))).all():
-        return _shape_violation("row", "a piece belongs to no row")
-    if not ((plan.repetition >= 0) & (plan.repetition < count[plan.row])).all():
-        return _shape_violation("repetition", "a piece belongs to no repetition")
-    job = first[plan.row] + plan.repetition
+
+    # Sort the pieces by job and then by start, and check that they cover each job.
+    first_job = np.cumsum(repetitions) - repetitions
+    job = first_job[plan.row] + plan.repetition
     order = np.lexsort((plan.start, job))
     pieces = _Pieces(job[order], plan.begin[order], plan.end[order], plan.start[order])
-    violation = _piece_violation(view, plan, pieces, np.repeat(length, count))
+
+    protocol_length = np.array([shape.length for shape in shapes], dtype=np.int64)
+    job_length = np.repeat(protocol_length, repetitions)
+    violation = _piece_violation(view, plan, pieces, job_length)
     if violation is not None:
         return violation
-    first_piece = np.searchsorted(pieces.job, np.arange(int(count.sum())))
-    rigid = build_timetable(view, plan.demand, shapes, pieces.start[first_piece])
-    return Timetable(
-        demand=rigid.demand,
-        shapes=rigid.shapes,
-        period=rigid.period,
-        count=count,
-        start=rigid.start,
-        end=pieces.time(np.arange(int(count.sum())), np.repeat(length, count) - 1) + 1,
-        held=_reservations_with_pauses(rigid, pieces, first),
+
+    jobs = np.arange(len(job_length))
+    first_piece = np.searchsorted(pieces.job, jobs)
+    unpaused = build_timetable(view, plan.demand, shapes, pieces.start[first_piece])
+    return replace(
+        unpaused,
+        end=pieces.schedule_slot(jobs, job_length - 1) + 1,
+        held=_reservations_with_pauses(unpaused, pieces, first_job),
     )
 
 
@@ -74,76 +97,82 @@ def with_pauses(protocol: Protocol, begin: IntArray, start: IntArray) -> Protoco
         (pieces,): first slot of each piece within the protocol, and the slot it runs in; in order.
 
     """
+    # All pieces belong to job 0, and their `end` is not needed.
     job = np.zeros(len(begin), dtype=np.int64)
-    pieces = _Pieces(job, begin, begin, start - start[0])
+    pieces = _Pieces(job, begin, end=begin, start=start - start[0])
 
     def moved(operation: Operation) -> Operation:
         slots = np.array([operation.start, operation.start + operation.duration - 1])
-        first, last = pieces.time(np.zeros(2, dtype=np.int64), slots).tolist()
+        first, last = pieces.schedule_slot(np.zeros(2, dtype=np.int64), slots).tolist()
         return operation.model_copy(update={"start": first, "duration": last + 1 - first})
 
     return Protocol(operations=tuple(moved(operation) for operation in protocol.operations))
 
 
-class _Pieces:
-    """The pieces of all jobs, sorted by job and start; jobs are numbered across all rows."""
+def _reservations_with_pauses(
+    unpaused: Timetable, pieces: _Pieces, first_job: IntArray
+) -> Reservations:
+    """Stretch each reservation from where its first slot runs to where its last slot runs."""
+    held = unpaused.held
+    job = first_job[held.row] + held.repetition
+    job_start = unpaused.start[job]
 
-    def __init__(self, job: IntArray, begin: IntArray, end: IntArray, start: IntArray) -> None:
-        self.job, self.begin, self.end, self.start = job, begin, end, start
-
-    def time(self, job: IntArray, slot: IntArray) -> IntArray:
-        """Map slots of the jobs' protocols to slots of the schedule."""
-        width = 1 + max(int(self.begin.max(initial=0)), int(slot.max(initial=0)))
-        piece = np.searchsorted(self.job * width + self.begin, job * width + slot, side="right") - 1
-        times: IntArray = self.start[piece] + slot - self.begin[piece]
-        return times
-
-
-def _reservations_with_pauses(rigid: Timetable, pieces: _Pieces, first: IntArray) -> Reservations:
-    held = rigid.held
-    job = first[held.row] + held.repetition
-    offset = rigid.start[job]
-    begin = pieces.time(job, held.begin - offset)
-    end = pieces.time(job, held.end - offset - 1) + 1
-    return Reservations(held.pool, begin, end, held.row, held.repetition, held.segment)
+    begin = pieces.schedule_slot(job, held.begin - job_start)
+    end = pieces.schedule_slot(job, held.end - job_start - 1) + 1
+    return replace(held, begin=begin, end=end)
 
 
-def _column_violation(plan: PreemptedPlan) -> Violation | None:
-    columns = {name: len(getattr(plan, name)) for name in ("row", "repetition", "begin", "end")}
-    for name, entries in columns.items():
+def _column_violation(plan: PreemptedPlan, repetitions: IntArray) -> Violation | None:
+    """Return a violation if the plan's columns differ in length, or name a job that is missing."""
+    for name in ("row", "repetition", "begin", "end"):
+        entries = len(getattr(plan, name))
         if entries != len(plan.start):
             return _shape_violation(name, f"{entries} entries for {len(plan.start)} pieces")
+
+    if not ((plan.row >= 0) & (plan.row < len(repetitions))).all():
+        return _shape_violation("row", "a piece belongs to no row")
+    if not ((plan.repetition >= 0) & (plan.repetition < repetitions[plan.row])).all():
+        return _shape_violation("repetition", "a piece belongs to no repetition")
     return None
 
 
 def _piece_violation(
-    view: View, plan: PreemptedPlan, pieces: _Pieces, length: IntArray
+    view: View, plan: PreemptedPlan, pieces: _Pieces, job_length: IntArray
 ) -> Violation | None:
     """Return a violation for the first job whose pieces leave a gap or overlap, if any."""
-    is_first = np.append(True, pieces.job[1:] != pieces.job[:-1])[: len(pieces.job)]
-    is_last = np.append(is_first[1:], True)[: len(pieces.job)]
-    expected_begin = np.where(is_first, 0, np.append(0, pieces.end[:-1])[: len(pieces.job)])
-    broken = (pieces.begin != expected_begin) | (pieces.end <= pieces.begin)
-    broken |= is_last & (pieces.end != length[pieces.job])
-    covered = np.zeros(len(length), dtype=bool)
-    covered[pieces.job] = True
-    missing = np.unique(np.append(np.flatnonzero(~covered), pieces.job[broken]))
-    if len(missing):
-        where = f"{_job_name(view, plan, int(missing[0]))}: not every slot runs once, in order"
+    # Compare each piece with its neighbours. The slices matter only if there are no pieces.
+    count = len(pieces.job)
+    is_first = np.append(True, pieces.job[1:] != pieces.job[:-1])[:count]
+    is_last = np.append(is_first[1:], True)[:count]
+    previous_end = np.append(0, pieces.end[:-1])[:count]
+
+    # A piece must continue where the previous one ended, and the last must finish the protocol.
+    expected_begin = np.where(is_first, 0, previous_end)
+    is_broken = (pieces.begin != expected_begin) | (pieces.end <= pieces.begin)
+    is_broken |= is_last & (pieces.end != job_length[pieces.job])
+
+    has_pieces = np.zeros(len(job_length), dtype=bool)
+    has_pieces[pieces.job] = True
+    incomplete = np.unique(np.append(np.flatnonzero(~has_pieces), pieces.job[is_broken]))
+    if len(incomplete):
+        where = f"{_job_name(view, plan, int(incomplete[0]))}: not every slot runs once, in order"
         return Violation(code="pieces-missing", constraint="plan.begin", where=where)
+
+    # In the schedule, a piece must not start before the job's previous piece has stopped.
     stop = pieces.start + pieces.end - pieces.begin
-    clash = np.flatnonzero(~is_first[1:] & (pieces.start[1:] < stop[:-1]))
-    if len(clash):
-        where = f"{_job_name(view, plan, int(pieces.job[clash[0]]))}: two pieces run at once"
+    overlaps = np.flatnonzero(~is_first[1:] & (pieces.start[1:] < stop[:-1]))
+    if len(overlaps):
+        where = f"{_job_name(view, plan, int(pieces.job[overlaps[0]]))}: two pieces run at once"
         return Violation(code="pieces-overlapping", constraint="plan.start", where=where)
     return None
 
 
 def _job_name(view: View, plan: PreemptedPlan, job: int) -> str:
-    count = view.hyperperiod // view.period[plan.demand]
-    row = int(np.searchsorted(np.cumsum(count), job, side="right"))
+    """Return the demand and the repetition of a job, for messages."""
+    repetitions = view.hyperperiod // view.period[plan.demand]
+    row = int(np.searchsorted(np.cumsum(repetitions), job, side="right"))
     name = view.demands[int(plan.demand[row])].name
-    return f"{name}, repetition {job - int(count[:row].sum())}"
+    return f"{name}, repetition {job - int(repetitions[:row].sum())}"
 
 
 def _shape_violation(column: str, where: str) -> Violation:

@@ -1,8 +1,12 @@
 """Assignment of physical qubits to reservations, by circular-arc graph colouring.
 
-The reservations of a pool are arcs on the cycle of the hyperperiod, and its qubits are the colours.
+A pool is a set of interchangeable qubits, and a reservation holds one of them for an interval of
+slots. The schedule repeats after the hyperperiod, so the reservations of a pool are arcs on a
+cycle. Its qubits are the colours, and overlapping arcs need different colours.
+
 Greedy colouring in order of start is exact if no arc wraps around. The general problem is NP-hard
-(Garey, Johnson, Miller and Papadimitriou 1980), so the search is limited.
+(Garey, Johnson, Miller and Papadimitriou 1980), so the search may miss a colouring. Its limits are
+tuning values.
 """
 
 import numpy as np
@@ -19,16 +23,18 @@ MAX_BACKTRACKING_STEPS = 100_000
 """Most nodes of the backtracking search."""
 
 
-def assign_qubits(view: View, rows: Timetable) -> IntArray | None:
+def assign_qubits(view: View, timetable: Timetable) -> IntArray | None:
     """Return the qubit of each reservation within its pool, or `None` if no assignment is found.
 
     The result is deterministic. Unless time is cyclic, it exists if no pool exceeds its capacity.
     """
-    held = rows.held
-    qubits = np.zeros(len(held.pool), dtype=np.int64)
+    held = timetable.held
     order = np.argsort(held.pool, kind="stable")
     pools, first = np.unique(held.pool[order], return_index=True)
-    for pool, arcs in zip(pools.tolist(), np.split(order, first[1:]), strict=False):
+    arcs_by_pool = np.split(order, first[1:])
+
+    qubits = np.zeros(len(held.pool), dtype=np.int64)
+    for pool, arcs in zip(pools.tolist(), arcs_by_pool, strict=False):
         size = int(view.capacity[pool])
         colours = colour_arcs(held.begin[arcs], held.end[arcs], size, view.hyperperiod)
         if colours is None:
@@ -40,31 +46,32 @@ def assign_qubits(view: View, rows: Timetable) -> IntArray | None:
 def colour_arcs(begin: IntArray, end: IntArray, size: int, hyperperiod: int) -> IntArray | None:
     """Return a qubit from 0 to `size` - 1 for each interval [begin, end) of one pool, or `None`.
 
-    Intervals that share a slot modulo the hyperperiod get different qubits. Greedy colouring starts
-    from slot 0, then from the starts that the fewest arcs cover. If all these cuts fail,
-    backtracking follows.
+    Intervals that share a slot modulo the hyperperiod get different qubits.
     """
-    if (end - begin > hyperperiod).any():
-        return None
     start = begin % hyperperiod
     length = end - begin
-    cuts, held = np.unique(start), _arcs_per_slot(start, length, hyperperiod)
-    if held.max() > size:
+    if (length > hyperperiod).any():
         return None
-    order = np.argsort(held[cuts], kind="stable")
-    for cut in [0, *cuts[order][:MAX_CUTS].tolist()]:
+    arcs_per_slot = _arcs_per_slot(start, length, hyperperiod)
+    if arcs_per_slot.max() > size:
+        return None
+
+    # Cut the cycle open and colour greedily: at slot 0, then at the starts that fewest arcs cover.
+    cuts = np.unique(start)
+    cuts = cuts[np.argsort(arcs_per_slot[cuts], kind="stable")]
+    for cut in [0, *cuts[:MAX_CUTS].tolist()]:
         colours = _colour_greedily((start - cut) % hyperperiod, length, size, hyperperiod)
         if colours is not None:
             return colours
-    return (
-        _colour_by_backtracking(start, length, size, hyperperiod)
-        if len(start) <= MAX_BACKTRACKING_ARCS
-        else None
-    )
+
+    if len(start) > MAX_BACKTRACKING_ARCS:
+        return None
+    return _colour_by_backtracking(start, length, size, hyperperiod)
 
 
 def _arcs_per_slot(start: IntArray, length: IntArray, hyperperiod: int) -> IntArray:
     """Return how many arcs cover each slot; none may be longer than the hyperperiod."""
+    # Count over two hyperperiods with a difference array, and fold the second onto the first.
     change = np.zeros(2 * hyperperiod + 1, dtype=np.int64)
     np.add.at(change, start, 1)
     np.add.at(change, start + length, -1)
@@ -76,60 +83,76 @@ def _arcs_per_slot(start: IntArray, length: IntArray, hyperperiod: int) -> IntAr
 def _colour_greedily(
     start: IntArray, length: IntArray, size: int, hyperperiod: int
 ) -> IntArray | None:
-    """Colour the arcs in order of start, with the cycle cut at slot 0."""
+    """Colour the arcs in order of start, with the cycle cut at slot 0; `None` if that fails."""
     wraps = start + length > hyperperiod
+    crossing = np.flatnonzero(wraps)
+    if len(crossing) > size:
+        return None
+
+    # Each qubit is available in the slots [free_from, free_until).
     colours = np.full(len(start), -1, dtype=np.int64)
     free_from = np.zeros(size, dtype=np.int64)
     free_until = np.full(size, hyperperiod, dtype=np.int64)
-    across = np.flatnonzero(wraps)
-    if len(across) > size:
-        return None
+
     # Each arc that crosses the cut takes its own qubit, on both sides of the cut.
-    for qubit, arc in enumerate(across[np.argsort(start[across], kind="stable")].tolist()):
+    for qubit, arc in enumerate(crossing[np.argsort(start[crossing], kind="stable")].tolist()):
         colours[arc] = qubit
         free_from[qubit] = start[arc] + length[arc] - hyperperiod
         free_until[qubit] = start[arc]
+
+    # The other arcs follow by start, and the shorter first in a tie.
     inner = np.flatnonzero(~wraps)
     for arc in inner[np.lexsort((length[inner], start[inner]))].tolist():
         stop = start[arc] + length[arc]
         fits = (free_from <= start[arc]) & (free_until >= stop)
         if not fits.any():
             return None
+
         # Best fit: take the qubit that is needed again soonest, leaving longer gaps for later arcs.
         qubit = int(np.argmin(np.where(fits, free_until, hyperperiod + 1)))
-        colours[arc], free_from[qubit] = qubit, stop
+        colours[arc] = qubit
+        free_from[qubit] = stop
     return colours
 
 
 def _colour_by_backtracking(
     start: IntArray, length: IntArray, size: int, hyperperiod: int
 ) -> IntArray | None:
-    """Search depth first; by symmetry, an arc tries the colours used so far and one new one."""
+    """Colour the arcs by depth-first search; `None` if that fails within the limit on steps."""
+    # Depth d colours the arc `order[d]`, which must differ from the arcs `earlier_overlaps[d]`.
     order = np.lexsort((length, start)).tolist()
-    overlapping = [
-        [
+    earlier_overlaps = []
+    for position, arc in enumerate(order):
+        # Two arcs overlap if either starts within the other.
+        overlaps = [
             earlier
-            for earlier in order[:number]
+            for earlier in order[:position]
             if (start[arc] - start[earlier]) % hyperperiod < length[earlier]
             or (start[earlier] - start[arc]) % hyperperiod < length[arc]
         ]
-        for number, arc in enumerate(order)
-    ]
+        earlier_overlaps.append(overlaps)
+
+    # By depth: the colour that was tried last, and the number of colours on all earlier arcs.
+    last_tried = [-1] * (len(order) + 1)
+    colours_used = [0] * (len(order) + 1)
     colours = np.full(len(start), -1, dtype=np.int64)
-    tried = [-1] * (len(order) + 1)
-    used = [0] * (len(order) + 1)
+
     depth = steps = 0
     while 0 <= depth < len(order) and steps < MAX_BACKTRACKING_STEPS:
         steps += 1
-        taken = {int(colours[earlier]) for earlier in overlapping[depth]}
-        allowed = min(size, used[depth] + 1)
-        choice = next((q for q in range(tried[depth] + 1, allowed) if q not in taken), None)
-        if choice is None:
-            colours[order[depth]], tried[depth] = -1, -1
+
+        # Unused colours are interchangeable, so only one of them is tried.
+        taken = {int(colours[earlier]) for earlier in earlier_overlaps[depth]}
+        untried = range(last_tried[depth] + 1, min(size, colours_used[depth] + 1))
+        choice = next((colour for colour in untried if colour not in taken), None)
+        if choice is None:  # Backtrack.
+            colours[order[depth]] = last_tried[depth] = -1
             depth -= 1
             continue
-        colours[order[depth]], tried[depth] = choice, choice
-        used[depth + 1] = max(used[depth], choice + 1)
+
+        colours[order[depth]] = last_tried[depth] = choice
+        colours_used[depth + 1] = max(colours_used[depth], choice + 1)
         depth += 1
-        tried[depth] = -1
+        last_tried[depth] = -1
+
     return colours if depth == len(order) else None

@@ -1,4 +1,10 @@
-"""Scheduled rates of the admitted demands, and the check that they meet the requested rates."""
+"""Scheduled rates of the admitted demands, and the check that they meet the requested rates.
+
+A demand repeats its protocol once per period, in one or more parallel attempts (lanes). Its
+scheduled rate is the attempts per second. If `view.counts_pairs`, a requested rate counts delivered
+pairs, and the lanes make up for failed attempts. Otherwise it counts attempts, and there is one
+lane. Arrays have one entry per admitted demand.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -20,42 +26,44 @@ VIOLATIONS = {
 }
 
 _SHOWN = 3
+"""Most demands that a note lists."""
 
 
-def scheduled_rates(view: View, rows: Timetable) -> FloatArray:
-    """Return the attempts per second of each admitted demand, (rows,)."""
-    attempts = (rows.count * rows.lanes).tolist()
+def scheduled_rates(view: View, timetable: Timetable) -> FloatArray:
+    """Return the attempts per second of each admitted demand."""
+    attempts = (timetable.count * timetable.lanes).tolist()
     rates = [rate_of(count, view.hyperperiod, view.slot) for count in attempts]
     return np.array(rates, dtype=np.float64)
 
 
-def credited_rates(view: View, rows: Timetable) -> FloatArray:
-    """Return the pairs per second that count towards the throughput, (rows,).
+def credited_rates(view: View, timetable: Timetable) -> FloatArray:
+    """Return the pairs per second that each admitted demand adds to the throughput.
 
-    Delivered rates count as requested. Otherwise these are the scheduled rates, except that results
-    stored without `limits.rates` credit a task with no more than it requests.
+    This is the demand's `view.rate`. If rates count attempts, it is at most the scheduled rate.
     """
     if view.counts_pairs:
-        return view.rate[rows.demand]
-    return np.minimum(scheduled_rates(view, rows), view.rate[rows.demand])
+        return view.rate[timetable.demand]
+    return np.minimum(scheduled_rates(view, timetable), view.rate[timetable.demand])
 
 
 def lane_violations(
-    view: View, rows: Timetable, qualities: Sequence[Quality]
+    view: View, timetable: Timetable, qualities: Sequence[Quality]
 ) -> Iterator[Violation]:
     """Yield the demands whose lanes no longer deliver their rate because the protocol pauses."""
-    for demand, shape, quality in zip(rows.demand.tolist(), rows.shapes, qualities, strict=True):
+    admitted = zip(timetable.demand.tolist(), timetable.shapes, qualities, strict=True)
+    for demand, shape, quality in admitted:
         spec = view.demands[demand]
         if spec.request.lanes(quality.success, spec.period, shape.lanes) is None:
             where = f"pauses make too many attempts of {spec.name} fail"
             yield Violation(code="rate-missed", constraint=f"{spec.field}.rate", where=where)
 
 
-def rate_violations(view: View, rows: Timetable) -> Iterator[Violation]:
+def rate_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
     """Yield the admitted demands with too few repetitions for their requested rate."""
     if view.counts_pairs:  # The lanes follow from the rate.
         return
-    for demand, count in zip(rows.demand.tolist(), rows.count.tolist(), strict=True):
+
+    for demand, count in zip(timetable.demand.tolist(), timetable.count.tolist(), strict=True):
         spec = view.demands[demand]
         if count * spec.longest_period < view.hyperperiod:
             rate = rate_of(count, view.hyperperiod, view.slot)
@@ -74,7 +82,8 @@ def period_notes(view: View) -> tuple[str, ...]:
     faster = [spec for spec in view.demands if spec.is_faster_than_requested]
     if view.is_rigid or not faster:
         return ()
-    faster.sort(key=lambda spec: spec.requested_rate / spec.rate)
+
+    faster.sort(key=lambda spec: spec.requested_rate / spec.rate)  # The largest rise comes first.
     rates = [
         f"{demand.name} at {demand.rate:.6g} instead of {demand.requested_rate:.6g} Hz"
         for demand in faster
@@ -83,6 +92,7 @@ def period_notes(view: View) -> tuple[str, ...]:
         f"Periods are rounded down to whole slots, which puts {_abbreviated(rates)}; "
         "a shorter `hardware.slot` rounds less."
     ]
+
     if view.has_shortened_periods:
         periods = [
             f"{spec.name} from {spec.longest_period} to {spec.period} slots"

@@ -1,11 +1,20 @@
-"""Parsing of a plan's columns into a timetable, with the checks that it is well formed."""
+"""Parsing of a plan into a timetable, with the checks that the plan is well formed.
+
+A plan has one row per admitted demand. Its columns are arrays: the demands, their protocols, and
+the start slot of each repetition. `parse_plan` works in three steps, and stops at the first that
+finds a violation:
+
+1. Check the indices and lengths of the columns.
+2. Find each row's shape (when it holds which qubits) and quality (fidelity and success
+   probability). Rigid tasks have no protocol or quality; the input gives their shapes.
+3. Place a copy of the shape at each start.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Violation
 from planner.models.entanglement_scheduling.compiled.shape import Shape
@@ -33,6 +42,7 @@ class ParsedPlan:
     """A plan's timetable, with one row per admitted demand, or the violations that prevent one."""
 
     rows: Timetable | None
+    """The timetable; `None` if there are violations."""
     qualities: tuple[Quality, ...] = ()
     """Per row; none for rigid tasks."""
     protocols: tuple[Protocol, ...] = ()
@@ -53,30 +63,27 @@ def parse_plan(view: View, plan: EntanglementPlan) -> ParsedPlan:
         raise CapabilityError(
             "standing reservations have no timetable; solve with `--set mode=timetable`"
         )
+
     violations = tuple(_column_violations(view, plan))
     if violations:
         return ParsedPlan(None, violations=violations)
-    protocols = (
-        () if plan.protocol is None else tuple(plan.protocols[p] for p in plan.protocol.tolist())
-    )
-    assessed = (
-        _task_shapes(view, plan)
-        if plan.protocol is None
-        else _assess_protocols(view, plan, protocols)
-    )
-    if isinstance(assessed, Violation):
-        return ParsedPlan(None, violations=(assessed,))
-    shapes, qualities = assessed
-    if isinstance(plan, PreemptedPlan):
-        paused = preempted_timetable(view, plan, shapes)
-        if isinstance(paused, Violation):
-            return ParsedPlan(None, violations=(paused,))
-        return ParsedPlan(paused, qualities, protocols)
-    repetitions = int((view.hyperperiod // view.period[plan.demand]).sum())
-    if len(plan.start) != repetitions:
-        where = f"{len(plan.start)} starts for {repetitions} repetitions"
-        return ParsedPlan(None, violations=(_shape_violation("start", where),))
-    return ParsedPlan(build_timetable(view, plan.demand, shapes, plan.start), qualities, protocols)
+
+    protocols: tuple[Protocol, ...] = ()
+    qualities: tuple[Quality, ...] = ()
+    if plan.protocol is None:  # Rigid tasks, each of which has exactly one shape.
+        shapes = tuple(view.shapes[demand][0] for demand in plan.demand.tolist())
+    else:
+        indices = plan.protocol.tolist()
+        protocols = tuple(plan.protocols[index] for index in indices)
+        assessed = _assess_protocols(view, plan, indices)
+        if isinstance(assessed, Violation):
+            return ParsedPlan(None, violations=(assessed,))
+        shapes, qualities = assessed
+
+    timetable = _timetable(view, plan, shapes)
+    if isinstance(timetable, Violation):
+        return ParsedPlan(None, violations=(timetable,))
+    return ParsedPlan(timetable, qualities, protocols)
 
 
 def _column_violations(view: View, plan: EntanglementPlan) -> Iterator[Violation]:
@@ -87,11 +94,14 @@ def _column_violations(view: View, plan: EntanglementPlan) -> Iterator[Violation
         where = f"there is no demand {int(unknown[0])}"
         yield Violation(code="demand-unknown", constraint="plan.demand", where=where)
         return
+
     if (np.diff(demand) < 0).any():
         yield _shape_violation("demand", "the demands are not in ascending order")
-    for repeated in demand[1:][np.diff(demand) == 0][:1].tolist():
-        where = f"{view.demands[repeated].name} is admitted twice"
+    repeated = demand[1:][np.diff(demand) == 0]
+    if len(repeated):
+        where = f"{view.demands[int(repeated[0])].name} is admitted twice"
         yield Violation(code="demand-repeated", constraint="plan.demand", where=where)
+
     if view.is_rigid != (plan.protocol is None):
         rule = "is the task's own" if view.is_rigid else "has to be given"
         yield _shape_violation("protocol", f"the protocol of every row {rule}")
@@ -99,50 +109,48 @@ def _column_violations(view: View, plan: EntanglementPlan) -> Iterator[Violation
         if len(plan.protocol) != len(demand):
             where = f"{len(plan.protocol)} protocols for {len(demand)} rows"
             yield _shape_violation("protocol", where)
-        outside = (plan.protocol < 0) | (plan.protocol >= len(plan.protocols))
-        if outside.any():
-            where = f"there is no protocol {int(plan.protocol[outside][0])}"
+        is_unknown = (plan.protocol < 0) | (plan.protocol >= len(plan.protocols))
+        if is_unknown.any():
+            where = f"there is no protocol {int(plan.protocol[is_unknown][0])}"
             yield _shape_violation("protocol", where)
-    latest = 2 * view.hyperperiod
-    for start in plan.start[(plan.start < 0) | (plan.start >= latest)][:1].tolist():
+
+    # In cyclic time, a demand's last period may reach into the second hyperperiod.
+    out_of_range = plan.start[(plan.start < 0) | (plan.start >= 2 * view.hyperperiod)]
+    if len(out_of_range):
+        start = int(out_of_range[0])
         where = f"a start in slot {start}, beyond two hyperperiods of {view.hyperperiod} slots"
         yield Violation(code="start-range", constraint="plan.start", where=where)
 
 
-def _shape_violation(column: str, where: str) -> Violation:
-    return Violation(code="plan-shape", constraint=f"plan.{column}", where=where)
-
-
-def _task_shapes(
-    view: View, plan: EntanglementPlan
-) -> tuple[tuple[Shape, ...], tuple[Quality, ...]]:
-    return tuple(view.shapes[demand][0] for demand in plan.demand.tolist()), ()
-
-
 def _assess_protocols(
-    view: View, plan: EntanglementPlan, protocols: tuple[Protocol, ...]
+    view: View, plan: EntanglementPlan, indices: list[int]
 ) -> tuple[tuple[Shape, ...], tuple[Quality, ...]] | Violation:
-    """Return the shape and quality of each row's protocol, assessing each distinct one once."""
+    """Return the shapes and qualities of the rows, which run `plan.protocols` at these indices."""
+    # Rows with the same protocol and the same end nodes are assessed once.
     cache: dict[tuple[int, int, int], tuple[Shape, Quality]] = {}
-    assessed = []
-    indices: IntArray = plan.demand if plan.protocol is None else plan.protocol
-    for row, index in enumerate(indices.tolist()):
+    shapes = []
+    qualities = []
+    for row, index in enumerate(indices):
+        protocol = plan.protocols[index]
         demand = view.demands[int(plan.demand[row])]
         source, target = demand.source, demand.target
         assert source is not None
         assert target is not None
+
         key = (index, source, target)
         if key not in cache:
-            quality = assess(view.network, protocols[row], source, target)
-            if not isinstance(quality, Quality):
-                defect = quality[0]
+            quality_or_defects = assess(view.network, protocol, source, target)
+            if not isinstance(quality_or_defects, Quality):
+                defect = quality_or_defects[0]
                 where = f"protocols[{index}].{defect.where} for {demand.name}: {defect.detail}"
                 return Violation(code=defect.code, constraint="plan.protocols", where=where)
-            cache[key] = shape_of(view.network, protocols[row], source, target), quality
+            cache[key] = shape_of(view.network, protocol, source, target), quality_or_defects
         shape, quality = cache[key]
+
         if view.counts_pairs:
-            # Allow as many lanes as the largest pool has qubits; `pool-exceeded` then names the
-            # pool that is too small.
+            # The rate counts delivered pairs, so it determines the lanes (parallel attempts). Allow
+            # as many as the largest pool has qubits; `pool-exceeded` then names the pool that is
+            # too small.
             lanes = demand.request.lanes(quality.success, demand.period, int(view.capacity.max()))
             if lanes is None:
                 where = (
@@ -150,5 +158,25 @@ def _assess_protocols(
                 )
                 return Violation(code="rate-missed", constraint=f"{demand.field}.rate", where=where)
             shape = shape.with_lanes(lanes)
-        assessed.append((shape, quality))
-    return tuple(shape for shape, _ in assessed), tuple(quality for _, quality in assessed)
+
+        shapes.append(shape)
+        qualities.append(quality)
+    return tuple(shapes), tuple(qualities)
+
+
+def _timetable(
+    view: View, plan: EntanglementPlan, shapes: tuple[Shape, ...]
+) -> Timetable | Violation:
+    """Place each row's shape at its starts, or return a violation if the starts do not match."""
+    if isinstance(plan, PreemptedPlan):
+        return preempted_timetable(view, plan, shapes)
+
+    repetitions = int((view.hyperperiod // view.period[plan.demand]).sum())
+    if len(plan.start) != repetitions:
+        return _shape_violation("start", f"{len(plan.start)} starts for {repetitions} repetitions")
+    return build_timetable(view, plan.demand, shapes, plan.start)
+
+
+def _shape_violation(column: str, where: str) -> Violation:
+    """Return the violation of a malformed column; `plan-shape` does not refer to a `Shape`."""
+    return Violation(code="plan-shape", constraint=f"plan.{column}", where=where)

@@ -1,4 +1,9 @@
-"""The evaluator of an allocation of memories for random requests."""
+"""The evaluator of an allocation of memories to routers, for requests that arrive at random.
+
+A request needs memories (communication qubits) at every router of its route, and is refused if one
+of them has too few free. The plan gives the number of memories of each router. Its objective is the
+requests granted per hour, which `costs.loss_network` predicts by a fixed-point iteration.
+"""
 
 from collections.abc import Iterator
 from typing import Any
@@ -14,6 +19,8 @@ from planner.models.entanglement_scheduling.plan import AllocationPlan
 from planner.models.entanglement_scheduling.view import View
 
 HOUR = 3600
+NEGLIGIBLE_RATE = 1e-30
+"""Grants per second that count as none. The fixed point replaces zero probabilities by tiny ones."""
 VIOLATIONS = {
     "allocation-mismatch": (
         "An allocation does not suit the workload, the routers or their given memories.",
@@ -35,16 +42,21 @@ WARNINGS = {
 
 
 def evaluate_allocation(instance: EntanglementScheduling, plan: AllocationPlan) -> Evaluation:
-    """Return the predicted grants per hour; they are unknown if the plan does not suit."""
-    view, memories = instance.view, plan.memories
+    """Return the predicted grants per hour; the value is `None` if the plan is malformed."""
+    view = instance.view
     objective = Objective(name="grants", value=None, unit="requests/h", sense="max")
     if where := allocation_mismatch(view, plan):
         mismatch = Violation(code="allocation-mismatch", constraint="topology", where=where)
         return Evaluation(objectives=(objective,), metrics={}, violations=(mismatch,))
-    state = equilibrium(view.traffic, memories[None])
+
+    memories = plan.memories
+    fixed_point = equilibrium(view.traffic, memories[None])  # A batch of one allocation.
+    grants = float(per_hour(fixed_point.grants.sum()))
+
+    # With `ample` memories a router refuses nothing, so it does not need any beyond these.
     needed = np.minimum(memories, np.maximum(view.traffic.ample, view.network.minimum))
     return Evaluation(
-        objectives=(objective.model_copy(update={"value": float(per_hour(state.grants.sum()))}),),
+        objectives=(objective.model_copy(update={"value": grants}),),
         metrics={
             "grants_without_refusals": float(per_hour(view.traffic.offered.sum())),
             "routers": list(plan.routers),
@@ -53,24 +65,27 @@ def evaluate_allocation(instance: EntanglementScheduling, plan: AllocationPlan) 
             "full_allocation": memories.tolist(),
         },
         violations=tuple(budget_violations(view.with_qubits(memories))),
-        warnings=tuple(_warnings(view, memories, state.has_converged[0])),
+        warnings=tuple(_warnings(view, memories, fixed_point.has_converged[0])),
     )
 
 
 def per_hour(grants: Any) -> FloatArray:
-    """Convert grants per second; a caller that waits for ever gets exactly none."""
-    return np.where(grants > 1e-30, HOUR * grants, 0.0)
+    """Convert grants per second to grants per hour; negligible rates become exactly zero."""
+    return np.where(grants > NEGLIGIBLE_RATE, HOUR * grants, 0.0)
 
 
 def allocation_mismatch(view: View, plan: AllocationPlan) -> str | None:
-    """Return why an allocation does not suit the workload or the routers, if so."""
+    """Return why an allocation does not suit the workload or the routers; `None` if it does."""
     network = view.network
     if view.instance.workload.kind != "requests":
         return "an allocation alone is a plan only for `workload.kind: requests`"
     if plan.routers != network.names or plan.memories.shape != network.minimum.shape:
         return "the plan must list every router with its memories, in the order of the topology"
+
     allowed = plan.memories.clip(network.minimum, network.communication)
-    for node in np.flatnonzero(plan.memories != allowed):
+    outside_limits = np.flatnonzero(plan.memories != allowed)
+    if len(outside_limits):
+        node = outside_limits[0]
         limits = f"{network.minimum[node]} to {network.communication[node]}"
         return f"`{plan.routers[node]}` has {plan.memories[node]} memories, outside {limits}"
     return None
@@ -83,18 +98,23 @@ def memory_field(view: View) -> str:
 
 
 def _warnings(view: View, memories: IntArray, has_converged: bool) -> Iterator[PlanWarning]:
+    """Yield warnings on routes where no request ever fits, and on a prediction that is unsettled."""
+    # (routes, routers): the memories that the smallest request of each route needs.
     need = view.traffic.use * view.traffic.smallest
-    streams, nodes = np.nonzero(need > memories)
-    if len(streams):
-        route, node = view.traffic.routes[streams[0]], nodes[0]
-        least = np.maximum(need.max(axis=0), view.network.minimum).sum()
+    blocked_routes, short_nodes = np.nonzero(need > memories)
+    if len(blocked_routes):
+        # The message gives the first case as an example.
+        index, node = blocked_routes[0], short_nodes[0]
+        route = view.traffic.routes[index]
+        total_needed = np.maximum(need.max(axis=0), view.network.minimum).sum()
         message = (
-            f"No request fits on {len(set(streams)):,} of {len(need):,} routes, and retries there "
-            f"never end: `{route[0]}` to `{route[-1]}` needs {need[streams[0], node]} "
+            f"No request fits on {len(set(blocked_routes)):,} of {len(need):,} routes, and retries "
+            f"there never end: `{route[0]}` to `{route[-1]}` needs {need[index, node]} "
             f"memories at `{view.network.names[node]}`, which has {memories[node]}. "
-            f"Serving every route takes {least:,} in all."
+            f"Serving every route takes {total_needed:,} in all."
         )
         yield PlanWarning(code="requests-never-fit", field=memory_field(view), message=message)
+
     if not has_converged:
         message = "The prediction did not converge; check the allocation in a simulator."
         yield PlanWarning(code="grants-unsettled", field="workload.callers", message=message)

@@ -1,4 +1,12 @@
-"""The evaluator of standing reservations."""
+"""The evaluator of standing reservations.
+
+A reservation permanently holds memories (communication qubits) along one route of a demand, so the
+plan has no timetable. A demand is admitted if it has a reservation, and the rates of its
+reservations add up.
+
+Metrics report the rates and fidelities that `costs.reservation_physics` predicts. Constraints apply
+to the promised values, which are the predictions less a safety margin.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -6,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.entanglement_scheduling.costs.reservation_physics import Delivery
@@ -40,15 +49,18 @@ VIOLATIONS = {
 
 
 def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPlan) -> Evaluation:
-    """Return predicted rates and fidelities; constraints apply to these less their margins."""
+    """Return the objective, metrics and violations; a malformed plan gets only violations."""
     view = instance.view
     if not instance._allows_reservations:
         return in_other_mode(view)
-    unknown = objective_of(view, None)
+
+    objective = objective_of(view, None)  # It has no value yet.
     if malformed := tuple(route_violations(view, plan)):
-        return Evaluation(objectives=(unknown,), metrics={}, violations=malformed)
-    served, held = by_demand(plan), memories_held(view, plan.reservations)
-    deliveries = [delivered(view, own) for own in served.values()]
+        return Evaluation(objectives=(objective,), metrics={}, violations=malformed)
+
+    served = by_demand(plan)
+    held = memories_held(view, plan.reservations)
+    deliveries = [delivered(view, reservations) for reservations in served.values()]
     requested = math.fsum(view.rate[plan.demand])
     metrics: dict[str, Any] = {
         "admitted": len(served),
@@ -56,31 +68,50 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
         "throughput": requested,
         "offered_throughput": math.fsum(view.rate),
         "requested_throughput": requested,
-        "goodput": math.fsum(each.rate for each in deliveries),
+        "goodput": math.fsum(delivery.rate for delivery in deliveries),
         "demands": [view.demands[demand].name for demand in served],
-        "delivered_rate": [each.rate for each in deliveries],
-        "fidelity_decohered": [each.fidelity for each in deliveries],
+        "delivered_rate": [delivery.rate for delivery in deliveries],
+        "fidelity_decohered": [delivery.fidelity for delivery in deliveries],
         "memories": held.tolist(),
         "memories_held": int(held.sum()),
         **allocation_metrics(view, held),
     }
-    # A bound also covers reservations that hold at least the memories of some candidate.
+
     is_in_scope = all(
-        any((each.held <= memories_held(view, own)).all() for each in candidates_of(view, demand))
-        for demand, own in served.items()
+        _covers_a_candidate(view, demand, reservations) for demand, reservations in served.items()
+    )
+    violations = (
+        *mandatory_violations(view, plan.demand),
+        *_service_violations(view, served),
+        *_memory_violations(view, held),
     )
     return Evaluation(
-        objectives=(unknown.model_copy(update={"value": value_of(view, plan)}),),
+        objectives=(objective.model_copy(update={"value": value_of(view, plan)}),),
         metrics=metrics,
-        violations=(*mandatory_violations(view, plan.demand), *_limit_violations(view, plan)),
+        violations=violations,
         scope=SCOPE if is_in_scope else "other reservations",
     )
 
 
+def _covers_a_candidate(view: View, demand: int, reservations: list[Reservation]) -> bool:
+    """Return whether a demand holds, at every node, at least the memories of one of its candidates.
+
+    Solvers prove their bounds over the enumerated candidates. Such a bound is also valid for plans
+    that only hold more memories.
+    """
+    held = memories_held(view, reservations)
+    return any((candidate.held <= held).all() for candidate in candidates_of(view, demand))
+
+
 def in_other_mode(view: View) -> Evaluation:
     """Return the evaluation of a kind of plan that the instance does not allow."""
-    wanted = "reservations" if view.instance.mode == "reservations" else "a timetable"
-    wanted = "an allocation" if view.instance.workload.kind == "requests" else wanted
+    if view.instance.workload.kind == "requests":
+        wanted = "an allocation"
+    elif view.instance.mode == "reservations":
+        wanted = "reservations"
+    else:
+        wanted = "a timetable"
+
     wrong = Violation(code="mode-mismatch", constraint="mode", where=f"it asks for {wanted}")
     return Evaluation(objectives=(objective_of(view, None),), metrics={}, violations=(wrong,))
 
@@ -93,52 +124,86 @@ def value_of(view: View, plan: ReservationPlan) -> float:
 def by_demand(plan: ReservationPlan) -> dict[int, list[Reservation]]:
     """Return the reservations of each admitted demand, in the order of the workload."""
     served: dict[int, list[Reservation]] = {demand: [] for demand in plan.demand.tolist()}
-    for each in plan.reservations:
-        served[each.demand].append(each)
+    for reservation in plan.reservations:
+        served[reservation.demand].append(reservation)
     return served
 
 
 def delivered(view: View, reservations: Sequence[Reservation]) -> Delivery:
     """Return the predicted total rate of some reservations, and the mean fidelity of all pairs."""
-    rates, fidelities = zip(*(predicted(view, each) for each in reservations), strict=True)
+    predictions = [predicted(view, reservation) for reservation in reservations]
+    rates, fidelities = zip(*predictions, strict=True)
     return Delivery(math.fsum(rates), float(np.average(fidelities, weights=rates)))
 
 
 def route_violations(view: View, plan: ReservationPlan) -> Iterator[Violation]:
     """Yield the reservations that cannot be evaluated."""
-    offered = view.network.settings
-    for index, each in enumerate(plan.reservations):
-        hops = zip(each.links, each.settings, strict=True)
-        if each.demand >= len(view.demands) or max(each.links) >= len(offered):
-            why = "names a demand or link that does not exist"
-        elif len(each.settings) != len(each.links) or any(s >= len(offered[k]) for k, s in hops):
-            why = "does not name one existing setting of each link"
-        elif not nodes_of(view, each):
-            why = "is no loopless route between the demand's nodes"
-        else:
-            continue
-        where = f"reservations[{index}] {why}"
-        yield Violation(code="reservation-route", constraint="plan", where=where)
+    for index, reservation in enumerate(plan.reservations):
+        defect = _route_defect(view, reservation)
+        if defect is not None:
+            where = f"reservations[{index}] {defect}"
+            yield Violation(code="reservation-route", constraint="plan", where=where)
 
 
-def _limit_violations(view: View, plan: ReservationPlan) -> Iterator[Violation]:
-    for demand, own in by_demand(plan).items():
-        spec, where = view.demands[demand], view.described(demand)
-        rate = delivered(view, own).promised().rate
-        fidelity = min(predicted(view, each).promised().fidelity for each in own)
-        if (lack := spec.rate - rate) > COMBINATORIAL * spec.rate:
-            field = f"{spec.field}.rate"
+def _route_defect(view: View, reservation: Reservation) -> str | None:
+    """Return what is wrong with a reservation's demand, links or settings; `None` if nothing."""
+    offered = view.network.settings  # By link.
+    links, settings = reservation.links, reservation.settings
+    if reservation.demand >= len(view.demands) or max(links) >= len(offered):
+        return "names a demand or link that does not exist"
+
+    has_valid_settings = len(settings) == len(links) and all(
+        setting < len(offered[link]) for link, setting in zip(links, settings, strict=True)
+    )
+    if not has_valid_settings:
+        return "does not name one existing setting of each link"
+    if not nodes_of(view, reservation):
+        return "is no loopless route between the demand's nodes"
+    return None
+
+
+def _service_violations(view: View, served: dict[int, list[Reservation]]) -> Iterator[Violation]:
+    """Yield the admitted demands whose promised rate or fidelity is below their request."""
+    for demand, reservations in served.items():
+        spec = view.demands[demand]
+        where = view.described(demand)
+
+        # `COMBINATORIAL` is the relative tolerance for rounding errors.
+        rate_shortfall = spec.rate - delivered(view, reservations).promised().rate
+        if rate_shortfall > COMBINATORIAL * spec.rate:
             yield Violation(
-                code="rate-missed", constraint=field, where=where, amount=lack, unit="ebit/s"
+                code="rate-missed",
+                constraint=f"{spec.field}.rate",
+                where=where,
+                amount=rate_shortfall,
+                unit="ebit/s",
             )
-        if (lack := spec.ends_and_fidelity[2] - fidelity) > 0:
-            field = f"{spec.field}.min_fidelity"
-            yield Violation(code="fidelity-too-low", constraint=field, where=where, amount=lack)
-    network, held = view.network, memories_held(view, plan.reservations)
+
+        # Every reservation must reach the fidelity; their mean is not enough.
+        _, _, min_fidelity = spec.ends_and_fidelity
+        promises = [predicted(view, reservation).promised() for reservation in reservations]
+        fidelity_shortfall = min_fidelity - min(promise.fidelity for promise in promises)
+        if fidelity_shortfall > 0:
+            yield Violation(
+                code="fidelity-too-low",
+                constraint=f"{spec.field}.min_fidelity",
+                where=where,
+                amount=fidelity_shortfall,
+            )
+
+
+def _memory_violations(view: View, held: IntArray) -> Iterator[Violation]:
+    """Yield violations if the memories `held` at the nodes exceed the budget or a node's qubits."""
+    network = view.network
     yield from budget_violations(view.with_qubits(np.maximum(held, network.minimum)))
+
     for node, excess in enumerate((held - network.communication).tolist()):
         if excess > 0:
-            field, where = pool_field(view, 2 * node), network.names[node]
+            communication_pool = 2 * node
             yield Violation(
-                code="pool-exceeded", constraint=field, where=where, amount=excess, unit="qubits"
+                code="pool-exceeded",
+                constraint=pool_field(view, communication_pool),
+                where=network.names[node],
+                amount=excess,
+                unit="qubits",
             )

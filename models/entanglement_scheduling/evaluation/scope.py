@@ -1,4 +1,8 @@
-"""Scopes: the classes of plans, and the class to which one plan belongs."""
+"""Scopes: the classes of plans for which a bound can be valid.
+
+Solvers search only the candidate protocols that were computed for each demand, so their bounds say
+nothing about other plans. Each evaluation therefore names the class of its plan.
+"""
 
 from planner.models.entanglement_scheduling.evaluation.read_plan import ParsedPlan
 from planner.models.entanglement_scheduling.view import View
@@ -10,7 +14,9 @@ SHORTENED = "offered protocols and shortened periods"
 UNINTERRUPTED = "uninterrupted tasks"
 """Rigid tasks without preemption."""
 OTHER = "other protocols"
+"""Some admitted demand runs a protocol that is not among its candidates."""
 PAUSED = "protocols with pauses"
+"""The plan is preemptive."""
 
 
 def search_scope(view: View) -> str:
@@ -26,6 +32,7 @@ def scope_of(view: View, parsed: ParsedPlan, *, paused: bool) -> str:
         return PAUSED
     if view.is_rigid or parsed.rows is None:
         return search_scope(view)
+
     candidates: dict[int, set[object]] = {}
     for demand, protocol in zip(parsed.rows.demand.tolist(), parsed.protocols, strict=True):
         if demand not in candidates:

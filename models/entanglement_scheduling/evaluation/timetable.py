@@ -1,4 +1,11 @@
-"""The timetable: a plan expanded into repetitions and qubit reservations, and the pools' usage."""
+"""The timetable: a plan expanded into repetitions and qubit reservations, and the pools' usage.
+
+A schedule repeats after the hyperperiod of H slots, in which a demand with period p runs its
+protocol H/p times. The protocol's shape is a list of segments, each of which holds one qubit of a
+pool (a set of interchangeable qubits) for an interval of slots. `build_timetable` shifts these
+segments to the start of every repetition, and `occupation` counts the qubits in use in each of the
+P pools and each slot.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -45,6 +52,7 @@ class Timetable:
     end: IntArray
     """(m,): slot after the last of each repetition."""
     held: Reservations
+    """The qubit reservations of all repetitions."""
 
     @property
     def row(self) -> IntArray:
@@ -90,14 +98,33 @@ def build_timetable(
     demand, start = np.asarray(demand, np.int64), np.asarray(start, np.int64)
     period = view.period[demand]
     count = view.hyperperiod // period
-    row, repetition = np.repeat(np.arange(len(demand)), count), ragged_arange(count)
     length = np.array([shape.length for shape in shapes], dtype=np.int64)
-    pool, begin, end, first, segments = _concatenated_segments(shapes)
-    # One entry for every segment of every repetition.
-    segment_count = segments[row]
-    owner, segment = np.repeat(np.arange(len(row)), segment_count), ragged_arange(segment_count)
-    index = first[row[owner]] + segment
-    held = Reservations(
+
+    end = start + np.repeat(length, count)
+    held = _reservations(shapes, count, start)
+    return Timetable(demand, tuple(shapes), period, count, start, end, held)
+
+
+def _reservations(shapes: Sequence[Shape], count: IntArray, start: IntArray) -> Reservations:
+    """Return one reservation for every segment of every repetition; rows repeat `count` times."""
+    # The segments of all shapes in one list. The empty array allows for a plan without rows.
+    empty = np.zeros(0, np.int64)
+    pool = np.concatenate([empty, *(shape.pool for shape in shapes)])
+    begin = np.concatenate([empty, *(shape.begin for shape in shapes)])
+    end = np.concatenate([empty, *(shape.end for shape in shapes)])
+    segment_count = np.array([len(shape.pool) for shape in shapes], dtype=np.int64)
+    first_segment = np.cumsum(segment_count) - segment_count
+
+    # For each repetition: its row, and its number within the row.
+    row = np.repeat(np.arange(len(count)), count)
+    repetition = ragged_arange(count)
+
+    # For each reservation: the repetition that owns it, and its segment in the shape and the list.
+    owner = np.repeat(np.arange(len(row)), segment_count[row])
+    segment = ragged_arange(segment_count[row])
+    index = first_segment[row[owner]] + segment
+
+    return Reservations(
         pool=pool[index],
         begin=start[owner] + begin[index],
         end=start[owner] + end[index],
@@ -105,26 +132,11 @@ def build_timetable(
         repetition=repetition[owner],
         segment=segment,
     )
-    ends = start + (length[row] if len(row) else 0)
-    return Timetable(demand, tuple(shapes), period, count, start, ends, held)
 
 
-def _concatenated_segments(
-    shapes: Sequence[Shape],
-) -> tuple[IntArray, IntArray, IntArray, IntArray, IntArray]:
-    """Return pool, begin and end of all segments, and each shape's first segment and count."""
-    empty = np.zeros(0, np.int64)
-    segments = np.array([len(shape.pool) for shape in shapes], dtype=np.int64)
-    pool, begin, end = (
-        np.concatenate([empty, *(getattr(shape, name) for shape in shapes)])
-        for name in ("pool", "begin", "end")
-    )
-    return pool, begin, end, np.cumsum(segments) - segments, segments
-
-
-def occupation(view: View, rows: Timetable) -> IntArray:
+def occupation(view: View, timetable: Timetable) -> IntArray:
     """Return how many qubits of each pool are held in each slot of the hyperperiod, (P, H)."""
-    return occupied(rows.held, len(view.capacity), view.hyperperiod)
+    return occupied(timetable.held, len(view.capacity), view.hyperperiod)
 
 
 def occupied(held: Reservations, pools: int, hyperperiod: int) -> IntArray:
@@ -137,15 +149,23 @@ def occupied(held: Reservations, pools: int, hyperperiod: int) -> IntArray:
     hyperperiod
         Slots; intervals may lie anywhere and be of any length.
     """
-    full_cycles, rest = np.divmod(held.end - held.begin, hyperperiod)
+    # Split each interval into whole hyperperiods and a remainder [begin, end).
+    full_cycles, remainder = np.divmod(held.end - held.begin, hyperperiod)
     begin = held.begin % hyperperiod
-    end = begin + rest
+    end = begin + remainder
+
+    # A difference array: +1 where a qubit is taken, and -1 where it is released.
     change = np.zeros((pools, hyperperiod + 1), dtype=np.int64)
     np.add.at(change, (held.pool, begin), 1)
     np.add.at(change, (held.pool, np.minimum(end, hyperperiod)), -1)
+
+    # A remainder that passes the end of the hyperperiod continues from slot 0.
     wraps = end > hyperperiod
     change[:, 0] += np.bincount(held.pool[wraps], minlength=pools)
     np.add.at(change, (held.pool[wraps], end[wraps] - hyperperiod), -1)
+
+    # Each whole hyperperiod holds a qubit in every slot.
     change[:, 0] += np.bincount(held.pool, full_cycles, minlength=pools).astype(np.int64)
+
     usage: IntArray = np.cumsum(change, axis=1)[:, :-1]
     return usage

@@ -1,4 +1,9 @@
-"""Warnings about what a valid schedule will not deliver on real hardware."""
+"""Warnings that a valid schedule will deliver less on real hardware than its objective says.
+
+An instance may ignore decoherence, failed attempts, fibre loss or signal delays. This module checks
+the admitted demands for each of these four effects, and names the worst case with a suggested fix.
+A generation is a protocol's `Link` operation, which tries to entangle two neighbouring nodes.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -43,11 +48,11 @@ WARNINGS = {
 LOW_SHARE = 0.9
 """Share of the requested rate below which the expected rate of a demand is a warning."""
 NOTED_SHARE = 0.99
-"""The share below which it is a note."""
+"""Share of the requested rate below which the expected rate gets a note. Both are tuning values."""
 SEPARABLE = 0.5
 """Fidelity up to which a Werner state is not entangled."""
 LOSSLESS_REACH = 30_000.0
-"""Metres of a link beyond which such fibre loses half of the photons on the way to its midpoint."""
+"""Metres of a link beyond which telecom fibre loses half of the photons sent to its midpoint."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,13 +79,14 @@ class ServedDemand:
 
 
 def served_demands(
-    view: View, rows: Timetable, protocols: Sequence[Protocol], qualities: Sequence[Quality]
+    view: View, timetable: Timetable, protocols: Sequence[Protocol], qualities: Sequence[Quality]
 ) -> list[ServedDemand]:
-    """Return one record per row of a schedule; none for rigid tasks, whose physics is unknown."""
+    """Return one record per admitted demand; none for rigid tasks, whose physics is unknown."""
     if view.is_rigid:
         return []
-    rates = scheduled_rates(view, rows).tolist()
-    columns = zip(rows.demand.tolist(), protocols, qualities, rates, strict=True)
+
+    rates = scheduled_rates(view, timetable).tolist()
+    columns = zip(timetable.demand.tolist(), protocols, qualities, rates, strict=True)
     return [
         ServedDemand(view.demands[demand], protocol, quality, rate * quality.success)
         for demand, protocol, quality, rate in columns
@@ -118,12 +124,14 @@ def _expectation(served: ServedDemand) -> str:
 
 
 def _missed_fidelity(view: View, served: Sequence[ServedDemand]) -> Iterator[PlanWarning]:
+    """Warn if decoherence, which admission ignored, takes demands below their fidelity."""
     missed = [
         demand for demand in served if not reaches(demand.quality.decohered, demand.min_fidelity)
     ]
     # Under `decohered` a missed fidelity is a violation.
     if not missed or view.instance.protocols.fidelity == "decohered":
         return
+
     worst = max(missed, key=lambda demand: demand.min_fidelity - demand.quality.decohered)
     remark = ", which is not entangled" if worst.quality.decohered <= SEPARABLE else ""
     yield PlanWarning(
@@ -136,9 +144,11 @@ def _missed_fidelity(view: View, served: Sequence[ServedDemand]) -> Iterator[Pla
 
 
 def _low_success(view: View, served: Sequence[ServedDemand]) -> Iterator[PlanWarning]:
+    """Warn if failed attempts leave demands with less than `LOW_SHARE` of their rate."""
     low = [demand for demand in served if demand.share < LOW_SHARE]
     if not low:
         return
+
     worst = min(low, key=lambda demand: demand.share)
     field, fix = _main_loss(view, worst)
     yield PlanWarning(
@@ -151,27 +161,34 @@ def _low_success(view: View, served: Sequence[ServedDemand]) -> Iterator[PlanWar
 
 def _main_loss(view: View, served: ServedDemand) -> tuple[str, str]:
     """Return the field and the fix for the kind of operation that loses most attempts."""
-    generating = math.prod(link_success(view.network, op) for op in _generations(served.protocol))
+    # The protocol's success probability is the product of three factors, of which two are known.
+    generations = _generations(served.protocol)
+    generation_success = math.prod(link_success(view.network, link) for link in generations)
     swaps = sum(isinstance(operation, Swap) for operation in served.protocol.operations)
-    swapping = view.network.physics.swap_success**swaps
-    both = generating * swapping
-    distilling = served.quality.success / both if both else 1.0
-    if generating <= min(swapping, distilling):
+    swap_success = view.network.physics.swap_success**swaps
+    known_factors = generation_success * swap_success
+    distillation_success = served.quality.success / known_factors if known_factors else 1.0
+
+    if generation_success <= min(swap_success, distillation_success):
         field = "hardware.link_success"
         return field, f"Set `{field}` closer to 1, so that links keep trying for longer."
-    if swapping <= distilling:
+    if swap_success <= distillation_success:
         field = "hardware.swap_success"
         return field, f"Most fail at swaps (`{field}`); `limits.rates: delivered` adds attempts."
+
     owner = "workload" if isinstance(view.instance.workload, Random) else served.spec.field
     field = f"{owner}.min_fidelity"
     return field, f"Most fail in distillation; lower `{field}`."
 
 
 def _ignored_loss(view: View, generations: Sequence[Link]) -> Iterator[PlanWarning]:
+    """Warn if a long link in use gets its rate from a model without fibre loss."""
     hardware = view.instance.hardware
     has_loss = hardware.links == "single_click" and hardware.single_click.loss_db_per_km > 0
     if has_loss or hardware.capabilities is not None:
         return
+
+    # Links with `capabilities` have rates from the user, not from the model.
     links = view.instance.topology.graph().links
     modelled = [
         generation.link for generation in generations if links[generation.link].capabilities is None
@@ -179,8 +196,12 @@ def _ignored_loss(view: View, generations: Sequence[Link]) -> Iterator[PlanWarni
     longest = max(modelled, key=lambda link: view.network.length[link], default=None)
     if longest is None or view.network.length[longest] <= LOSSLESS_REACH:
         return
+
+    # A photon travels half of the link, to the midpoint.
     kilometres = view.network.length[longest] / 1e3
-    transmission = 10 ** (-TELECOM_LOSS * kilometres / 2 / 10)
+    loss_db = TELECOM_LOSS * kilometres / 2
+    transmission = 10 ** (-loss_db / 10)
+
     loss_field = "hardware.single_click.loss_db_per_km"
     is_nv = hardware.links == "nv"
     switch = "`hardware.links: single_click` and " if is_nv else ""
@@ -194,6 +215,7 @@ def _ignored_loss(view: View, generations: Sequence[Link]) -> Iterator[PlanWarni
 
 
 def _slow_heralding(view: View, generations: Sequence[Link]) -> Iterator[PlanWarning]:
+    """Warn if a generation ends before the signal that reports its success can arrive."""
     # A photon travels to the midpoint and the herald returns: one link length in all.
     delay = view.network.length / FIBRE_SPEED
     worst = max(
@@ -203,6 +225,7 @@ def _slow_heralding(view: View, generations: Sequence[Link]) -> Iterator[PlanWar
     )
     if worst is None or delay[worst.link] <= worst.duration * view.slot:
         return
+
     yield PlanWarning(
         code="heralding-too-slow",
         field="hardware.slot",
