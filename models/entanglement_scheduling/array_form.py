@@ -1,7 +1,14 @@
 """Vectorised evaluation of many plans, with one array form for each kind of plan.
 
-`StartSlots` scores timetables with a fixed protocol for each demand, `RouteMemories` standing
-reservations with fixed link settings, and `Memories` allocations for random requests.
+Users who write their own search call these through `planner.evaluator`. A form encodes a plan as an
+integer vector, and `score` returns the objective and feasibility of a stack of such vectors.
+Choices that the vector leaves out are taken from a given plan, `around`.
+
+- `StartSlots` is for timetables. A demand repeats its protocol once per period, and the vector has
+  the start slot of each repetition. The protocols are fixed.
+- `RouteMemories` is for standing reservations: the memories (communication qubits) on each route.
+  The link settings are fixed.
+- `Memories` is for random requests: the memories of each router.
 """
 
 from dataclasses import replace
@@ -22,7 +29,10 @@ from planner.models.entanglement_scheduling.costs.reservations import (
 )
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluate import evaluate
-from planner.models.entanglement_scheduling.evaluation.allocation import peak_occupation
+from planner.models.entanglement_scheduling.evaluation.allocation import (
+    COMMUNICATION_POOLS,
+    peak_occupation,
+)
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
@@ -43,7 +53,9 @@ from planner.models.entanglement_scheduling.plan import (
 class StartSlots(ArrayForm):
     """The start of each repetition, for all demands that have a protocol.
 
-    Demands that the given plan rejects get the candidate with the least load on its busiest pool.
+    Demands that the given plan rejects get the candidate protocol with the least load on its
+    busiest pool of qubits. Each demand with a protocol is one row of a template timetable, in which
+    all repetitions start in slot 0. Scoring shifts the template by the starts of each plan.
     """
 
     quantity = "first slot of each repetition; -1 leaves it out, and so rejects its demand"
@@ -62,55 +74,90 @@ class StartSlots(ArrayForm):
 
     def __init__(self, instance: EntanglementScheduling, around: EntanglementPlan) -> None:
         self._view = view = instance.view
+
+        # Fix the protocols. Rigid tasks need none, since the input gives their qubit usage.
         _, self._protocols = self._parse(around)
-        for j in () if view.is_rigid else range(len(view.demands)):
-            if j not in self._protocols and (candidates := view.candidates_of(j)):
-                lightest = min(candidates, key=lambda each: each.shape.load(view.capacity))
-                self._protocols[j] = lightest.protocol
-        demand = np.flatnonzero(
-            [view.is_rigid or j in self._protocols for j in range(len(view.demands))]
+        if view.is_rigid:
+            demands = np.arange(len(view.demands))
+        else:
+            self._add_lightest_protocols()
+            demands = np.array(sorted(self._protocols), dtype=np.int64)
+        specs = [view.demands[demand] for demand in demands]
+
+        repetitions = (view.hyperperiod // view.period[demands]).sum()
+        template, _ = self._parse(self._schedule(demands, np.zeros(repetitions, dtype=np.int64)))
+        self._template = template
+        # Each row's first entry in the vector; `reduceat` with these indices reduces by row.
+        self._first = np.cumsum(template.count) - template.count
+        self._max_jitter = np.array(
+            [np.inf if spec.jitter is None else spec.jitter for spec in specs]
         )
-        zeros = np.zeros((view.hyperperiod // view.period[demand]).sum(), dtype=np.int64)
-        rows, _ = self._parse(self._schedule(demand, zeros))
-        self._rows, self._first = rows, np.cumsum(rows.count) - rows.count
-        specs = [view.demands[j] for j in demand]
-        self._jitter = np.array([np.inf if spec.jitter is None else spec.jitter for spec in specs])
         self._mandatory = np.array([spec.mandatory for spec in view.demands])
-        # Objectives are sums over demands, and no start changes the validity of a protocol.
-        self._value, self._is_valid = np.zeros(len(demand)), np.zeros(len(demand), dtype=bool)
+
+        # Objectives are sums over demands, and no start changes the validity of a protocol. Each
+        # row is therefore evaluated once, alone and strictly periodic.
+        self._value = np.zeros(len(demands))
+        self._is_valid = np.zeros(len(demands), dtype=bool)
         for row, spec in enumerate(specs):
             periodic = np.arange(0, view.hyperperiod, spec.period)
-            alone = evaluate(instance, self._schedule(demand[[row]], periodic))
+            alone = evaluate(instance, self._schedule(demands[[row]], periodic))
             self._value[row] = alone.objectives[0].value
-            self._is_valid[row] = all(each.code == "mandatory-missing" for each in alone.violations)
-        labels = zip(rows.row.tolist(), rows.repetition.tolist(), strict=True)
-        self.axes = {"repetition": [(specs[row].name, k) for row, k in labels]}
+            self._is_valid[row] = all(
+                violation.code == "mandatory-missing" for violation in alone.violations
+            )
+
+        labels = zip(template.row.tolist(), template.repetition.tolist(), strict=True)
+        self.axes = {"repetition": [(specs[row].name, number) for row, number in labels]}
         self.limits = (-1, 2 * view.hyperperiod - 1)
-        self.work_size = max(len(view.pools) * view.hyperperiod, len(rows.held.pool))
+        self.work_size = max(len(view.pools) * view.hyperperiod, len(template.held.pool))
+
+    def _add_lightest_protocols(self) -> None:
+        """Give each demand without a protocol its candidate of least load, if it has candidates."""
+        view = self._view
+        for demand in range(len(view.demands)):
+            if demand in self._protocols:
+                continue
+            candidates = view.candidates_of(demand)
+            if candidates:
+                lightest = min(candidates, key=lambda option: option.shape.load(view.capacity))
+                self._protocols[demand] = lightest.protocol
 
     def score(self, plans: IntArray) -> Scores:
-        """Check windows, jitter and qubits of `plans[plan, repetition]`."""
-        view, rows, admitted = self._view, self._rows, self._admitted(plans)
-        timing = regularity(view, replace(rows, start=plans, end=plans + rows.end))
-        in_windows = np.maximum.reduceat(timing.excess, self._first, axis=1) <= 0
-        is_served = self._is_valid & in_windows & (timing.start_jitter <= self._jitter)
-        feasible = (admitted & self._mandatory[rows.demand]).sum(axis=1) == self._mandatory.sum()
+        """Check the periods, jitter and qubits of `plans[plan, repetition]`."""
+        view = self._view
+        template = self._template
+        admitted = self._admitted(plans)  # (plans, rows)
+        ends = plans + template.end
+
+        # Every mandatory demand must be admitted.
+        admitted_mandatory = (admitted & self._mandatory[template.demand]).sum(axis=1)
+        feasible = admitted_mandatory == self._mandatory.sum()
+
+        # Every admitted demand must run within its periods, and within its jitter limit.
+        timing = regularity(view, replace(template, start=plans, end=ends))
+        in_periods = np.maximum.reduceat(timing.excess, self._first, axis=1) <= 0
+        is_served = self._is_valid & in_periods & (timing.start_jitter <= self._max_jitter)
         feasible &= (is_served | ~admitted).all(axis=1)
+
+        # The peak use of qubits must fit each pool, and the qubit budget if there is one.
         peak = self._peaks(plans, admitted & feasible[:, None])
         feasible &= (peak <= view.capacity).all(axis=1)
         if view.network.spare:
-            feasible &= view.network.affords(peak[:, ::2])
-        # Repetitions that wrap around need a circular-arc colouring, which is a search per plan.
-        wraps = (admitted[:, rows.row] & (plans + rows.end > view.hyperperiod)).any(axis=1)
+            feasible &= view.network.affords(peak[:, COMMUNICATION_POOLS])
+
+        # If a repetition wraps around the hyperperiod, a peak that fits does not ensure that
+        # physical qubits can be assigned. That takes a circular-arc colouring of each such plan.
+        wraps = (admitted[:, template.row] & (ends > view.hyperperiod)).any(axis=1)
         for index in np.flatnonzero(feasible & wraps & (peak.max(axis=1) > 1)):
             timetable, _ = self._parse(self.plan(plans[index]))
             feasible[index] = not any(pool_violations(view, timetable))
+
         return Scores(admitted @ self._value, feasible)
 
     def plan(self, array: IntArray) -> SchedulePlan:
         """Return the schedule of the demands that have all their repetitions."""
         admitted = self._admitted(array)
-        return self._schedule(self._rows.demand[admitted], array[admitted[self._rows.row]])
+        return self._schedule(self._template.demand[admitted], array[admitted[self._template.row]])
 
     def array(self, plan: EntanglementPlan) -> IntArray:
         """Return the starts of a plan that runs the same protocols."""
@@ -119,50 +166,70 @@ class StartSlots(ArrayForm):
             raise CapabilityError(
                 "the plan runs other protocols; give it to `evaluator` as `around`"
             )
-        starts = np.full_like(self._rows.start, -1)
-        starts[np.isin(self._rows.demand, given.demand)[self._rows.row]] = given.start
+
+        admitted = np.isin(self._template.demand, given.demand)
+        starts = np.full_like(self._template.start, -1)
+        starts[admitted[self._template.row]] = given.start
         return starts
 
     def from_native(self, given: Any) -> Any:
         """Read the starts in a table of `Result.to_frame`; a demand without rows is rejected."""
         if "start [slots]" not in list(getattr(given, "columns", ())):
             return given
-        names = np.array([self._view.demands[j].name for j in self._rows.demand[self._rows.row]])
+
+        demand_of_entry = self._template.demand[self._template.row]
+        names = np.array([self._view.demands[demand].name for demand in demand_of_entry])
         starts = np.full(len(names), -1, dtype=object)
-        for name, own in given.groupby("demand", dropna=False)["start [slots]"]:
-            if (count := np.count_nonzero(names == str(name))) != len(own):
-                message = f"`{name}` has {len(own)} rows, but {count} repetitions with a protocol"
+        for name, slots in given.groupby("demand", dropna=False)["start [slots]"]:
+            is_of_demand = names == str(name)
+            count = np.count_nonzero(is_of_demand)
+            if count != len(slots):
+                message = f"`{name}` has {len(slots)} rows, but {count} repetitions with a protocol"
                 raise refuse("plan-table", message, "Give all repetitions of a demand, or none.")
-            starts[names == str(name)] = own.sort_values()
+            starts[is_of_demand] = slots.sort_values()
         return starts
 
     def _admitted(self, starts: IntArray) -> BoolArray:
+        """Return for each row whether none of its starts is -1."""
         return np.asarray(np.minimum.reduceat(starts, self._first, axis=-1) >= 0)
 
     def _peaks(self, plans: IntArray, admitted: BoolArray) -> IntArray:
-        """Return the peak use [plan, pool], from a timetable with separate pools for each plan."""
-        held, pools = self._rows.held, len(self._view.pools)
-        plan, at = np.nonzero(admitted[:, held.row])
-        row, repetition = held.row[at], held.repetition[at]
+        """Return the peak use of qubits [plan, pool] by the rows in `admitted[plan, row]`."""
+        held = self._template.held
+        pools = len(self._view.pools)
+
+        # List the template's qubit reservations once for each plan that admits their row.
+        plan, index = np.nonzero(admitted[:, held.row])
+        row = held.row[index]
+        repetition = held.repetition[index]
         start = plans[plan, self._first[row] + repetition]
-        pool, begin, end = (
-            plan * pools + held.pool[at],
-            start + held.begin[at],
-            start + held.end[at],
+
+        # Each plan gets its own copy of the pools, so that one timetable holds all plans.
+        stacked = Reservations(
+            pool=plan * pools + held.pool[index],
+            begin=start + held.begin[index],
+            end=start + held.end[index],
+            row=row,
+            repetition=repetition,
+            segment=held.segment[index],
         )
-        stacked = Reservations(pool, begin, end, row, repetition, held.segment[at])
-        peak = peak_occupation(self._view, replace(self._rows, held=stacked), len(plans) * pools)
-        return peak.reshape(-1, pools)
+        timetable = replace(self._template, held=stacked)
+        return peak_occupation(self._view, timetable, len(plans) * pools).reshape(-1, pools)
 
     def _schedule(self, demand: IntArray, start: IntArray) -> SchedulePlan:
+        """Return the plan that runs the fixed protocols of some demands at the given starts."""
         if self._view.is_rigid:
             return SchedulePlan(demand=demand, start=start)
-        protocols, index = tuple(self._protocols[j] for j in demand), np.arange(len(demand))
+
+        protocols = tuple(self._protocols[admitted] for admitted in demand)
+        index = np.arange(len(demand))
         return SchedulePlan(demand=demand, start=start, protocol=index, protocols=protocols)
 
     def _parse(self, plan: EntanglementPlan) -> tuple[Timetable, dict[int, Protocol]]:
+        """Return the timetable of a plan, and the protocol of each admitted demand."""
         if not isinstance(plan, SchedulePlan):
             raise CapabilityError(f"plans of the kind `{plan.kind}` need `evaluate` here")
+
         parsed = parse_plan(self._view, plan)
         if parsed.rows is None:
             raise CapabilityError(
@@ -179,24 +246,34 @@ class RouteMemories(ArrayForm):
     """The size of a reservation on each route of the given plan and of the candidates."""
 
     quantity = "memories at each end of a route; a demand without any is rejected"
-    is_integer, limits = True, (0, 1_000_000)
+    is_integer = True
+    limits = (0, 1_000_000)
 
     def __init__(self, instance: EntanglementScheduling, around: ReservationPlan) -> None:
         self._view = view = instance.view
-        if not (given := evaluate_reservations(instance, around)).metrics:
+        evaluation = evaluate_reservations(instance, around)
+        if not evaluation.metrics:
             raise CapabilityError(
-                f"the plan does not fit the instance: {given.violations[0].where}"
+                f"the plan does not fit the instance: {evaluation.violations[0].where}"
             )
-        candidates = (
-            each.reservations for j in range(len(view.demands)) for each in candidates_of(view, j)
-        )
-        routes = {
-            (view.demands[each.demand].name, route_name(view, each)): _resized(each, 1)
-            for group in (*candidates, around.reservations)
-            for each in group
-        }
-        self.axes, self._routes = {"reservation": list(routes)}, list(routes.values())
-        held = [memories_held(view, [each]) for each in self._routes]
+
+        # The given plan comes last, so that its link settings replace those of a candidate.
+        reservations: list[Reservation] = []
+        for demand in range(len(view.demands)):
+            for candidate in candidates_of(view, demand):
+                reservations += candidate.reservations
+        reservations += around.reservations
+
+        # Each route of a demand is represented by a reservation of size 1.
+        routes = {}
+        for reservation in reservations:
+            label = (view.demands[reservation.demand].name, route_name(view, reservation))
+            routes[label] = _resized(reservation, 1)
+        self._routes = list(routes.values())
+        self.axes = {"reservation": list(routes)}
+
+        # (routes, nodes): the memories that a route holds per unit of size.
+        held = [memories_held(view, [route]) for route in self._routes]
         self._held = np.reshape(held, (-1, len(view.network.names)))
         self.work_size = max(*self._held.shape, len(view.demands))
 
@@ -204,39 +281,49 @@ class RouteMemories(ArrayForm):
         """Check the rates, fidelities and qubits of `plans[plan, reservation]`."""
         view = self._view
         feasible = view.network.affords(plans @ self._held)
+
+        # Add up the promised rates [plan, demand], with one prediction per route and distinct size.
         rate = np.zeros((len(plans), len(view.demands)))
         for route, memories in zip(self._routes, plans.T, strict=True):
+            _, _, min_fidelity = view.demands[route.demand].ends_and_fidelity
             for size in set(memories.tolist()) - {0}:
-                promise, has_size = predicted(view, route, size).promised(), memories == size
+                promise = predicted(view, route, size).promised()
+                has_size = memories == size
                 rate[has_size, route.demand] += promise.rate
-                if promise.fidelity < view.demands[route.demand].ends_and_fidelity[2]:
+                if promise.fidelity < min_fidelity:
                     feasible[has_size] = False
-        is_owed = (rate > 0) | [spec.mandatory for spec in view.demands]
-        feasible &= (rate >= is_owed * view.rate * (1 - COMBINATORIAL)).all(axis=1)
-        return Scores((rate > 0) @ demand_values(view), feasible)
+
+        # Admitted and mandatory demands must get their rates, up to rounding errors.
+        admitted = rate > 0
+        must_be_served = admitted | [spec.mandatory for spec in view.demands]
+        required_rate = np.where(must_be_served, view.rate * (1 - COMBINATORIAL), 0)
+        feasible &= (rate >= required_rate).all(axis=1)
+        return Scores(admitted @ demand_values(view), feasible)
 
     def plan(self, array: IntArray) -> ReservationPlan:
         """Return the reservations that have memories."""
         sized = map(_resized, self._routes, array.tolist())
-        return ReservationPlan(reservations=tuple(each for each in sized if each.memories))
+        return ReservationPlan(reservations=tuple(route for route in sized if route.memories))
 
     def array(self, plan: object) -> IntArray:
         """Return the memories of a plan with the same routes and settings."""
         if isinstance(plan, ReservationPlan):
-            sizes = {_resized(each, 1): each.memories for each in plan.reservations}
-            if len(sizes.keys() & self._routes) == len(plan.reservations):
+            sizes = {_resized(route, 1): route.memories for route in plan.reservations}
+            known_routes = sizes.keys() & self._routes
+            if len(known_routes) == len(plan.reservations):
                 return np.array([sizes.get(route, 0) for route in self._routes], dtype=np.int64)
         raise CapabilityError("the plan has other routes; give it to `evaluator` as `around`")
 
 
 class Memories(ArrayForm):
-    """Allocations as arrays, for `planner.evaluator`."""
+    """The number of memories of each router, for a workload of random requests."""
 
     quantity = "memories of each router"
     is_integer = True
 
     def __init__(self, instance: EntanglementScheduling) -> None:
-        self._network, self._traffic = instance.view.network, instance.view.traffic
+        self._network = instance.view.network
+        self._traffic = instance.view.traffic
         self.axes = {"router": self._network.names}
         self.work_size = self._traffic.work_size
 
@@ -244,9 +331,11 @@ class Memories(ArrayForm):
         """Predict the grants per hour of `plans[plan, router]`."""
         network = self._network
         allowed = plans.clip(network.minimum, network.communication)
-        suits = (plans == allowed).all(axis=1)
         grants = per_hour(equilibrium(self._traffic, allowed).grants.sum(axis=1))
-        return Scores(np.where(suits, grants, np.nan), suits & network.affords(plans))
+
+        # A plan outside a router's limits has no value; one over the budget is only infeasible.
+        in_limits = (plans == allowed).all(axis=1)
+        return Scores(np.where(in_limits, grants, np.nan), in_limits & network.affords(plans))
 
     def plan(self, array: IntArray) -> AllocationPlan:
         """Return the allocation with the routers' names."""

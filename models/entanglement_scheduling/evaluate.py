@@ -1,4 +1,10 @@
-"""The evaluator: objective, metrics and constraint violations of one schedule."""
+"""The evaluator: objective, metrics and constraint violations of one plan.
+
+A schedule admits demands for entangled pairs, and gives each a protocol (its generations, swaps and
+distillations) and a start slot in each of its periods. `evaluate` expands the schedule into a
+timetable of qubit reservations, checks each constraint on it, and computes the metrics. The longer
+steps are in `evaluation/`, as are the evaluators of the two kinds of plan without a timetable.
+"""
 
 from collections.abc import Iterator
 
@@ -6,6 +12,7 @@ import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.entanglement_scheduling.evaluation.allocation import (
+    COMMUNICATION_POOLS,
     allocation_metrics,
     budget_violations,
     peak_occupation,
@@ -77,56 +84,66 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
     view = instance.view
     if instance.mode == "reservations" or instance.workload.kind == "requests":
         return in_other_mode(view)
+
     parsed = parse_plan(view, plan)
-    if parsed.rows is None:
+    timetable = parsed.rows
+    if timetable is None:
         objective = objective_of(view, None)
         return Evaluation(objectives=(objective,), metrics={}, violations=parsed.violations)
-    rows, qualities = parsed.rows, delivered_qualities(view, plan, parsed)
-    allocated = with_allocation(view, rows)
-    violations = (
-        *rate_violations(view, rows),
-        *(lane_violations(view, rows, qualities) if view.counts_pairs else ()),
-        *mandatory_violations(view, rows.demand),
-        *_length_violations(rows, view),
-        *_fidelity_violations(view, rows, qualities),
-        *_distillation_violations(view, plan),
-        *window_violations(view, rows),
-        *pool_violations(view, rows),
-        *budget_violations(allocated),
-    )
-    served = served_demands(view, rows, parsed.protocols, qualities)
-    metrics = measure(allocated, rows, qualities)
+
+    # The fidelity and success probability of each admitted demand.
+    qualities = delivered_qualities(view, plan, parsed)
+    # Under a qubit budget, each node gets as many communication qubits as the timetable needs.
+    allocated = with_allocation(view, timetable)
+
+    violations = list(rate_violations(view, timetable))
+    if view.counts_pairs:  # Rates count delivered pairs, rather than attempts.
+        violations += lane_violations(view, timetable, qualities)
+    violations += mandatory_violations(view, timetable.demand)
+    violations += _length_violations(view, timetable)
+    violations += _fidelity_violations(view, timetable, qualities)
+    violations += _distillation_violations(view, plan)
+    violations += window_violations(view, timetable)
+    violations += pool_violations(view, timetable)
+    violations += budget_violations(allocated)
+
+    served = served_demands(view, timetable, parsed.protocols, qualities)
+    metrics = measure(allocated, timetable, qualities)
     if instance.topology.qubit_budget:
-        metrics |= allocation_metrics(view, peak_occupation(view, rows, len(view.pools))[::2])
+        peak = peak_occupation(view, timetable, len(view.pools))
+        metrics |= allocation_metrics(view, peak[COMMUNICATION_POOLS])
+
     return Evaluation(
-        objectives=(objective_of(view, rows, qualities),),
+        objectives=(objective_of(view, timetable, qualities),),
         metrics=metrics,
-        violations=violations,
+        violations=tuple(violations),
         scope=scope_of(view, parsed, paused=isinstance(plan, PreemptedPlan)),
         notes=(*period_notes(view), *shortfall_notes(served)),
         warnings=shortfall_warnings(view, served),
     )
 
 
-def _length_violations(rows: Timetable, view: View) -> Iterator[Violation]:
-    for row in np.flatnonzero(rows.length > rows.period).tolist():
-        demand = view.demands[int(rows.demand[row])]
+def _length_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
+    """Yield the demands whose protocol is longer than their period."""
+    for row in np.flatnonzero(timetable.length > timetable.period).tolist():
+        demand = view.demands[int(timetable.demand[row])]
         yield Violation(
             code="protocol-too-long",
             constraint=demand.field,
             where=demand.name,
-            amount=float(rows.length[row] - rows.period[row]),
+            amount=float(timetable.length[row] - timetable.period[row]),
             unit="slots",
         )
 
 
 def _fidelity_violations(
-    view: View, rows: Timetable, qualities: tuple[Quality, ...]
+    view: View, timetable: Timetable, qualities: tuple[Quality, ...]
 ) -> Iterator[Violation]:
-    decohered = view.instance.protocols.fidelity == "decohered"
-    for demand, quality in zip(rows.demand.tolist(), qualities, strict=False):
+    """Yield the demands below their fidelity; tasks without protocols have no `qualities`."""
+    counts_decoherence = view.instance.protocols.fidelity == "decohered"
+    for demand, quality in zip(timetable.demand.tolist(), qualities, strict=False):
         spec = view.demands[demand]
-        fidelity = quality.decohered if decohered else quality.fidelity
+        fidelity = quality.decohered if counts_decoherence else quality.fidelity
         if spec.min_fidelity is not None and not reaches(fidelity, spec.min_fidelity):
             yield Violation(
                 code="fidelity-too-low",
@@ -138,9 +155,11 @@ def _fidelity_violations(
 
 def _distillation_violations(view: View, plan: EntanglementPlan) -> Iterator[Violation]:
     """Yield protocols that use an unlisted distillation scheme; BBPSSW is always allowed."""
+    if plan.protocol is None:
+        return
+
     allowed = {"bbpssw", *view.instance.protocols.distillation}
-    used = [] if plan.protocol is None else sorted(set(plan.protocol.tolist()))
-    for index in used:
+    for index in sorted(set(plan.protocol.tolist())):
         for number, operation in enumerate(plan.protocols[index].operations):
             if isinstance(operation, Distil) and operation.scheme not in allowed:
                 yield Violation(

@@ -1,4 +1,16 @@
-"""The instance class: input fields, defaults that depend on other fields, and the compiled view."""
+"""The instance class: input fields, defaults that depend on other fields, and the compiled view.
+
+`Fields` declares the input. This class adds the steps that complete it, most of which override
+hooks of `base.instance.Instance`:
+
+1. On loading, `corrected` fills in dependent defaults, and `cross_check` validates the input.
+2. Before solving, `_prepared` chooses each demand's period, and the timing if that is still open.
+   The timing is the length of a time slot and of each generation (an attempt to entangle a link).
+   Generations are either fitted to each demand's period, or uniform: all have the same success
+   probability. These choices take a search, and are stored with the result.
+3. To evaluate a given plan, `_prepared_as` restores the choices of its result, since a timetable
+   has a meaning only with its own slot and periods.
+"""
 
 import functools
 import math
@@ -43,11 +55,11 @@ class EntanglementScheduling(Fields):
     _has_partial_periods: bool = PrivateAttr(default=False)
     # The timetable for which the periods were chosen.
     _warm_start: WarmStart = PrivateAttr(default_factory=dict)
-    # The baseline in a common period, if their choice has computed it.
+    # The earliest-deadline-first baseline with one period for all demands, if already computed.
     _common_edf: Timetable | None = PrivateAttr(default=None)
-    # Whether Ctrl-C ended their choice.
+    # Whether Ctrl-C ended the choice of periods.
     _is_interrupted: bool = PrivateAttr(default=False)
-    # The search that the periods are for. It starts from that timetable, even after Ctrl-C.
+    # The search method that the periods are for. It starts from `_warm_start`, even after Ctrl-C.
     _search: str | None = PrivateAttr(default=None)
 
     @functools.cached_property
@@ -56,7 +68,9 @@ class EntanglementScheduling(Fields):
         return compile_view(self._prepared())
 
     def _named_figures(self) -> dict[str, Any]:
-        if (profile := self.hardware.profile) is None:
+        """Return the hardware with the values of its named profile, if it has one."""
+        profile = self.hardware.profile
+        if profile is None:
             return {}
         return {"hardware": self.hardware.model_copy(update={"nv_profile": profile})}
 
@@ -73,10 +87,10 @@ class EntanglementScheduling(Fields):
         return former.with_corrections(self._with_meaning_of_rates())
 
     def _with_meaning_of_rates(self) -> Self:
-        """Return the instance with `limits.rates`, and with the objective that suits it.
+        """Return the instance with a default for `limits.rates`, and an objective that suits it.
 
-        Under `decohered` rates count delivered pairs. Otherwise periods are rounded down, with no
-        opting out: a period that is rounded up misses its rate.
+        Under `protocols.fidelity: decohered`, rates count delivered pairs. Otherwise they count
+        attempts, and `scheduled` rounds fractional periods down, so that no rate is missed.
         """
         has_protocols = self.workload.kind in ("demands", "random")
         update: dict[str, Any] = {}
@@ -94,28 +108,35 @@ class EntanglementScheduling(Fields):
         return self.model_copy(update=update) if update else self
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
+        """Yield notes on fields of the `given` input that do not act as their names suggest."""
         if given.get("objective") == "goodput" and self.objective == "throughput":
             yield "Rates count delivered pairs, so `objective: goodput` is `throughput`."
+
         demands = self.workload.demands if self.workload.kind == "demands" else ()
-        if any(each.window is not None and each.confidence is None for each in demands):
+        if any(demand.window is not None and demand.confidence is None for demand in demands):
             yield (
                 "A `window` without `confidence` is not enforced: the rate is met only on average. "
                 "Add `confidence: 0.95`, say, to the demand."
             )
 
     def _unused(self) -> Iterator[tuple[str, str]]:
+        """Yield the path of each field that has no effect in this instance, with the reason."""
         workload = self.workload
         return unused_by_requests(workload) if workload.kind == "requests" else unused(self)
 
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
         """Choose the timing and `limits.periods`, so that no later search can change them.
 
-        The instance of a stored result has both already, so verifying it runs no search.
+        The instance of a stored result has both already, so verifying it runs no search. A search
+        ends early when `is_over` returns true; the default, `bool()`, never does.
         """
         if self.mode == "reservations" or self.workload.kind == "requests":
-            return self
-        if "view" in vars(self) and self._has_open_timing:  # It was chosen for the view.
-            return cast("Self", self.view.instance)
+            return self  # These plans have no timetable.
+        if self._has_cached_view and self._has_open_timing:
+            return cast("Self", self.view.instance)  # Building the view has made the choices.
+
+        # With given periods, fitted generations need no search. All routes and distillation are
+        # then allowed (`widened`).
         has_periods = self.limits.periods is not None
         if self._is_fitted and has_periods:
             if not self._has_open_timing:
@@ -129,50 +150,83 @@ class EntanglementScheduling(Fields):
         return self
 
     @property
+    def _has_cached_view(self) -> bool:
+        return "view" in vars(self)
+
+    @property
     def _has_open_timing(self) -> bool:
+        """Whether `hardware.link_success` still leaves the length of generations to the planner."""
         return self.hardware.link_success in ("auto", "uniform")
 
     def _with_uniform_timing(self) -> Self:
         return self._with_chosen("hardware", link_success="uniform")
 
     def _for_search(self, method: str) -> Self:
-        if method != "strict" and ("view" in vars(self) or self.limits.periods is not None):
-            return self  # Its periods are chosen already.
-        copy = self._with_fields(mode=self.mode)  # It has no cached view.
+        """Return an instance whose periods will be chosen for a search method.
+
+        Periods that are chosen already stay, except that the method `strict` always gets a new
+        preparation, without jitter.
+        """
+        has_periods = self._has_cached_view or self.limits.periods is not None
+        if has_periods and method != "strict":
+            return self
+
+        copy = self._with_fields(mode=self.mode)  # The copy has no cached view.
         copy._search = method
         return copy
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
-        """Add the timings of named methods, in which a given plan may count its slots."""
+        """Yield the instances that a plan without a result may be made for, the likeliest first.
+
+        Some methods choose their own timing, and their timetables count in its slots.
+        """
         yield self
         if self._is_fitted and self._has_open_timing and isinstance(plan, EntanglementPlan):
             yield from (self._with_uniform_timing(), self._for_search("strict"))
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
-        """Reuse the choices of a stored result if they suit this instance, or make new ones."""
+        """Reuse the choices of a stored result if they suit this instance, or make new ones.
+
+        `stored` is the data of the result's instance. Each recursive call adopts one more choice:
+        the slot, the length of generations, the wider set of protocols, and finally the periods.
+        """
         if self._allows_reservations and "reservations" in (self.mode, stored.get("mode")):
             return self._with_fields(mode="reservations")
-        hardware, periods = stored.get("hardware", {}), stored.get("limits", {}).get("periods", ())
-        if periods and self.hardware.fine_slot and self.limits.periods is None:
-            # The user has left the slot to us, and the stored timetable counts in its own.
-            slot = (Hardware(slot=hardware["slot"]) if "slot" in hardware else Hardware()).slot
-            if slot != self.hardware.slot:
-                return self._with_chosen("hardware", slot=slot)._prepared_as(stored)
+
+        stored_hardware = stored.get("hardware", {})
+        stored_periods = stored.get("limits", {}).get("periods", ())
+
+        # A `fine_slot` lets the planner choose the slot, and the stored periods count in that slot.
+        if stored_periods and self.hardware.fine_slot and self.limits.periods is None:
+            if "slot" in stored_hardware:
+                stored_slot = Hardware(slot=stored_hardware["slot"]).slot
+            else:
+                stored_slot = Hardware().slot  # Stored data omits defaults.
+            if stored_slot != self.hardware.slot:
+                return self._with_chosen("hardware", slot=stored_slot)._prepared_as(stored)
+
         if self._has_open_timing:
-            success = hardware.get("link_success")
-            # Only a timetable stores a choice.
-            if success in (None, "auto", "uniform") or (
-                success == "fitted" and not self._allows_fitting
-            ):
+            link_success = stored_hardware.get("link_success")
+            is_undecided = link_success in (None, "auto", "uniform")  # Only timetables store one.
+            is_unsupported = link_success == "fitted" and not self._allows_fitting
+            if is_undecided or is_unsupported:
                 return self._prepared()
-            return self._with_chosen("hardware", link_success=success)._prepared_as(stored)
+            return self._with_chosen("hardware", link_success=link_success)._prepared_as(stored)
+
         if stored.get("protocols", {}).get("widened") and not self.protocols.widened:
             return self._with_chosen("protocols", widened=True)._prepared_as(stored)
+
         needs_periods = self.limits.rates == "delivered" and self.limits.periods is None
-        fits = len(periods) == count_demands(self) and math.lcm(*periods) <= self.limits.hyperperiod
-        return self._with_periods(periods) if needs_periods and fits else self._prepared()
+        periods_fit = (
+            len(stored_periods) == count_demands(self)
+            and math.lcm(*stored_periods) <= self.limits.hyperperiod
+        )
+        if needs_periods and periods_fit:
+            return self._with_periods(stored_periods)
+        return self._prepared()
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the input errors that involve several fields; see `validation`."""
-        needs_trials = self._has_open_timing
-        yield from find_issues(self, lambda: compile_view(self) if needs_trials else self.view)
+        # With an open timing, `self.view` would start the search for one.
+        has_open_timing = self._has_open_timing
+        yield from find_issues(self, lambda: compile_view(self) if has_open_timing else self.view)

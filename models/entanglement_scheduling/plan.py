@@ -1,4 +1,12 @@
-"""The plans of entanglement scheduling: timetables of protocols, and standing reservations."""
+"""The plans of entanglement scheduling: timetables, standing reservations and allocations.
+
+- `SchedulePlan` is a periodic timetable. Time is divided into slots, and the timetable repeats
+  after the hyperperiod of H slots. An admitted demand with period p runs its `Protocol` H/p times.
+  A rigid task has no protocol, since the input gives its qubit usage.
+- `PreemptedPlan` is the same, but a protocol may pause.
+- `ReservationPlan` gives each admitted demand its own memories (communication qubits) for good.
+- `AllocationPlan` only gives the number of memories of each router, for random requests.
+"""
 
 import functools
 from collections.abc import Callable
@@ -130,7 +138,8 @@ class ReservationPlan(Plan):
     @property
     def demand(self) -> IntArray:
         """Indices of the admitted demands, ascending."""
-        return np.array(sorted({each.demand for each in self.reservations}), dtype=np.int64)
+        admitted = {reservation.demand for reservation in self.reservations}
+        return np.array(sorted(admitted), dtype=np.int64)
 
 
 class AllocationPlan(Plan):
@@ -151,19 +160,23 @@ def changes(old: Plan, new: Plan) -> int | None:
     """Return how many demands, protocols and starts changed, or `None` if that is unknown.
 
     If both plans admit the same demands, every changed protocol and start counts. Otherwise starts
-    cannot be matched without the instance, so only newly admitted demands count.
+    cannot be matched without the instance, so only newly admitted demands count. Between plans of
+    standing reservations, each new or changed reservation counts.
     """
     if isinstance(old, ReservationPlan) and isinstance(new, ReservationPlan):
         return len(set(new.reservations) - set(old.reservations))
     if not isinstance(old, SchedulePlan) or not isinstance(new, SchedulePlan):
         return None
+
     before, after = set(old.demand.tolist()), set(new.demand.tolist())
     if before != after:
         return len(after - before)
     if len(old.demand) != len(new.demand) or len(old.start) != len(new.start):
         return None
+
     changed_protocols = sum(a != b for a, b in zip(_protocols(old), _protocols(new), strict=True))
-    return changed_protocols + int((old.start != new.start).sum())
+    changed_starts = int((old.start != new.start).sum())
+    return changed_protocols + changed_starts
 
 
 def _protocols(plan: SchedulePlan) -> list[object]:
@@ -175,7 +188,11 @@ def _protocols(plan: SchedulePlan) -> list[object]:
 
 
 def by_kind(**others: Hook[Any]) -> Callable[[Hook[Value]], Hook[Value]]:
-    """Decorate a hook `(instance, plan, ...)` for timetables with those for other kinds."""
+    """Return a decorator that dispatches a function `(instance, plan, ...)` on `plan.kind`.
+
+    Each keyword is a kind of plan, and gives the function to call for it. The decorated function
+    handles all remaining kinds, which are the timetables.
+    """
 
     def decorate(for_timetables: Hook[Value]) -> Hook[Value]:
         @functools.wraps(for_timetables)

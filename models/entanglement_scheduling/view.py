@@ -1,4 +1,13 @@
-"""The compiled instance: qubit pools, periodic demands, and lazily computed candidate protocols."""
+"""The compiled instance: qubit pools, periodic demands, and lazily computed candidate protocols.
+
+Evaluators, bounds and solvers all read an instance through its `View`, in which nodes are indices
+and times are slots. An admitted demand runs one of its candidate protocols once per period, in one
+or more parallel copies (lanes). A protocol's shape says when it holds qubits of which pool.
+
+A pool is a set of interchangeable qubits: pool 2v is the communication qubits of node v, and pool
+2v + 1 its storage qubits. A workload of rigid tasks has no protocols. Each task instead names the
+qubits that it holds and when, so there every qubit is a pool of its own.
+"""
 
 import functools
 import math
@@ -45,13 +54,13 @@ class View:
 
     @functools.cached_property
     def traffic(self) -> Traffic:
-        """The random requests of a workload of that kind, which has no demands."""
+        """The workload as arrays, if it consists of random requests instead of demands."""
         assert isinstance(self.instance.workload, Requests)
         return Traffic(self.network, self.instance.workload)
 
     @functools.cached_property
     def period(self) -> IntArray:
-        """(n,): slots."""
+        """(n,): the period of each demand, in slots."""
         return np.array([demand.period for demand in self.demands], dtype=np.int64)
 
     @functools.cached_property
@@ -69,15 +78,15 @@ class View:
         """The demands sorted by their requirements, so that the input's order breaks no tie."""
 
         def requirements(index: int) -> tuple[float, ...]:
-            own = self.demands[index]
-            fields = own.source, own.target, own.min_fidelity, own.rate, own.weight, own.jitter
-            return tuple(-1 if each is None else each for each in fields)
+            spec = self.demands[index]
+            values = spec.source, spec.target, spec.min_fidelity, spec.rate, spec.weight
+            return tuple(-1 if value is None else value for value in (*values, spec.jitter))
 
         return sorted(range(len(self.demands)), key=requirements)
 
     @functools.cached_property
     def has_shortened_periods(self) -> bool:
-        """Whether the planner chose the periods, so that others may admit more."""
+        """Whether the planner chose or shortened periods, so that other periods may admit more."""
         return self.counts_pairs or any(
             demand.period < demand.longest_period for demand in self.demands
         )
@@ -126,31 +135,35 @@ class View:
         """Search for the candidates of any demand under any rules, as what-if analyses need."""
         if self.is_fitted:
             return fitted_candidates(self.network, demand, rules)
+
         request = demand.request if self.counts_pairs else None
         query = *demand.ends_and_fidelity, demand.period, rules, request
         candidates = find_candidates(self.network, *query)
         if self.network.even is None:
             return candidates
-        # Protocols for many qubits generate pairs in parallel, which nodes with few cannot.
-        both = {
-            candidate.protocol: candidate
-            for candidate in (*candidates, *find_candidates(self.network.even, *query))
-        }
-        return tuple(sorted(both.values(), key=lambda candidate: candidate.shape.length))
+
+        # Under a qubit budget, `network` gives each node all spare qubits, and its protocols may
+        # generate many pairs in parallel. Add those that work with the budget spread evenly.
+        even_candidates = find_candidates(self.network.even, *query)
+        distinct = {candidate.protocol: candidate for candidate in (*candidates, *even_candidates)}
+        return tuple(sorted(distinct.values(), key=lambda candidate: candidate.shape.length))
 
     def described(self, index: int) -> str:
         """Return a demand's own name, or else its end nodes and rate."""
-        demand, nodes = self.demands[index], self.network.names
-        if demand.name != f"demand{index}" or demand.source is None or demand.target is None:
+        demand = self.demands[index]
+        has_own_name = demand.name != f"demand{index}"
+        if has_own_name or demand.source is None or demand.target is None:
             return demand.name
+
+        nodes = self.network.names
         return f"{nodes[demand.source]}-{nodes[demand.target]} ({demand.requested_rate:g} Hz)"
 
     def with_qubits(self, communication: IntArray) -> "View":
-        """Return the view of one qubit allocation, with the same periods and cached candidates."""
+        """Return the view with these communication qubits per node, and the same candidates."""
         network = self.network.with_qubits(communication)
-        fixed = replace(self, network=network, capacity=network.capacity)
-        fixed.known_candidates.update(self.known_candidates)
-        return fixed
+        allocated = replace(self, network=network, capacity=network.capacity)
+        allocated.known_candidates.update(self.known_candidates)
+        return allocated
 
     @functools.cached_property
     def known_candidates(self) -> dict[int, tuple[CandidateProtocol, ...]]:
@@ -170,7 +183,7 @@ class View:
     @property
     def has_names(self) -> bool:
         """Whether the user's names, rather than the end nodes, tell the demands apart."""
-        return any(each.name != f"demand{index}" for index, each in enumerate(self.demands))
+        return any(demand.name != f"demand{index}" for index, demand in enumerate(self.demands))
 
     def with_known_candidates(self) -> "View":
         """Return a view in which demands whose protocol search has not run have no candidates."""
@@ -183,8 +196,9 @@ class View:
     @functools.cached_property
     def shapes(self) -> tuple[tuple[Shape, ...], ...]:
         """The alternatives of each demand: the qubit usage of its task, or of each candidate."""
-        if self.is_rigid:
-            return tuple((shape,) for shape in _task_shapes(self.instance, self.pools))
+        workload = self.instance.workload
+        if isinstance(workload, Tasks):
+            return tuple((shape,) for shape in _task_shapes(workload, self.pools))
         return tuple(
             tuple(candidate.shape for candidate in candidates) for candidates in self.candidates
         )
@@ -194,34 +208,38 @@ def compile_view(instance: Fields) -> View:
     """Return the view of an instance whose node and qubit names are valid."""
     network = compile_network(instance)
     if isinstance(instance.workload, Tasks):
-        pools, node = _qubits(network)
+        pools, pool_node = _qubits(network)
         capacity = np.ones(len(pools), dtype=np.int64)
     else:
         pools = tuple(f"{name}-{kind}" for name in network.names for kind in "CS")
-        node = np.repeat(np.arange(len(network.names)), 2)
+        pool_node = np.repeat(np.arange(len(network.names)), 2)
         capacity = network.capacity
+
     demands = compile_demands(instance, network, _workload_entries(instance, network))
-    return View(instance, network, pools, capacity, node, demands)
+    return View(instance, network, pools, capacity, pool_node, demands)
 
 
 def _qubits(network: Network) -> tuple[tuple[str, ...], IntArray]:
     """Return the names of all qubits, and the node of each."""
-    names, node = [], []
-    for v, name in enumerate(network.names):
-        for kind, count in (("C", network.communication[v]), ("S", network.storage[v])):
-            names += [f"{name}-{kind}{index}" for index in range(int(count))]
-            node += [v] * int(count)
-    return tuple(names), np.array(node, dtype=np.int64)
+    names = []
+    nodes = []
+    for node, node_name in enumerate(network.names):
+        for kind, count in (("C", network.communication[node]), ("S", network.storage[node])):
+            names += [f"{node_name}-{kind}{index}" for index in range(int(count))]
+            nodes += [node] * int(count)
+    return tuple(names), np.array(nodes, dtype=np.int64)
 
 
-def _task_shapes(instance: Fields, pools: tuple[str, ...]) -> list[Shape]:
-    index_of = {name: index for index, name in enumerate(pools)}
+def _task_shapes(workload: Tasks, pools: tuple[str, ...]) -> list[Shape]:
+    """Return the shape of each rigid task, from the intervals in which its qubits are busy."""
+    pool_of = {qubit: pool for pool, qubit in enumerate(pools)}
     shapes = []
-    for task in instance.workload.tasks if isinstance(instance.workload, Tasks) else ():
-        rows = [
-            (index_of[name], b, e) for name, spans in task.busy.items() for b, e in sorted(spans)
-        ]
-        pool, begin, end = np.array(rows, dtype=np.int64).reshape(-1, 3).T
+    for task in workload.tasks:
+        segments = []  # (pool, begin, end)
+        for qubit, intervals in task.busy.items():
+            segments += [(pool_of[qubit], *interval) for interval in sorted(intervals)]
+
+        pool, begin, end = np.array(segments, dtype=np.int64).reshape(-1, 3).T
         shapes.append(Shape(task.length, pool, begin, end))
     return shapes
 
