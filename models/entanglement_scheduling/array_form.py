@@ -77,6 +77,7 @@ class StartSlots(ArrayForm):
 
         # Fix the protocols. Rigid tasks need none, since the input gives their qubit usage.
         _, self._protocols = self._parse(around)
+        demands: IntArray
         if view.is_rigid:
             demands = np.arange(len(view.demands))
         else:

@@ -89,7 +89,7 @@ def _select(held: Reservations, selected: Mask, new_pool: IntArray) -> Reservati
 
 
 def _capacity_violation(view: View, timetable: Timetable, pool: int, excess: IntArray) -> Violation:
-    """Name the first slot with a positive `excess`, (H,), and the demands that use the pool then."""
+    """Name the first slot with a positive `excess`, (H,), and the demands in the pool then."""
     slot = int(np.flatnonzero(excess > 0)[0])
     held = timetable.held
     since_begin = (slot - held.begin) % view.hyperperiod

@@ -20,7 +20,7 @@ from planner.models.entanglement_scheduling.view import View
 
 HOUR = 3600
 NEGLIGIBLE_RATE = 1e-30
-"""Grants per second that count as none. The fixed point replaces zero probabilities by tiny ones."""
+"""Grants per second that count as none. The fixed point has tiny probabilities for zero."""
 VIOLATIONS = {
     "allocation-mismatch": (
         "An allocation does not suit the workload, the routers or their given memories.",
@@ -98,7 +98,7 @@ def memory_field(view: View) -> str:
 
 
 def _warnings(view: View, memories: IntArray, has_converged: bool) -> Iterator[PlanWarning]:
-    """Yield warnings on routes where no request ever fits, and on a prediction that is unsettled."""
+    """Yield warnings on routes where no request ever fits, and on a failure to converge."""
     # (routes, routers): the memories that the smallest request of each route needs.
     need = view.traffic.use * view.traffic.smallest
     blocked_routes, short_nodes = np.nonzero(need > memories)
