@@ -1,4 +1,19 @@
-"""Certificates of lower bounds and of infeasibility; `check` recomputes what each one claims."""
+"""Certificates of lower bounds and of infeasibility for expert placement.
+
+A result stores a certificate beside its plan. `bound` is the claimed lower bound on the objective,
+and the other fields hold the dual variables that `check.py` needs to recompute it. The bounds are
+derived in the other modules of this folder:
+
+    PeakCertificate       load objectives         peaks, packings, shared_replicas
+    WindowCertificate     `affinity`, `max_link`  locality
+    PartitionCertificate  small traffic problems  partitions
+    FanOutCertificate     `fan_out`               locality
+    PriceCertificate      `distance`              check
+    ShortageCertificate   no placement exists     infeasibility
+
+A *slot* holds one expert of one layer on a GPU. A layer's *peak* is the load of its busiest GPU.
+A *window* is a run of consecutive layers that is bounded as a whole. *Prices* are dual variables.
+"""
 
 from typing import Literal
 

@@ -1,4 +1,12 @@
-"""Verification of certificates: every bound is recomputed from the instance, without a solver."""
+"""Verification of certificates: every bound is recomputed from the instance, without a solver.
+
+`check_certificate` selects the check for the kind of certificate. Each check refuses a certificate
+whose arrays have the wrong shape or range, recomputes the bound from the certificate's dual
+variables, and compares the result with the claimed bound.
+
+There are L layers of E experts and G GPUs. A layer's *peak* is the load of its busiest GPU.
+`lower(x, n)` and `upper(x, n)` widen x by the rounding error of n floating-point operations.
+"""
 
 import math
 
@@ -23,10 +31,18 @@ from planner.models.expert_placement.proofs.infeasibility import overload, short
 from planner.models.expert_placement.proofs.shared_replicas import ReplicaDemand
 from planner.models.expert_placement.view import View
 
+_ENUMERATION_MARGIN = 2e-13
+"""Relative margin on an enumerated peak: twice the tolerance of `packings.is_lower_bound`."""
+
 
 def check_certificate(instance: ExpertPlacement, certificate: Certificate) -> CheckedBound:
-    """Return what a certificate proves about the profile tokens, recomputed without a solver."""
-    view, objective = instance.view, instance.objective
+    """Return the bound or the infeasibility that a certificate proves, or a refusal.
+
+    Bounds apply to the routing that is planned on, not to the held-out tokens.
+    """
+    view = instance.view
+    objective = instance.objective
+
     match certificate:
         case ShortageCertificate():
             return _check_shortage(view, certificate.layer)
@@ -46,21 +62,27 @@ def check_certificate(instance: ExpertPlacement, certificate: Certificate) -> Ch
 
 
 def lagrangian_bound(view: View, slot_duals: FloatArray, gpu_duals: FloatArray) -> float:
-    """Return the Lagrangian lower bound on `distance`, for capacity duals [L, G] and [G].
+    """Return the Lagrangian lower bound on the objective `distance`.
 
-    Each expert takes the GPU of lowest cost plus duals; the duals times the capacities are
-    subtracted.
+    `slot_duals` [L, G] relax a GPU's slots in each layer, and `gpu_duals` [G] its capacity over
+    all layers. Each expert then takes the GPU with the lowest cost plus duals, and the duals times
+    the capacities are subtracted.
     """
-    loads, detour = view.profile.loads, view.detour
+    loads = view.profile.loads  # [L, E] tokens
+    detour = view.detour  # [L, G] cost per token
+
+    # The reduced costs [L, E, G] are infinite where a pin excludes the GPU.
     reduced_costs = loads[:, :, None] * detour[:, None] + (slot_duals + gpu_duals)[:, None]
     if view.allowed is not None:
         reduced_costs[~view.allowed.swapaxes(1, 2)] = np.inf
-    capacity_value = view.slots * math.fsum(slot_duals.ravel()) + view.capacity[0] * math.fsum(
-        gpu_duals
-    )
-    bound = max(
-        lower(math.fsum(reduced_costs.min(axis=2).ravel()), 6) - upper(capacity_value, 4), 0.0
-    )
+    assignment_cost = math.fsum(reduced_costs.min(axis=2).ravel())
+
+    gpu_capacity, _ = view.capacity
+    slot_value = view.slots * math.fsum(slot_duals.ravel())
+    capacity_value = slot_value + gpu_capacity * math.fsum(gpu_duals)
+    bound = max(lower(assignment_cost, 6) - upper(capacity_value, 4), 0.0)
+
+    # With integer data, the optimum is an integer too.
     is_integral = (loads == np.rint(loads)).all() and (detour == np.rint(detour)).all()
     return float(math.ceil(bound)) if is_integral else bound
 
@@ -78,60 +100,81 @@ def _checked_bound(
 
 
 def _check_shortage(view: View, layer: int | None) -> CheckedBound:
+    """Verify infeasibility; `layer`, if given, is claimed to be unable to meet the load cap."""
     reason = shortage(view)
     if reason is None and layer is not None and layer < view.layers:
         reason = overload(view, layer)
+
     if reason is None:
         return refused("certificate-value", "the certificate shows no shortage")
     return CheckedBound(bounds={}, infeasible=True, reasons=(reason,))
 
 
 def _check_partitions(view: View, claimed: float) -> CheckedBound:
+    """Verify a claimed optimum by solving the small instance again."""
     optimum = partitions.optimal_cost(view)
     if math.isinf(optimum):
         return refused("certificate-kind", "no placement meets the load cap")
-    optimum = optimum if optimum.is_integer() else lower(optimum, view.layers + view.width**2)
+
+    if not optimum.is_integer():
+        optimum = lower(optimum, view.layers + view.width**2)
     return _checked_bound(view, claimed, optimum, by_enumeration=True)
 
 
 def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
-    layer_bounds, claims = peaks.layer_bounds(view), certificate.exhausted
-    if (multipliers := certificate.multipliers) is not None:
+    """Verify a bound on a load objective, for which each layer takes the best of three bounds."""
+    # The counting bound needs no data from the certificate.
+    layer_bounds = peaks.layer_bounds(view)
+
+    # The LP dual bound uses the fact that all steps must share one set of replicas.
+    multipliers = certificate.multipliers
+    if multipliers is not None:
         demand = ReplicaDemand(view) if view.has_replicas else None
         if demand is None or multipliers.shape != demand.shape:
             return refused("certificate-shape", "the multipliers do not match the spare replicas")
         if multipliers.min() <= 0 or not keeps_digits(multipliers):
             return refused("certificate-price", "a multiplier is not positive, or out of range")
         layer_bounds = np.maximum(layer_bounds, demand.bounds(multipliers))
-    if claims is not None:
-        if len(claims) != view.layers or not keeps_digits(claims):
+
+    # A claimed peak above both of these bounds is verified by exhaustive search.
+    claimed_peaks = certificate.exhausted
+    if claimed_peaks is not None:
+        if len(claimed_peaks) != view.layers or not keeps_digits(claimed_peaks):
             return refused(
                 "certificate-shape",
                 f"the certificate does not have one peak for each of {view.layers} layers",
             )
-        for layer in np.flatnonzero(claims > layer_bounds).tolist():
-            if not packings.is_lower_bound(view, layer, float(claims[layer])):
-                where = f"MoE layer {layer} is not shown to have a peak of {claims[layer]:g}"
+        for layer in np.flatnonzero(claimed_peaks > layer_bounds).tolist():
+            peak = float(claimed_peaks[layer])
+            if not packings.is_lower_bound(view, layer, peak):
+                where = f"MoE layer {layer} is not shown to have a peak of {peak:g}"
                 return refused("certificate-value", where)
-        layer_bounds = np.maximum(layer_bounds, claims * (1 - 2e-13))
+        layer_bounds = np.maximum(layer_bounds, claimed_peaks * (1 - _ENUMERATION_MARGIN))
+
     bound = peaks.load_bound(view, layer_bounds)
-    return _checked_bound(view, certificate.bound, bound, by_enumeration=claims is not None)
+    return _checked_bound(view, certificate.bound, bound, by_enumeration=claimed_peaks is not None)
 
 
 def _check_windows(view: View, certificate: WindowCertificate) -> CheckedBound:
-    windows = (certificate.gpus, certificate.nodes)
-    if view.fills_slots and any(windows):
+    """Verify a bound on `affinity` or `max_link` from windows of consecutive layers."""
+    windows_by_level = (certificate.gpus, certificate.nodes)
+    if view.fills_slots and any(windows_by_level):
         return refused("certificate-kind", "window bounds are not valid with replicas")
-    for level, level_windows in zip(locality.levels(view), windows, strict=True):
-        if not locality.are_valid_windows(view, level, level_windows):
+    for level, windows in zip(locality.levels(view), windows_by_level, strict=True):
+        if not locality.are_valid_windows(view, level, windows):
             return refused("certificate-shape", "the windows do not fit the layers and slots")
-    return _checked_bound(view, certificate.bound, locality.chain_bound(view, *windows))
+
+    bound = locality.chain_bound(view, certificate.gpus, certificate.nodes)
+    return _checked_bound(view, certificate.bound, bound)
 
 
 def _check_duals(view: View, certificate: PriceCertificate) -> CheckedBound:
-    slots, gpus = certificate.slot_prices, certificate.gpu_prices
-    if slots.shape != (view.layers, view.gpus) or len(gpus) != view.gpus:
+    """Verify a bound on `distance` from the duals of the capacity constraints."""
+    slot_duals = certificate.slot_prices
+    gpu_duals = certificate.gpu_prices
+    if slot_duals.shape != (view.layers, view.gpus) or len(gpu_duals) != view.gpus:
         return refused("certificate-shape", "the dual variables do not match the layers and GPUs")
-    if not all(duals.min() >= 0 and keeps_digits(duals) for duals in (slots, gpus)):
+    if not all(duals.min() >= 0 and keeps_digits(duals) for duals in (slot_duals, gpu_duals)):
         return refused("certificate-price", "a dual variable is negative or out of range")
-    return _checked_bound(view, certificate.bound, lagrangian_bound(view, slots, gpus))
+
+    return _checked_bound(view, certificate.bound, lagrangian_bound(view, slot_duals, gpu_duals))

@@ -1,4 +1,12 @@
-"""Infeasibility proofs: too few slots, too little memory, too few moves, or too low a load cap."""
+"""Infeasibility proofs: too few slots, too little memory, too few moves, or too low a load cap.
+
+`shortage` compares counts: experts with slots, slots with memory, and forced moves with their
+limits. `overload` shows that one layer cannot keep every GPU below the load cap,
+`limits.peak_to_average`. Both return a `Reason` for the user, or `None` if they prove nothing.
+
+A *slot* holds one expert of one layer on a GPU. A *move* copies an expert to a GPU that does not
+hold it in the current placement. A *pin* restricts an expert to given GPUs.
+"""
 
 import math
 
@@ -26,64 +34,106 @@ REASONS = {
 
 def shortage(view: View) -> Reason | None:
     """Return why slots, memory, pins or moves rule out every placement, if counting shows it."""
-    fields, code = view.fields, "experts-without-room"
-    if view.width < view.experts:
-        slots = -(-view.experts // view.gpus)
-        message = f"{view.width} slots cannot hold {view.experts} experts; "
-        message += f"this needs {slots_setting(view, fields.topology.gpus, slots)}"
-        field = "topology.failed_gpus" if fields.topology.failed_gpus else "limits.slots_per_gpu"
-        return Reason(code=code, constraint=field, where="every layer", message=message)
-    (capacity, field), needed = view.capacity, view.layers * view.slots
-    if fields.objective == "distance":
-        needed = -(-view.layers * view.experts // view.gpus)
-    if needed > capacity:
-        message = f"a GPU has room for {capacity} experts but needs {needed}"
-        if view.expert_bytes:
-            message += f", which is {math.ceil(needed * view.expert_bytes / 1e6)} MB"
-        return Reason(code=code, constraint=field, where="all layers", message=message)
-    if (reason := pin_shortage(view)) is not None:
-        return reason
-    return _move_shortage(view) if view.counts_moves else None
+    reason = _slot_shortage(view) or _memory_shortage(view) or pin_shortage(view)
+    if reason is None and view.counts_moves:
+        return _move_shortage(view)
+    return reason
+
+
+def _slot_shortage(view: View) -> Reason | None:
+    """Return a reason if a layer has fewer slots than experts."""
+    if view.width >= view.experts:
+        return None
+
+    topology = view.fields.topology
+    needed_slots = math.ceil(view.experts / view.gpus)
+    message = f"{view.width} slots cannot hold {view.experts} experts; "
+    message += f"this needs {slots_setting(view, topology.gpus, needed_slots)}"
+    field = "topology.failed_gpus" if topology.failed_gpus else "limits.slots_per_gpu"
+    return Reason(
+        code="experts-without-room", constraint=field, where="every layer", message=message
+    )
+
+
+def _memory_shortage(view: View) -> Reason | None:
+    """Return a reason if some GPU must hold more experts, over all layers, than it may."""
+    capacity, field = view.capacity
+
+    # Empty slots take memory too, except under the objective `distance`.
+    needed = view.layers * view.slots
+    if view.fields.objective == "distance":
+        needed = math.ceil(view.layers * view.experts / view.gpus)
+    if needed <= capacity:
+        return None
+
+    message = f"a GPU has room for {capacity} experts but needs {needed}"
+    if view.expert_bytes:
+        message += f", which is {math.ceil(needed * view.expert_bytes / 1e6)} MB"
+    return Reason(
+        code="experts-without-room", constraint=field, where="all layers", message=message
+    )
 
 
 def _move_shortage(view: View) -> Reason | None:
-    limits, (total, per_gpu) = view.fields.limits, needed_moves(view)
+    """Return a reason if the moves that every placement needs exceed a limit on moves."""
+    limits = view.fields.limits
+    total, per_gpu = needed_moves(view)  # Each has an entry per layer.
+
     if limits.moves is not None and total.sum() > limits.moves:
-        field, where, required = "limits.moves", "all layers", f"{total.sum()} moves"
+        field = "limits.moves"
+        where = "all layers"
+        required = f"{total.sum()} moves"
     elif limits.moves_per_gpu is not None and per_gpu.max() > limits.moves_per_gpu:
-        field, where = "limits.moves_per_gpu", f"MoE layer {per_gpu.argmax()}"
+        field = "limits.moves_per_gpu"
+        where = f"MoE layer {per_gpu.argmax()}"
         required = f"{counted(int(per_gpu.max()), 'move')} to one GPU"
     else:
         return None
+
     message = f"it takes at least {required} to hold every expert and fill every slot"
     if limits.distinct_gpus:
         message += " without an expert twice on a GPU (`limits.distinct_gpus`)"
-    message += _given_pins(view)
+    message += _pin_remark(view)
     return Reason(code="moves-too-few", constraint=field, where=where, message=message)
 
 
 def overload(view: View, layer: int) -> Reason | None:
     """Return why a layer cannot keep the load cap, if that can be shown."""
-    cap, loads = float(view.load_cap[layer]), view.profile.loads[layer]
+    cap = float(view.load_cap[layer])
+    loads = view.profile.loads[layer]
     if math.isinf(cap):
         return None
-    if math.isfinite(partitions.work(view)):
-        assignments = partitions.all_assignments(view)
-        assignments = assignments[partitions.satisfy_pins(view, assignments, layer)]
-        min_peak = partitions.peak_loads(view, assignments, layer).min()
-    else:
-        min_peak = peak_bounds(view)[layer] * (1 - 1e-13)
+
+    min_peak = _peak_lower_bound(view, layer)
     if min_peak > cap:
+        # Round the ratio up to four decimals, but not on account of floating-point error.
         ratio = math.ceil(min_peak * view.speed.sum() / loads.sum() * 1e4 - 1e-6) / 1e4
         message = f"its busiest GPU receives at least about {ratio:g} times the mean; raise the cap"
-    elif can_pack(view, layer, cap) is False:
+    elif can_pack(view, layer, cap) is False:  # `None` would mean that the search gave up.
         message = "every packing has a GPU above the cap; `objective: load` finds the minimum peak"
     else:
         return None
-    field, where = "limits.peak_to_average", f"MoE layer {layer}"
-    message += _given_pins(view)
-    return Reason(code="load-cap-too-low", constraint=field, where=where, message=message)
+
+    return Reason(
+        code="load-cap-too-low",
+        constraint="limits.peak_to_average",
+        where=f"MoE layer {layer}",
+        message=message + _pin_remark(view),
+    )
 
 
-def _given_pins(view: View) -> str:
+def _peak_lower_bound(view: View, layer: int) -> float:
+    """Return a lower bound on the load of a layer's busiest GPU, which is exact if it is small."""
+    can_enumerate = math.isfinite(partitions.work(view))
+    if not can_enumerate:
+        # The factor covers the rounding error of the counting bound.
+        return float(peak_bounds(view)[layer] * (1 - 1e-13))
+
+    assignments = partitions.all_assignments(view)
+    assignments = assignments[partitions.satisfy_pins(view, assignments, layer)]
+    return float(partitions.peak_loads(view, assignments, layer).min())
+
+
+def _pin_remark(view: View) -> str:
+    """Return the end of a message, which says that the proof assumes the pins, if any."""
     return "" if view.allowed is None else " (with the experts placed as `pin` requires)"

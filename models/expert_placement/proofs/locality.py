@@ -1,13 +1,21 @@
-"""Graph-partitioning bounds on token locality: b-matching duality, spectral and semidefinite.
+"""Graph-partitioning lower bounds on the tokens that travel between GPUs or nodes.
 
-A *part* is a GPU or a node. An upper bound on the tokens that stay in their part from one layer to
-the next gives a lower bound on the traffic. A *window* of m consecutive layers is bounded at a
-time; the spectral bound is that of Donath and Hoffman (1973), projected onto the balance
-constraints.
+A placement partitions the expert slots of each layer into P *parts*, which are GPUs or nodes, of s
+slots each; n = P s. A token *stays* if its experts in two consecutive layers are in the same part.
+An upper bound on the tokens that stay gives a lower bound on the traffic.
 
-Y is the 0/1 matrix of pairs of slots that are in the same part, and J the all-ones matrix. With P
-parts of s slots in each layer (n = P s), the rows of Y have s ones in every layer, and Y - J / P is
-m s times a projection of rank P - 1 that is orthogonal to the layers' indicator vectors.
+The layers are bounded in *windows* of m consecutive layers. Let Y [m n, m n] be the unknown 0/1
+matrix of pairs of slots that are in the same part, and C the symmetric matrix of the tokens between
+slots. The tokens that stay are <C, Y>, the sum of the entrywise product. There are two bounds:
+
+- `subgraph_bound`, for m = 2, uses only that a slot shares its part with s slots of the other
+  layer. It is the Lagrangian dual of that b-matching problem.
+- `eigenvalue_bound` is the spectral bound of Donath and Hoffman (1973), projected onto the balance
+  constraints. With multipliers added to C, it is the dual of a semidefinite relaxation.
+
+`chain_bound` adds up the windows for the objectives `affinity` and `max_link`. `fan_out_bound`
+applies the same two bounds to the pairs of experts that a token chooses within one layer.
+`lower(x, k)` rounds x down by the error of k floating-point operations.
 """
 
 import math
@@ -26,103 +34,143 @@ _EPS = math.ulp(1.0)
 MAX_WINDOW_ORDER = 2048
 """Maximum number of slots in a window of more than two layers."""
 MAX_MULTIPLIER = 1e60
-"""Maximum magnitude of a certificate's duals and scale."""
+"""Maximum magnitude of a certificate's duals and scale, which keeps the norms from overflowing."""
+_DUAL_ITERATIONS = 8
+"""Updates of the duals in the bound on `fan_out`. A tuning value: any duals give a valid bound."""
 
 
 @dataclass(frozen=True, slots=True)
 class Level:
-    """GPUs or nodes, as `parts` of at most `size` slots; leaving one costs at least `cost`."""
+    """A level of the hardware, GPUs or nodes, seen as a partition of each layer's slots."""
 
     parts: int
+    """The number of GPUs or nodes, P."""
     size: int
+    """Slots of the largest part in one layer, s."""
     cost: float
+    """Lower bound on the cost of a token that leaves its part."""
 
     def padded(self, counts: FloatArray) -> FloatArray:
-        """Return counts [..., E, E] with rows and columns of zeros for the spare slots."""
-        spare = (0, self.parts * self.size - counts.shape[-1])
-        return np.pad(counts, [(0, 0)] * (counts.ndim - 2) + [spare, spare]) if spare[1] else counts
+        """Extend token counts between experts [..., E, E] to all slots [..., n, n] with zeros."""
+        spare_slots = self.parts * self.size - counts.shape[-1]
+        if not spare_slots:
+            return counts
+
+        leading_axes = [(0, 0)] * (counts.ndim - 2)
+        return np.pad(counts, [*leading_axes, (0, spare_slots), (0, spare_slots)])
 
 
-def level_of(view: View, part: IntArray, cost: float) -> Level:
-    """Return the level in which GPU g belongs to the part `part[g]`."""
-    sizes = np.bincount(part)
-    return Level(len(sizes), int(sizes.max()) * view.slots, float(cost))
+def level_of(view: View, part_of_gpu: IntArray, cost: float) -> Level:
+    """Return the level whose parts are the GPUs with equal entries of `part_of_gpu`."""
+    gpus_per_part = np.bincount(part_of_gpu)
+    return Level(
+        parts=len(gpus_per_part), size=int(gpus_per_part.max()) * view.slots, cost=float(cost)
+    )
 
 
 def levels(view: View) -> tuple[Level, Level]:
-    """Return the levels of GPUs and of nodes.
-
-    For `affinity` their costs add up to no more than any distance. For `max_link` each is what a
-    token costs if all are spread over the links between parts in the best proportion.
-    """
+    """Return the level of GPUs and the level of nodes, with their costs under the objective."""
     gpus = np.arange(view.gpus)
-    links = [view.distance[part[:, None] != part] for part in (gpus, view.node)]
+    between_gpus = view.distance[gpus[:, None] != gpus]
+    between_nodes = view.distance[view.node[:, None] != view.node]
+
     if view.fields.objective == "max_link":
-        near, far = (
-            1 / (1 / costs).sum() if costs.size and costs.all() else 0.0 for costs in links
-        )
+        gpu_cost = _parallel_link_cost(between_gpus)
+        node_cost = _parallel_link_cost(between_nodes)
     else:
-        between_gpus, between_nodes = links
-        near = between_gpus.min() if between_gpus.size else 0.0
-        far = between_nodes.min() - near if between_nodes.size else 0.0
-    return level_of(view, gpus, near), level_of(view, view.node, far)
+        # A token that changes node also changes GPU, so the node level has only the extra cost.
+        gpu_cost = between_gpus.min() if between_gpus.size else 0.0
+        node_cost = between_nodes.min() - gpu_cost if between_nodes.size else 0.0
+    return level_of(view, gpus, gpu_cost), level_of(view, view.node, node_cost)
+
+
+def _parallel_link_cost(link_costs: FloatArray) -> float:
+    """Return the worst link's cost per token, if tokens are spread optimally over the links."""
+    if not link_costs.size or not link_costs.all():
+        return 0.0
+    return float(1 / (1 / link_costs).sum())
 
 
 def subgraph_bound(counts: FloatArray, size: int, duals: FloatArray) -> float:
-    """Return an upper bound on <counts, Y> with `size` ones per row and column, by weak duality.
+    """Return an upper bound on <counts, Y> for a 0/1 matrix Y with `size` ones per row and column.
 
-    The column sums are relaxed with the multipliers `duals`, so each row takes its best columns.
+    The column sums are relaxed with the multipliers `duals` [n], so each row of `counts` [n, n]
+    takes its `size` best columns. By weak duality, any multipliers give a valid bound.
     """
-    best = np.sort(counts - duals, axis=1)[:, -size:]
-    error = 4 * _EPS * (np.abs(best).sum() + size * np.abs(duals).sum())
-    return float(math.fsum(best.ravel()) + size * math.fsum(duals) + error)
+    best_entries = np.sort(counts - duals, axis=1)[:, -size:]
+    rounding_error = 4 * _EPS * (np.abs(best_entries).sum() + size * np.abs(duals).sum())
+    return float(math.fsum(best_entries.ravel()) + size * math.fsum(duals) + rounding_error)
 
 
 def chain_matrix(counts: FloatArray) -> FloatArray:
-    """Return the symmetric C [m n, m n] of counts [m - 1, n, n], so that <C, Y> tokens stay."""
-    layers, width = len(counts) + 1, counts.shape[1]
+    """Return C [m n, m n] for the tokens `counts` [m - 1, n, n] between consecutive layers."""
+    layers = len(counts) + 1
+    width = counts.shape[1]
+
+    # Half of the tokens stand on each side of the diagonal, so that C is symmetric.
     blocks = np.zeros((layers, width, layers, width))
     for layer, block in enumerate(counts):
-        blocks[layer, :, layer + 1], blocks[layer + 1, :, layer] = block / 2, block.T / 2
+        blocks[layer, :, layer + 1] = block / 2
+        blocks[layer + 1, :, layer] = block.T / 2
     return blocks.reshape(layers * width, -1)
 
 
 def deflated(matrix: FloatArray, width: int) -> FloatArray:
-    """Return a matrix with centred blocks, and the layers' indicators as lowest eigenvectors."""
+    """Project a matrix onto the vectors that sum to zero over the `width` slots of each layer.
+
+    The directions that are projected out, the layers' indicator vectors, get an eigenvalue below
+    all others, so that they never count among the largest.
+    """
     layers = len(matrix) // width
     blocks = matrix.reshape(layers, width, layers, width)
+
+    # The projection centres the columns and the rows of every block.
     blocks = blocks - blocks.mean(axis=1, keepdims=True)
     blocks -= blocks.mean(axis=3, keepdims=True)
+
+    # A constant on the diagonal blocks moves the indicators' eigenvalue to -2 times the norm.
     blocks[np.arange(layers), :, np.arange(layers)] -= 2 * np.linalg.norm(blocks) / width
     return np.asarray(blocks.reshape(matrix.shape))
 
 
 def eigenvalue_bound(matrix: FloatArray, level: Level) -> float:
-    """Return an upper bound on <M, Y> off the diagonal, for a symmetric M with any diagonal.
+    """Return an upper bound on the off-diagonal terms of <M, Y>, for a symmetric `matrix` M.
 
-    By Ky Fan's inequality <M, Y> <= sum(M) / P + m s (sum of the P - 1 largest eigenvalues of M on
-    that complement). With M = C + N + Diag(u), N >= 0, this is the dual of the semidefinite
-    relaxation, valid for any multipliers. The margin covers the backward error of the eigenvalues.
+    With J for the all-ones matrix, Y - J / P is m s times a projection of rank P - 1 that is
+    orthogonal to the layers' indicator vectors. Ky Fan's inequality therefore gives
+
+        <M, Y> <= sum(M) / P + m s (sum of the P - 1 largest eigenvalues of the deflated M).
+
+    The diagonal of Y is 1, so the diagonal terms are the trace of M.
     """
-    order = len(matrix)
-    values = np.linalg.eigvalsh(deflated(matrix, level.parts * level.size))
-    largest = values[order - level.parts + 1 :].sum()
+    order = len(matrix)  # m n, so that m s = order / P
+    eigenvalues = np.linalg.eigvalsh(deflated(matrix, level.parts * level.size))
+    largest_sum = eigenvalues[order - level.parts + 1 :].sum()
+
+    # The margin covers the backward error of the eigenvalues.
     margin = 16 * order**2 * _EPS * np.linalg.norm(matrix)
-    return float((matrix.sum() + order * largest) / level.parts - matrix.trace() + margin)
+    return float((matrix.sum() + order * largest_sum) / level.parts - matrix.trace() + margin)
 
 
 def window_bound(counts: FloatArray, level: Level, window: Window) -> float:
-    """Return an upper bound on the tokens that stay, for a window's counts [m - 1, n, n]."""
+    """Return an upper bound on the tokens that stay, of a window's `counts` [m - 1, n, n]."""
     if window.prices is not None:
         return subgraph_bound(counts[0], level.size, window.prices)
+
     matrix = chain_matrix(counts)
-    if window.multipliers is not None and len(window.multipliers) == len(matrix):
-        matrix += np.diag(window.multipliers * window.scale)
-    elif window.multipliers is not None:
-        upper = np.zeros_like(matrix)
-        upper[np.triu_indices(len(matrix))] = window.multipliers * window.scale
-        above = np.maximum(np.triu(upper, 1), 0.0)
-        matrix += above + above.T + np.diag(upper.diagonal())
+    if window.multipliers is None:
+        return eigenvalue_bound(matrix, level)
+
+    # The bound stays valid for M = C + N + Diag(u), with any u and any N >= 0, because Y >= 0.
+    # The multipliers are u alone, or the upper triangle of N + Diag(u).
+    multipliers = window.multipliers * window.scale
+    if len(multipliers) == len(matrix):
+        matrix += np.diag(multipliers)
+    else:
+        triangle = np.zeros_like(matrix)
+        triangle[np.triu_indices(len(matrix))] = multipliers
+        above_diagonal = np.maximum(np.triu(triangle, 1), 0.0)
+        matrix += above_diagonal + above_diagonal.T + np.diag(triangle.diagonal())
     return eigenvalue_bound(matrix, level)
 
 
@@ -130,75 +178,104 @@ def are_valid_windows(view: View, level: Level, windows: Sequence[Window]) -> bo
     """Return whether windows fit the layers and slots, and their numbers are of a usable size."""
     width = level.parts * level.size
     for window in windows:
-        order, duals = window.layers * width, window.prices
-        if (
-            window.layers < 2
-            or order > max(2 * width, MAX_WINDOW_ORDER)
-            or window.scale > MAX_MULTIPLIER
-        ):
+        order = window.layers * width
+        if window.layers < 2 or order > max(2 * width, MAX_WINDOW_ORDER):
             return False
-        if duals is not None and (window.layers != 2 or len(duals) != width):
+        if window.scale > MAX_MULTIPLIER:
             return False
-        if duals is not None and np.abs(duals).max() > MAX_MULTIPLIER:
+
+        duals = window.prices
+        if duals is not None:
+            if window.layers != 2 or len(duals) != width or np.abs(duals).max() > MAX_MULTIPLIER:
+                return False
+
+        triangle_size = order * (order + 1) // 2
+        if window.multipliers is not None and len(window.multipliers) not in (order, triangle_size):
             return False
-        lengths = (order, order * (order + 1) // 2)
-        if window.multipliers is not None and len(window.multipliers) not in lengths:
-            return False
+
+    # Consecutive windows share a layer.
     return sum(window.layers - 1 for window in windows) < view.layers
 
 
 def crossing_bound(view: View, level: Level, windows: Sequence[Window]) -> float:
-    """Return a lower bound on the tokens that leave their part.
+    """Return a lower bound on the tokens that leave their part, summed over the layers.
 
-    It is valid with replicas only if there are no `windows`.
+    The `windows` start at the first layer. With replicas, the bound is valid only without windows.
     """
-    counts, first, leaving = view.profile.transitions, 0, 0.0
-    zero_duals = Window(layers=2, prices=np.zeros(level.parts * level.size))
-    rest = len(counts) - sum(window.layers - 1 for window in windows)
-    for window in (*windows, *[zero_duals] * rest):
-        block = level.padded(counts[first : first + window.layers - 1])
-        bound = max(lower(float(block.sum()), 64) - window_bound(block, level, window), 0.0)
-        leaving += math.ceil(bound) if (block == np.rint(block)).all() else bound
-        first += window.layers - 1
+    transitions = view.profile.transitions
+
+    # Each pair of layers after the last window gets the subgraph bound with zero duals.
+    default_window = Window(layers=2, prices=np.zeros(level.parts * level.size))
+    uncovered_pairs = len(transitions) - sum(window.layers - 1 for window in windows)
+    all_windows = list(windows) + [default_window] * uncovered_pairs
+
+    first_layer = 0
+    leaving = 0.0
+    for window in all_windows:
+        last_layer = first_layer + window.layers - 1
+        counts = level.padded(transitions[first_layer:last_layer])
+        bound = max(lower(float(counts.sum()), 64) - window_bound(counts, level, window), 0.0)
+
+        is_integral = (counts == np.rint(counts)).all()
+        leaving += math.ceil(bound) if is_integral else bound
+        first_layer = last_layer
     return leaving
 
 
 def chain_bound(view: View, gpus: Sequence[Window], nodes: Sequence[Window]) -> float:
-    """Return the bound on `affinity` or `max_link`."""
-    terms = [
-        level.cost * crossing_bound(view, level, windows) if level.cost else 0.0
-        for level, windows in zip(levels(view), (gpus, nodes), strict=True)
-    ]
-    total = math.fsum(terms) if view.fields.objective == "affinity" else max(terms)
+    """Return the lower bound on `affinity` or `max_link` from the windows of the two levels."""
+    level_bounds = []
+    for level, windows in zip(levels(view), (gpus, nodes), strict=True):
+        if level.cost:
+            level_bounds.append(level.cost * crossing_bound(view, level, windows))
+        else:
+            level_bounds.append(0.0)
+
+    total = math.fsum(level_bounds) if view.fields.objective == "affinity" else max(level_bounds)
     return total if total.is_integer() else lower(total, view.layers + 64)
 
 
 def fan_out_bound(view: View) -> float:
-    """Return the bound on `fan_out`.
+    """Return the lower bound on `fan_out`, the number of parts that the tokens are sent to.
 
-    A token with k experts, of which p pairs share a part, reaches at least k / s parts, at least
-    k - p, and by Cauchy and Schwarz k^2 / (k + 2 p). The sum of p is bounded like tokens that stay.
+    Take a token with k experts, of which p pairs share a part. It reaches at least k / s parts, at
+    least k - p parts, and by the Cauchy-Schwarz inequality at least k^2 / (k + 2 p). The last two
+    bounds also hold for the sums of k and p over all tokens of a layer.
     """
     total = 0.0
     for layer in range(view.layers):
-        chosen = view.profile.records[:, layer]
-        wanted = (chosen >= 0).sum(axis=1)
-        co_occurrence, routed = pair_counts(chosen, chosen, view.experts), float(wanted.sum())
+        chosen = view.profile.records[:, layer]  # [tokens, k] expert ids, padded with -1
+        experts_per_token = (chosen >= 0).sum(axis=1)
+        routed = float(experts_per_token.sum())
+        co_occurrence = pair_counts(chosen, chosen, view.experts)
         np.fill_diagonal(co_occurrence, 0.0)
-        for cost, part in view.fan_out_levels:
-            level = level_of(view, part, cost)
-            ordered_pairs = _colocated_pairs_bound(level.padded(co_occurrence), level)
-            bound = max(routed - ordered_pairs / 2, routed**2 / (routed + ordered_pairs))
-            total += cost * max(math.ceil(lower(bound, 8)), int((-(-wanted // level.size)).sum()))
+
+        for cost, part_of_gpu in view.fan_out_levels:
+            level = level_of(view, part_of_gpu, cost)
+            ordered_pairs = _colocated_pairs_bound(level.padded(co_occurrence), level)  # 2 p
+            pair_bound = max(routed - ordered_pairs / 2, routed**2 / (routed + ordered_pairs))
+            size_bound = int(np.ceil(experts_per_token / level.size).sum())
+            total += cost * max(math.ceil(lower(pair_bound, 8)), size_bound)
+
     return total if total.is_integer() else lower(total, 4 * view.layers)
 
 
 def _colocated_pairs_bound(co_occurrence: FloatArray, level: Level) -> float:
-    """Return an upper bound on the ordered pairs of a token's experts that share a part."""
+    """Return an upper bound on the ordered pairs of a token's experts that share a part.
+
+    `co_occurrence` [n, n] counts the tokens that choose both of two different experts.
+    """
     if level.size == 1:
         return 0.0
-    others = level.size - 1
+
+    # Each slot shares its part with s - 1 others. Move its dual halfway towards the smallest of
+    # the s - 1 entries that its row would take.
+    neighbours = level.size - 1
     duals = np.zeros(len(co_occurrence))
-    for _ in range(8):
-        duals = (duals + np.sort(co_occurrence - duals, axis=1)[:, -others]) / 2
-    return min(subgraph_bound(co_occurrence, others, duals), eigenvalue_bound(co_occurrence, level))
+    for _ in range(_DUAL_ITERATIONS):
+        marginal_entry = np.sort(co_occurrence - duals, axis=1)[:, -neighbours]
+        duals = (duals + marginal_entry) / 2
+
+    return min(
+        subgraph_bound(co_occurrence, neighbours, duals), eigenvalue_bound(co_occurrence, level)
+    )

@@ -1,17 +1,27 @@
 """Exhaustive bin-packing search for a placement of one small layer with a given peak GPU load.
 
-A memoised depth-first search chooses each expert's number of replicas and their GPUs, filling every
-slot. If it finds no packing, that peak is a lower bound.
+A layer has E experts, and each of G GPUs has a fixed number of slots. An expert may take several
+slots, its *replicas*, which divide its load. A memoised depth-first search chooses each expert's
+number of replicas and their GPUs, so that every slot is filled and no GPU's load, divided by its
+speed, exceeds the peak. If there is no such packing, the peak is a lower bound.
+
+`can_pack` is the entry point. It handles three extensions:
+
+- *Pins* restrict experts to some GPUs. GPUs that may hold the same experts form a *pin class*.
+- If expert *groups* must stay on nodes, it tries each assignment of the groups to the nodes, and
+  packs every node separately.
+- Under an engine's *replica rule* (`view.planning_rule`), replicas take unequal shares of the
+  load, so `ReplicaSetSearch` replaces the search of this module.
 """
 
+import contextlib
 import functools
 import itertools
 import math
-from collections.abc import Callable
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
 from planner.models.expert_placement.proofs.peaks import experts_of, group_assignments, slot_weights
 from planner.models.expert_placement.proofs.pinned import distinct_rows
@@ -20,119 +30,178 @@ from planner.models.expert_placement.proofs.step_packings import placements_belo
 from planner.models.expert_placement.view import BoolArray, View
 
 MAX_SLOTS = 32
-"""Maximum slots of a layer, or of a node if groups stay on nodes, for the search to run."""
+"""Maximum slots of a layer, or of a node if groups stay on nodes. A tuning value."""
 MAX_STEPS = 150_000
 """Partial packings of a layer after which the search gives up: about half a second."""
+_ROUND_DOWN = 1 - 1e-14
+"""Factor on a required load, so that rounding error does not prune a feasible packing."""
+
+_Gpu = tuple[float, int]
+"""A GPU's speed and pin class."""
+_GpuState = tuple[float, int, int]
+"""The load that a GPU can still take, its free slots, and its pin class."""
 
 
 class _PackingSearch:
-    """Depth-first search, heaviest expert first, with equal shares and loads up to `max_load`."""
+    """Depth-first search, heaviest expert first, in which replicas take equal shares.
+
+    `weights` [E] are the loads of the experts, and `max_load` is the load limit of a GPU of
+    speed 1. `pins` [pin classes, E] says which experts a GPU may hold; `None` allows all.
+    """
 
     def __init__(
         self, view: View, weights: FloatArray, max_load: float, *, pins: BoolArray | None = None
     ) -> None:
-        """`pins` [kinds, E] says which experts each kind of GPU may hold."""
         self.weights = weights
         self.pins = np.ones((1, len(weights)), dtype=bool) if pins is None else pins
-        self.slots, self.max_load, self.steps = view.slots, max_load, 0
-        self.distinct = view.fields.limits.distinct_gpus
+        self.slots = view.slots
+        self.max_load = max_load
+        self.distinct_gpus = view.fields.limits.distinct_gpus
+        self.steps = 0
 
-    def fits(self, experts: tuple[int, ...], gpus: tuple[tuple[float, int], ...]) -> bool:
-        """Return whether the experts can fill GPUs, each given by its speed and kind."""
+    def fits(self, experts: tuple[int, ...], gpus: tuple[_Gpu, ...]) -> bool:
+        """Return whether the experts can fill the GPUs; raises `SpentError` after `MAX_STEPS`."""
         order = sorted(experts, key=lambda expert: -self.weights[expert])
         weights = self.weights[order].tolist()
         may_hold = self.pins[:, order].tolist()
         choose = (
-            itertools.combinations if self.distinct else itertools.combinations_with_replacement
+            itertools.combinations
+            if self.distinct_gpus
+            else itertools.combinations_with_replacement
         )
 
         @functools.cache
-        def place(expert: int, gpus: tuple[tuple[float, int, int], ...]) -> bool:
-            """Return whether the experts from `expert` on can fill the GPUs that are not full.
+        def place(position: int, open_gpus: tuple[_GpuState, ...]) -> bool:
+            """Return whether the experts from `position` on can fill the GPUs with free slots.
 
-            `gpus` holds their free capacity, free slots and kind, sorted to merge symmetric states.
+            `open_gpus` is sorted, so that symmetric states share one entry of the cache.
             """
-            remaining = weights[expert:]
+            remaining = weights[position:]
             if not remaining:
-                return not gpus
-            spare = sum(free for _, free, _ in gpus) - len(remaining)
-            usable = math.fsum(min(capacity, free * remaining[0]) for capacity, free, _ in gpus)
-            if usable < sum(remaining) * (1 - 1e-14):
+                return not open_gpus
+
+            # Prune if the GPUs cannot take the remaining load. No slot takes more than `heaviest`.
+            heaviest = remaining[0]
+            usable_capacity = math.fsum(
+                min(capacity, free_slots * heaviest) for capacity, free_slots, _ in open_gpus
+            )
+            if usable_capacity < sum(remaining) * _ROUND_DOWN:
                 return False
-            # Every other free slot of a GPU will take at least the lightest possible replica.
-            lightest = remaining[-1] / (spare + 1) * (1 - 1e-14)
-            for replicas in range(1, spare + 2):
-                load = remaining[0] / replicas
+
+            spare_slots = sum(free_slots for _, free_slots, _ in open_gpus) - len(remaining)
+            max_replicas = spare_slots + 1
+            lightest_replica = remaining[-1] / max_replicas * _ROUND_DOWN
+
+            for replicas in range(1, max_replicas + 1):
+                # A GPU must take this replica, and at least the lightest in each other free slot.
+                load = heaviest / replicas
                 eligible = [
-                    index
-                    for index, (capacity, free, kind) in enumerate(gpus)
-                    if capacity >= load + (free - 1) * lightest and may_hold[kind][expert]
+                    gpu
+                    for gpu, (capacity, free_slots, pin_class) in enumerate(open_gpus)
+                    if capacity >= load + (free_slots - 1) * lightest_replica
+                    and may_hold[pin_class][position]
                 ]
+
                 for chosen in choose(eligible, replicas):
                     self.steps += 1
                     if self.steps > MAX_STEPS:
                         raise SpentError
-                    after = list(gpus)
-                    for index in chosen:
-                        capacity, free, kind = after[index]
-                        after[index] = (capacity - load, free - 1, kind)
-                    if all(min(after[index]) >= 0 for index in chosen) and place(
-                        expert + 1, tuple(sorted(gpu for gpu in after if gpu[1]))
-                    ):
-                        return True
+
+                    states = list(open_gpus)
+                    for gpu in chosen:
+                        capacity, free_slots, pin_class = states[gpu]
+                        if capacity < load or free_slots == 0:
+                            break  # The GPU was chosen for more replicas than it can take.
+                        states[gpu] = (capacity - load, free_slots - 1, pin_class)
+                    else:
+                        still_open = [
+                            (capacity, free_slots, pin_class)
+                            for capacity, free_slots, pin_class in states
+                            if free_slots
+                        ]
+                        if place(position + 1, tuple(sorted(still_open))):
+                            return True
             return False
 
-        return place(
-            0, tuple(sorted((self.max_load * speed, self.slots, kind) for speed, kind in gpus))
-        )
+        empty_gpus = [(self.max_load * speed, self.slots, pin_class) for speed, pin_class in gpus]
+        return place(0, tuple(sorted(empty_gpus)))
 
 
 def can_pack(view: View, layer: int, max_load: float) -> bool | None:
-    """Return whether a layer can be packed with a peak up to `max_load`; `None` if unknown."""
+    """Return whether a layer can be packed with a peak up to `max_load`.
+
+    `None` means that the layer is too large or unsupported, or that the search gave up.
+    """
+    # Unless groups stay on nodes, the whole layer is packed as if it were one node.
     nodes = view.nodes if view.groups else 1
-    is_uneven = view.fields.split == "uneven" and view.width > view.experts
-    if is_uneven or view.width > MAX_SLOTS * nodes:
+    has_free_shares = view.fields.split == "uneven" and view.width > view.experts
+    if has_free_shares or view.width > MAX_SLOTS * nodes:
         return None
     if view.planning_rule and not can_enumerate(view):
         return None
+
+    # Slots that stay empty are filled by dummy experts of weight 0, which any GPU may hold.
     weights = slot_weights(view)[layer]
-    assignments = np.arange(len(weights)).reshape(1, 1, -1)
+
     # The search under a replica rule ignores pins, which can only turn a "no" into a "yes".
     pins = None
-    kind = np.zeros(view.gpus, dtype=np.int64)
+    pin_class = np.zeros(view.gpus, dtype=np.int64)
     if view.allowed is not None and view.planning_rule is None:
-        empty = ((0, 0), (0, len(weights) - view.experts))
-        pins, kind = distinct_rows(np.pad(view.allowed[layer], empty, constant_values=True))
+        padding = ((0, 0), (0, len(weights) - view.experts))
+        pins, pin_class = distinct_rows(np.pad(view.allowed[layer], padding, constant_values=True))
+
+    assignments = np.arange(len(weights)).reshape(1, 1, -1)
     if view.groups:
-        if (groups := group_assignments(view, in_every_order=bool(kind.any()))) is None:
+        groups = group_assignments(view, in_every_order=bool(pin_class.any()))
+        if groups is None:
             return None
         assignments = experts_of(view, groups)
-    gpus = list(zip(view.speed.tolist(), kind.tolist(), strict=True))
-    size = view.gpus // nodes
-    by_node = [tuple(gpus[first : first + size]) for first in range(0, view.gpus, size)]
 
-    def decide(
-        search: Callable[[View, FloatArray, float], _PackingSearch | ReplicaSetSearch],
-    ) -> bool | None:
-        try:
-            fits = functools.cache(search(view, weights, max_load).fits)
-            return any(
-                all(map(fits, map(tuple, assignment), by_node))
-                for assignment in assignments.tolist()
-            )
-        except SpentError:
-            return None
+    gpus = list(zip(view.speed.tolist(), pin_class.tolist(), strict=True))
+    node_size = view.gpus // nodes
+    node_gpus = [tuple(gpus[first : first + node_size]) for first in range(0, view.gpus, node_size)]
 
-    if view.planning_rule is None:
-        return decide(functools.partial(_PackingSearch, pins=pins))
-    # The relaxation is much faster, and its infeasibility carries over.
-    if decide(functools.partial(ReplicaSetSearch, relaxed=True)) is False:
-        return False
-    return decide(ReplicaSetSearch)
+    try:
+        if view.planning_rule is None:
+            search = _PackingSearch(view, weights, max_load, pins=pins)
+            return _some_assignment_fits(search, assignments, node_gpus)
+
+        # The relaxation is much faster, and its infeasibility carries over.
+        with contextlib.suppress(SpentError):
+            relaxation = ReplicaSetSearch(view, weights, max_load, relaxed=True)
+            if not _some_assignment_fits(relaxation, assignments, node_gpus):
+                return False
+        exact_search = ReplicaSetSearch(view, weights, max_load)
+        return _some_assignment_fits(exact_search, assignments, node_gpus)
+    except SpentError:
+        return None
+
+
+def _some_assignment_fits(
+    search: _PackingSearch | ReplicaSetSearch,
+    assignments: IntArray,
+    node_gpus: list[tuple[_Gpu, ...]],
+) -> bool:
+    """Return whether every node can pack its experts, in one of the `assignments`.
+
+    `assignments` holds expert ids [assignments, nodes, experts per node], and `node_gpus` the GPUs
+    of each node. Raises `SpentError` if the search gives up.
+    """
+    fits = functools.cache(search.fits)
+    for node_experts in assignments.tolist():
+        nodes = zip(node_experts, node_gpus, strict=True)
+        if all(fits(tuple(experts), gpus) for experts, gpus in nodes):
+            return True
+    return False
 
 
 def is_lower_bound(view: View, layer: int, peak: float) -> bool:
-    """Return whether the search proves `peak` to be a lower bound, up to rounding."""
-    if view.sums_steps and (better := placements_below(view, layer, peak)) is not None:
-        return not len(better)
+    """Return whether exhaustive search proves `peak` a lower bound, up to a relative 1e-13."""
+    # If the objective sums the peaks of several steps, search for that sum where possible.
+    if view.sums_steps:
+        better_placements = placements_below(view, layer, peak)
+        if better_placements is not None:
+            return len(better_placements) == 0
+
+    # The peak of the total load is also a lower bound on the sum of the steps' peaks.
     return can_pack(view, layer, peak * (1 - 1e-13)) is False

@@ -1,8 +1,16 @@
 """Exact traffic optimum by dynamic programming over all partitions of each small layer.
 
-A state assigns the E experts of a layer to G GPUs with c slots each. This verifies the method
-`viterbi`, so `optimal_cost` shares neither its states, nor its symmetry reduction, nor its cost
-formulas.
+A *state* assigns each of the E experts of a layer to one of G GPUs, without replicas. The traffic
+between two layers depends only on their two states, so the recursion runs from the last layer back:
+
+    cost_to_go[l, x] = min over states y of (traffic from x to y + cost_to_go[l + 1, y])
+
+States that break the load cap or a pin (a restriction of an expert to some GPUs) cost infinity.
+States that differ only by swapping interchangeable GPUs have the same cost to go, so it is computed
+for one *canonical* state of each such *orbit*.
+
+This module verifies the method `viterbi`, so `optimal_cost` shares neither that method's states,
+nor its symmetry reduction, nor its cost formulas.
 """
 
 import itertools
@@ -14,13 +22,15 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.view import BoolArray, View, holdings
 
 MAX_STATES = 50_000
-"""Maximum number of partitions of a layer."""
+"""Maximum number of partitions of a layer. A tuning value."""
 WORK = 3e9
 """Maximum pairs of partitions to evaluate over all layers; they take a few seconds."""
 MAX_SLOTS = 20
-"""Maximum number of slots of a layer."""
+"""Maximum number of slots of a layer. A tuning value."""
 BLOCK_ENTRIES = 500_000
-"""Pairs of partitions that are evaluated in one array."""
+"""Pairs of partitions that are evaluated in one array, which limits the memory. A tuning value."""
+MIN_BLOCK_STATES = 16
+"""Lower limit on the block size in states, however many partitions there are. A tuning value."""
 
 
 def partition_count(parts: int, size: int) -> int:
@@ -29,39 +39,50 @@ def partition_count(parts: int, size: int) -> int:
 
 
 def labelled_partitions(parts: int, size: int) -> IntArray:
-    """Return all such partitions as [partitions, parts, size], with each part sorted."""
+    """Return all partitions of `parts * size` items as [partitions, parts, size], parts sorted."""
     items = range(parts * size)
     if parts == 1:
         return np.array([[items]])
-    firsts = list(itertools.combinations(items, size))
-    others = np.array([[item for item in items if item not in first] for first in firsts])
-    rest = others[:, labelled_partitions(parts - 1, size)]
-    heads = np.repeat(np.array(firsts)[:, None, None], rest.shape[1], axis=1)
-    return np.concatenate([heads, rest], axis=2).reshape(-1, parts, size)
+
+    # Choose the first part in every way, and partition the other items recursively.
+    first_parts = list(itertools.combinations(items, size))
+    other_items = np.array([[item for item in items if item not in part] for part in first_parts])
+    tails = other_items[
+        :, labelled_partitions(parts - 1, size)
+    ]  # [first parts, n, parts - 1, size]
+    heads = np.repeat(np.array(first_parts)[:, None, None], tails.shape[1], axis=1)
+    return np.concatenate([heads, tails], axis=2).reshape(-1, parts, size)
 
 
 def work(view: View) -> float:
-    """Return the size of the enumeration in the unit of `WORK`; infinite if unsupported."""
+    """Estimate the size of the enumeration in the unit of `WORK`; infinite if unsupported."""
     objective = view.fields.objective
     if view.fills_slots or objective == "distance" or view.width > MAX_SLOTS:
         return math.inf
     states = partition_count(view.gpus, view.slots)
     if states > MAX_STATES:
         return math.inf
+
     orbits = states / math.prod(math.factorial(len(gpus)) for gpus in view.gpu_classes)
     if objective == "fan_out":
-        return orbits * view.layers * view.gpus * min(len(view.profile.records), 1 << view.experts)
-    return orbits * states * (view.layers - 1) * (view.gpus**2 if objective == "max_link" else 1)
+        # Tokens that choose the same set of experts are evaluated together.
+        expert_sets = min(len(view.profile.records), 2**view.experts)
+        return orbits * view.layers * view.gpus * expert_sets
+
+    state_pairs = orbits * states * (view.layers - 1)
+    if objective == "max_link":
+        return state_pairs * view.gpus**2
+    return state_pairs
 
 
 def all_assignments(view: View) -> IntArray:
-    """Return [states, E]: every assignment of experts to GPUs that fits their slots."""
+    """Return [states, E]: the GPU of each expert, in every assignment that fits the slots."""
     assignments = np.zeros((1, 0), dtype=np.int64)
     for _ in range(view.experts):
-        prefix, gpu = np.nonzero(
-            (assignments[:, :, None] == np.arange(view.gpus)).sum(axis=1) < view.slots
-        )
-        assignments = np.column_stack([assignments[prefix], gpu])
+        # Extend each partial assignment by every GPU that has a free slot.
+        used_slots = (assignments[:, :, None] == np.arange(view.gpus)).sum(axis=1)
+        parent, gpu = np.nonzero(used_slots < view.slots)
+        assignments = np.column_stack([assignments[parent], gpu])
     return assignments
 
 
@@ -80,71 +101,90 @@ def satisfy_pins(view: View, assignments: IntArray, layer: int) -> BoolArray:
 
 
 def optimal_cost(view: View) -> float:
-    """Return the optimum by backward recursion on the cost to go; infinite if infeasible."""
+    """Return the minimum of `affinity`, `max_link` or `fan_out`; infinite if infeasible."""
     assignments = all_assignments(view)
+    one_hot = np.eye(view.gpus)[assignments]  # [states, E, G]
     canonical, orbit = np.unique(_break_symmetry(view, assignments), axis=0, return_inverse=True)
-    is_on, to_go = np.eye(view.gpus)[assignments], np.zeros(len(canonical))
-    blocks = np.array_split(
-        canonical, -(-len(canonical) // max(16, BLOCK_ENTRIES // len(assignments)))
-    )
+
+    block_size = max(MIN_BLOCK_STATES, BLOCK_ENTRIES // len(assignments))
+    blocks = np.array_split(canonical, math.ceil(len(canonical) / block_size))
+
+    cost_to_go = np.zeros(len(canonical))
     for layer in reversed(range(view.layers)):
         if view.fields.objective == "fan_out":
-            to_go = to_go.min() + _fan_outs(view, canonical, layer)
+            # The fan-out of a layer does not depend on the other layers.
+            cost_to_go = cost_to_go.min() + _fan_outs(view, canonical, layer)
         elif layer < view.layers - 1:
-            later = to_go[orbit.ravel()]
-            to_go = np.concatenate(
-                [
-                    (_transition_costs(view, block, is_on, layer) + later).min(axis=1)
-                    for block in blocks
-                ]
-            )
-        to_go[peak_loads(view, canonical, layer) > view.load_cap[layer]] = np.inf
-        to_go[~satisfy_pins(view, canonical, layer)] = np.inf
-    return float(to_go.min())
+            next_cost_to_go = cost_to_go[orbit.ravel()]  # [states]
+            block_minima = []
+            for block in blocks:
+                costs = _transition_costs(view, block, one_hot, layer) + next_cost_to_go
+                block_minima.append(costs.min(axis=1))
+            cost_to_go = np.concatenate(block_minima)
+
+        cost_to_go[peak_loads(view, canonical, layer) > view.load_cap[layer]] = np.inf
+        cost_to_go[~satisfy_pins(view, canonical, layer)] = np.inf
+    return float(cost_to_go.min())
 
 
 def _break_symmetry(view: View, assignments: IntArray) -> IntArray:
     """Relabel states so that the lower of two interchangeable GPUs is used first."""
+    # Two GPUs are interchangeable if they have the same pins, and swapping them changes none of
+    # these [G, G] tables.
     tables = [view.distance]
     if view.fields.objective == "fan_out":
         tables = [part[:, None] == part for _, part in view.fan_out_levels]
+    tables.append(np.diag(view.speed))
+
     for low, high in itertools.combinations(range(view.gpus), 2):
         if view.allowed is not None and (view.allowed[:, low] != view.allowed[:, high]).any():
             continue
         swap = np.arange(view.gpus)
         swap[[low, high]] = high, low
-        if all((table[swap][:, swap] == table).all() for table in (*tables, np.diag(view.speed))):
-            first = ((assignments == low) | (assignments == high)).argmax(axis=1, keepdims=True)
-            assignments = np.where(
-                np.take_along_axis(assignments, first, axis=1) == high,
-                swap[assignments],
-                assignments,
-            )
+        if not all((table[swap][:, swap] == table).all() for table in tables):
+            continue
+
+        is_on_pair = (assignments == low) | (assignments == high)
+        first_expert = is_on_pair.argmax(axis=1, keepdims=True)
+        uses_high_first = np.take_along_axis(assignments, first_expert, axis=1) == high
+        assignments = np.where(uses_high_first, swap[assignments], assignments)
     return assignments
 
 
 def _transition_costs(
-    view: View, assignments: IntArray, is_on: FloatArray, layer: int
+    view: View, assignments: IntArray, next_one_hot: FloatArray, layer: int
 ) -> FloatArray:
-    """Return the costs [n, m] from n states to the next layer's, one-hot in `is_on` [m, E, G]."""
-    counts = view.profile.transitions[layer]
+    """Return the costs [n, m] from n states of a layer to m states of the next.
+
+    `assignments` is [n, E]. `next_one_hot` [m, E, G] is 1 where an expert is on a GPU.
+    """
+    counts = view.profile.transitions[layer]  # [E, E] tokens from expert to expert
+
     if view.fields.objective == "affinity":
-        return np.tensordot(counts.T @ view.distance[assignments], is_on, axes=((1, 2), (1, 2)))
-    worst = np.zeros((len(assignments), len(is_on)))
+        # [n, E, G]: the cost of the tokens that arrive at an expert if it is on a given GPU.
+        arrival_costs = counts.T @ view.distance[assignments]
+        return np.tensordot(arrival_costs, next_one_hot, axes=((1, 2), (1, 2)))
+
+    worst_link = np.zeros((len(assignments), len(next_one_hot)))
     for target in range(view.gpus):
-        arriving = counts @ is_on[:, :, target].T
+        to_target = counts @ next_one_hot[:, :, target].T  # [E, m] tokens from each expert
         for source in np.flatnonzero(view.distance[:, target]):
-            np.maximum(
-                worst, view.distance[source, target] * (assignments == source) @ arriving, out=worst
-            )
-    return worst
+            link_costs = view.distance[source, target] * (assignments == source) @ to_target
+            np.maximum(worst_link, link_costs, out=worst_link)
+    return worst_link
 
 
 def _fan_outs(view: View, assignments: IntArray, layer: int) -> FloatArray:
-    """Return the weighted fan-out of a layer in each state."""
-    chosen, tokens = np.unique(np.sort(view.profile.records[:, layer]), axis=0, return_counts=True)
-    wants, total = holdings(chosen, view.experts).T.astype(np.float64), np.zeros(len(assignments))
-    for cost, part in view.fan_out_levels:
-        members = np.eye(part.max() + 1)[part[assignments]]
-        total += [cost * ((table.T @ wants > 0) @ tokens).sum() for table in members]
+    """Return [states]: the GPUs or nodes (*parts*) that a layer's tokens reach, times the cost."""
+    # Tokens that choose the same set of experts are evaluated together.
+    sorted_choices = np.sort(view.profile.records[:, layer])
+    expert_sets, token_counts = np.unique(sorted_choices, axis=0, return_counts=True)
+    is_in_set = holdings(expert_sets, view.experts).T.astype(np.float64)  # [E, sets]
+
+    total = np.zeros(len(assignments))
+    for cost, part_of_gpu in view.fan_out_levels:
+        one_hot = np.eye(part_of_gpu.max() + 1)[part_of_gpu[assignments]]  # [states, E, parts]
+        for state, is_in_part in enumerate(one_hot):
+            is_reached = is_in_part.T @ is_in_set > 0  # [parts, sets]
+            total[state] += cost * (is_reached @ token_counts).sum()
     return total

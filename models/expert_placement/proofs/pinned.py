@@ -1,6 +1,12 @@
 """Feasibility of pinned experts by maximum flow, and lower bounds on the peak load under pins.
 
-`allowed` [L, G, E] says, for each of L layers, which of G GPUs may hold which of E experts.
+A *pin* restricts an expert to some GPUs. The mask `allowed` [L, G, E] says, for each of L layers,
+which of G GPUs may hold which of E experts. Each GPU has `view.slots` slots per layer. If
+`view.groups` is set, the experts form groups, and every node must hold equally many whole groups.
+
+`pin_shortage` explains why the pins allow no placement. Its main test is Hall's condition: no set
+of experts may outnumber the slots of the GPUs that it is allowed on. `pinned_peak_bounds` bounds
+the load of the busiest GPU by the mean load of each set of GPUs that a pin names.
 """
 
 from collections.abc import Iterator
@@ -22,73 +28,98 @@ REASONS = {
 
 
 def pin_shortage(view: View) -> Reason | None:
-    """Return why the pins allow no placement, if there are enough slots and memory without them.
+    """Return why the pins allow no placement, assuming enough slots and memory without them.
 
-    Except with groups on nodes, a load cap or a limit on moves, there is a placement otherwise.
+    `None` proves that a placement exists, except with groups, a load cap or a limit on moves.
     """
     if view.allowed is None:
         return None
-    for where, message in _obstacles(view, view.allowed):
-        return Reason(code="pins-without-room", constraint="pin", where=where, message=message)
-    return None
+    obstacle = next(_obstacles(view, view.allowed), None)
+    if obstacle is None:
+        return None
+
+    where, message = obstacle
+    return Reason(code="pins-without-room", constraint="pin", where=where, message=message)
 
 
 def _obstacles(view: View, allowed: BoolArray) -> Iterator[tuple[str, str]]:
     """Yield the location and the message of each necessary condition that the pins violate."""
+    # Every expert needs a working GPU.
     for layer, expert in np.argwhere(~allowed.any(axis=1)):
         message = f"expert {expert} is pinned only to GPUs in `topology.failed_gpus`; add a GPU"
         yield f"MoE layer {layer}", message
-    for layer, experts, gpus in _hall_violators(view, allowed, view.layers * view.slots):
+
+    # The experts of each layer must fit into its slots.
+    all_slots = view.layers * view.slots
+    for layer, experts, gpus in _hall_violators(view, allowed, all_slots):
         message = (
             f"{counted(int(experts.sum()), 'expert')} ({_listed(np.flatnonzero(experts))}) must "
             f"share the {counted(int(gpus.sum()) * view.slots, 'slot')} of GPU "
             f"{_listed(view.working[gpus])}; pin fewer experts there, or allow more GPUs"
         )
         yield f"MoE layer {layer}", message
+
+    # The experts of all layers together must fit into the memory of the GPUs.
     capacity, field = view.capacity
-    if capacity < view.layers * view.slots and next(_hall_violators(view, allowed, capacity), None):
+    if capacity < all_slots and next(_hall_violators(view, allowed, capacity), None):
         message = (
             f"the pins put more than {capacity} experts on a GPU, the most that `{field}` allows"
         )
         yield "all layers", message
+
+    # If no slot may stay empty, each GPU must be allowed enough experts.
     if view.fills_slots:
-        needed = view.slots if view.fields.limits.distinct_gpus else 1
-        for layer, gpu in np.argwhere(allowed.sum(axis=2) < needed):
+        min_experts = view.slots if view.fields.limits.distinct_gpus else 1
+        for layer, gpu in np.argwhere(allowed.sum(axis=2) < min_experts):
             message = (
                 f"GPU {view.working[gpu]} must fill {counted(view.slots, 'slot')} but may hold "
                 f"only {counted(int(allowed[layer, gpu].sum()), 'expert')}; pin fewer elsewhere"
             )
             yield f"MoE layer {layer}", message
+
     if view.groups:
         yield from _group_obstacles(view)
 
 
 def _group_obstacles(view: View) -> Iterator[tuple[str, str]]:
-    nodes = np.array([group_nodes(view, layer) for layer in range(view.layers)])
-    for layer, group in np.argwhere(~nodes.any(axis=1)):
+    """Yield the groups that fit no node, and the nodes to which too many groups are confined."""
+    # The mask is [L, nodes, groups].
+    can_hold = np.array([group_nodes(view, layer) for layer in range(view.layers)])
+    for layer, group in np.argwhere(~can_hold.any(axis=1)):
         message = f"no node can hold all of group {group}, as `limits.groups_on_nodes` requires"
         yield f"MoE layer {layer}", message
-    share = view.groups // view.nodes
-    confined = (nodes & (nodes.sum(axis=1, keepdims=True) == 1)).sum(axis=2)
-    for layer, node in np.argwhere(confined > share):
+
+    groups_per_node = view.groups // view.nodes
+    has_one_node = can_hold.sum(axis=1, keepdims=True) == 1
+    confined_groups = (can_hold & has_one_node).sum(axis=2)
+    for layer, node in np.argwhere(confined_groups > groups_per_node):
         message = (
-            f"experts of {confined[layer, node]} groups are pinned to one node, which holds "
-            f"{counted(share, 'group')} under `limits.groups_on_nodes`"
+            f"experts of {confined_groups[layer, node]} groups are pinned to one node, which holds "
+            f"{counted(groups_per_node, 'group')} under `limits.groups_on_nodes`"
         )
         yield f"MoE layer {layer}", message
 
 
 def _listed(numbers: IntArray) -> str:
-    return ", ".join(map(str, numbers[:8])) + (", ..." if len(numbers) > 8 else "")
+    """Return the first eight numbers for a message, with an ellipsis if there are more."""
+    text = ", ".join(map(str, numbers[:8]))
+    if len(numbers) > 8:
+        text += ", ..."
+    return text
 
 
 def _hall_violators(
     view: View, allowed: BoolArray, capacity: int
 ) -> Iterator[tuple[int, BoolArray, BoolArray]]:
-    """Yield layers with experts [E] that overfill their GPUs [G], from a minimum cut.
+    """Yield the sets of experts that overfill their GPUs, as a layer and masks [E] and [G].
 
-    Experts with the same pin flow together through the slots of their layer, and then through a
-    GPU that takes `capacity` in all layers.
+    Each expert is a unit of flow in the network
+
+        source -> pin class -> slots of an allowed GPU in that layer -> GPU -> sink.
+
+    A *pin class* is the experts of a layer that are allowed on the same GPUs. A GPU passes at most
+    `capacity` experts over all layers. If a maximum flow does not place every expert, the source
+    side of the minimum cut violates Hall's condition.
     """
     from scipy import sparse
     from scipy.sparse import csgraph
@@ -99,37 +130,49 @@ def _hall_violators(
     gpu_vertex = 2 + np.arange(gpus)
     slot_vertex = 2 + gpus + np.arange(layers * gpus).reshape(layers, gpus)
     vertex_count = 2 + gpus + layers * gpus
+
+    # Each entry is (tails, heads, capacities), which broadcast to a family of arcs.
     arcs: list[tuple[ArrayLike, ArrayLike, ArrayLike]]
     arcs = [(gpu_vertex, sink, capacity), (slot_vertex, gpu_vertex, view.slots)]
-    expert_vertex = []
+    unlimited = view.experts + 1
+    expert_vertices = []
     for layer, mask in enumerate(allowed):
-        pins, pin_of = distinct_rows(mask.T)
-        pin, gpu = np.nonzero(pins)
-        arcs.append((source, vertex_count + np.arange(len(pins)), np.bincount(pin_of)))
-        arcs.append((vertex_count + pin, slot_vertex[layer, gpu], view.experts + 1))
-        expert_vertex.append(vertex_count + pin_of)
-        vertex_count += len(pins)
-    tails, heads, sizes = np.hstack(
-        [np.reshape(np.broadcast_arrays(*arc), (3, -1)) for arc in arcs]
-    ).astype(np.int32)
-    network = sparse.csr_array((sizes, (tails, heads)), shape=(vertex_count, vertex_count))
+        class_gpus, class_of_expert = distinct_rows(mask.T)
+        class_vertex = vertex_count + np.arange(len(class_gpus))
+        vertex_count += len(class_gpus)
+
+        pin_class, gpu = np.nonzero(class_gpus)
+        arcs.append((source, class_vertex, np.bincount(class_of_expert)))
+        arcs.append((class_vertex[pin_class], slot_vertex[layer, gpu], unlimited))
+        expert_vertices.append(class_vertex[class_of_expert])
+
+    arc_tables = [np.reshape(np.broadcast_arrays(*family), (3, -1)) for family in arcs]
+    tails, heads, capacities = np.hstack(arc_tables).astype(np.int32)
+    network = sparse.csr_array((capacities, (tails, heads)), shape=(vertex_count, vertex_count))
+
+    # The source side of the minimum cut is the vertices that the residual network reaches.
     residual = (network - csgraph.maximum_flow(network, source, sink).flow) > 0
     is_reached = np.zeros(vertex_count, dtype=bool)
     is_reached[csgraph.breadth_first_order(residual, source, return_predecessors=False)] = True
-    for layer, vertices in enumerate(expert_vertex):
-        if (experts := is_reached[vertices]).any():
+
+    for layer, vertices in enumerate(expert_vertices):
+        experts = is_reached[vertices]
+        if experts.any():
             yield layer, experts, allowed[layer][:, experts].any(axis=1)
 
 
 def distinct_rows(mask: BoolArray) -> tuple[BoolArray, IntArray]:
-    """Return the distinct rows of a mask [n, m], and each row's index among them."""
-    numbers: dict[bytes, int] = {}
-    kind = np.array([numbers.setdefault(row.tobytes(), len(numbers)) for row in mask])
-    return mask[np.unique(kind, return_index=True)[1]], kind
+    """Return a mask's distinct rows in order of appearance, and each row's index among them."""
+    index_by_content: dict[bytes, int] = {}
+    row_class = np.array(
+        [index_by_content.setdefault(row.tobytes(), len(index_by_content)) for row in mask]
+    )
+    _, first_rows = np.unique(row_class, return_index=True)
+    return mask[first_rows], row_class
 
 
 def group_nodes(view: View, layer: int) -> BoolArray:
-    """Return [nodes, groups]: whether a node has a GPU for every expert of a group."""
+    """Return [nodes, groups]: whether a node has an allowed GPU for every expert of a group."""
     assert view.allowed is not None
     shape = (view.nodes, -1, view.groups, view.experts // view.groups)
     return np.asarray(view.allowed[layer].reshape(shape).any(axis=1).all(axis=2))
@@ -141,16 +184,21 @@ def feasible_assignments(view: View, assignments: IntArray) -> BoolArray:
     `assignments` is [A, nodes, groups per node]. Two groups that are each pinned to one node must
     be assigned together if and only if it is the same node.
     """
-    node_of = assignments.reshape(len(assignments), -1).argsort(axis=1) // assignments.shape[2]
-    are_together = node_of[:, :, None] == node_of[:, None]
-    possible = []
+    # Sorting finds the position of each group in an assignment, and thus its node [A, groups].
+    groups_per_node = assignments.shape[2]
+    node_of_group = assignments.reshape(len(assignments), -1).argsort(axis=1) // groups_per_node
+    are_together = node_of_group[:, :, None] == node_of_group[:, None]
+
+    is_feasible = []
     for layer in range(view.layers):
-        nodes = group_nodes(view, layer)
-        fixed = np.flatnonzero(nodes.sum(axis=0) == 1)
-        node = nodes.argmax(axis=0)[fixed]
-        agrees = are_together[:, fixed[:, None], fixed] == (node[:, None] == node)
-        possible.append(agrees.all(axis=(1, 2)))
-    return np.array(possible)
+        can_hold = group_nodes(view, layer)
+        confined_groups = np.flatnonzero(can_hold.sum(axis=0) == 1)
+        required_node = can_hold.argmax(axis=0)[confined_groups]
+        must_be_together = required_node[:, None] == required_node
+
+        agrees = are_together[:, confined_groups[:, None], confined_groups] == must_be_together
+        is_feasible.append(agrees.all(axis=(1, 2)))
+    return np.array(is_feasible)
 
 
 def pinned_peak_bounds(view: View) -> FloatArray:
@@ -159,35 +207,50 @@ def pinned_peak_bounds(view: View) -> FloatArray:
     bounds = np.zeros(view.layers)
     for layer, allowed in enumerate(view.allowed):
         weights = view.profile.weights[layer]
-        for gpus in distinct_rows(allowed.T)[0]:
+        gpu_sets, _ = distinct_rows(allowed.T)
+        for gpus in gpu_sets:
             if gpus.all() or not gpus.any():
                 continue
-            lightest, heaviest = _load_range(view, weights, allowed, gpus)
-            inside = lightest / view.speed[gpus].sum()
-            # The factor covers the cancellation in the difference.
-            outside = (weights.sum() * (1 - 1e-14) - heaviest) / view.speed[~gpus].sum()
-            bounds[layer] = max(bounds[layer], inside, outside)
+
+            min_load, max_load = _load_range(view, weights, allowed, gpus)
+            mean_inside = min_load / view.speed[gpus].sum()
+            # The factor covers the cancellation error in the difference.
+            mean_outside = (weights.sum() * (1 - 1e-14) - max_load) / view.speed[~gpus].sum()
+            bounds[layer] = max(bounds[layer], mean_inside, mean_outside)
     return bounds
 
 
 def _load_range(
     view: View, weights: FloatArray, allowed: BoolArray, gpus: BoolArray
 ) -> tuple[float, float]:
-    """Return bounds on the total load of the GPUs in the mask `gpus`, the lower one first."""
+    """Return a lower and an upper bound on the total load of the GPUs in the mask `gpus` [G].
+
+    `weights` [E] are the experts' loads in one layer, and `allowed` [G, E] are that layer's pins.
+    """
+    # A confined expert must be on these GPUs. An optional one may be there or elsewhere.
     is_confined = ~allowed[~gpus].any(axis=0)
-    optional = np.sort(weights[allowed[gpus].any(axis=0) & ~is_confined])
-    confined = float(weights[is_confined].sum())
-    free = max(int(gpus.sum()) * view.slots - int(is_confined.sum()), 0)
-    upper = confined + float(optional[::-1][:free].sum())
-    # Spare slots hold replicas or stay empty; all other free slots hold a further expert each.
-    spare = view.width - view.experts
-    forced = max(free - spare, 0)
+    confined_count = int(is_confined.sum())
+    confined_load = float(weights[is_confined].sum())
+    optional_weights = np.sort(weights[allowed[gpus].any(axis=0) & ~is_confined])
+
+    # At most, the heaviest optional experts fill the free slots.
+    free_slots = max(int(gpus.sum()) * view.slots - confined_count, 0)
+    max_load = confined_load + float(optional_weights[::-1][:free_slots].sum())
+
+    # At least, the lightest ones fill them, except for the layer's spare slots, which can hold
+    # replicas or stay empty.
+    spare_slots = view.width - view.experts
+    forced_count = max(free_slots - spare_slots, 0)
     if not view.has_replicas:
-        return confined + float(optional[:forced].sum()), upper
+        return confined_load + float(optional_weights[:forced_count].sum()), max_load
+
+    # With unequal shares, an optional expert may send all its tokens to replicas elsewhere.
     if not view.splits_evenly:
-        return confined, upper
-    replicas = spare + 1
+        return confined_load, max_load
+
+    # With equal shares, it leaves at least the share of one replica here.
+    max_replicas = spare_slots + 1
     if view.fields.limits.distinct_gpus:
-        forced = max(forced, view.slots - int(is_confined.sum()))
-        replicas = min(replicas, view.gpus)
-    return confined + float(optional[:forced].sum()) / replicas, upper
+        forced_count = max(forced_count, view.slots - confined_count)
+        max_replicas = min(max_replicas, view.gpus)
+    return confined_load + float(optional_weights[:forced_count].sum()) / max_replicas, max_load

@@ -1,8 +1,12 @@
-"""Exhaustive search for a layer with a given peak load, under an engine's replica rule.
+"""Exhaustive search for a placement of one layer with a given peak load, under a replica rule.
 
-The rule makes a replica's share of the tokens depend on which of the G GPUs hold the others, so
-GPUs are not interchangeable. The search therefore picks a *replica set* for each expert: its number
-of replicas on each GPU.
+A *replica rule* is a serving engine's way of dividing an expert's tokens among its replicas. It
+makes a replica's share depend on which of the G GPUs hold the other replicas, so GPUs are not
+interchangeable. The search therefore picks a *replica set* for each expert: its number of replicas
+on each GPU. All replica sets and their shares are enumerated beforehand.
+
+`view.width` is the number of slots of a layer, and all of them must be filled. If `view.groups` is
+set, expert groups stay on nodes, so all replicas of an expert are in one node.
 """
 
 import functools
@@ -16,73 +20,95 @@ from planner.models.base.errors import SpentError
 from planner.models.expert_placement.view import View
 
 MAX_SETS = 10_000
-"""Maximum number of replica sets, over all experts of a layer, that are enumerated."""
+"""Maximum number of replica sets to enumerate over all experts of a layer. A tuning value."""
 MAX_STEPS = 20_000
 """Partial placements of a layer after which the search gives up: about a second."""
+_ROUND_DOWN = 1 - 1e-14
+"""Factor on a required load, so that rounding error does not prune a feasible placement."""
 
 
 def max_replicas(view: View) -> int:
-    """Return the number of replicas that one expert can have."""
+    """Return the largest number of replicas that one expert can have."""
     nodes = view.nodes if view.groups else 1
-    per_gpu = 1 if view.fields.limits.distinct_gpus else view.slots
-    return min((view.width - view.experts) // nodes + 1, view.gpus // nodes * per_gpu)
+    spare_slots = (view.width - view.experts) // nodes
+    replicas_per_gpu = 1 if view.fields.limits.distinct_gpus else view.slots
+    return min(spare_slots + 1, view.gpus // nodes * replicas_per_gpu)
 
 
 def can_enumerate(view: View) -> bool:
     """Return whether the replica sets of a layer are few enough to list."""
     nodes = view.nodes if view.groups else 1
     gpus = view.gpus // nodes
-    distinct = view.fields.limits.distinct_gpus or view.slots == 1
-    sets = sum(
-        math.comb(gpus if distinct else gpus + count - 1, count)
-        for count in range(1, max_replicas(view) + 1)
-    )
-    return sets * nodes * view.experts <= MAX_SETS
+    is_one_per_gpu = view.fields.limits.distinct_gpus or view.slots == 1
+
+    set_count = 0
+    for count in range(1, max_replicas(view) + 1):
+        if is_one_per_gpu:
+            set_count += math.comb(gpus, count)
+        else:
+            set_count += math.comb(gpus + count - 1, count)  # combinations with repetition
+    return set_count * nodes * view.experts <= MAX_SETS
 
 
 def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
-    """Return every replica set of an expert: replica counts [sets, G] and shares [sets, G]."""
-    distinct = view.fields.limits.distinct_gpus or view.slots == 1
-    choose = itertools.combinations if distinct else itertools.combinations_with_replacement
-    domains = np.arange(view.gpus).reshape(view.nodes if view.groups else 1, -1).tolist()
-    replicas = np.array(
-        [
-            np.bincount(chosen, minlength=view.gpus)
-            for gpus in domains
-            for count in range(1, max_replicas(view) + 1)
-            for chosen in choose(gpus, count)
-        ]
-    )
+    """Return an expert's replica sets, as replica counts [sets, G] and token shares [sets, G]."""
+    is_one_per_gpu = view.fields.limits.distinct_gpus or view.slots == 1
+    choose = itertools.combinations if is_one_per_gpu else itertools.combinations_with_replacement
+    nodes = view.nodes if view.groups else 1
+
+    replica_counts = []
+    for node_gpus in np.arange(view.gpus).reshape(nodes, -1).tolist():
+        for count in range(1, max_replicas(view) + 1):
+            for chosen in choose(node_gpus, count):
+                replica_counts.append(np.bincount(chosen, minlength=view.gpus))
+    replicas = np.array(replica_counts)
     replicas = replicas[replicas.max(axis=1) <= view.slots]
+
     if view.rule is None:
         return replicas, replicas / replicas.sum(axis=1, keepdims=True)
-    alone = np.where(np.arange(view.slots) < replicas[:, :, None], expert, -1)
-    return replicas, view.rule.shares(alone).sum(axis=2)
+
+    # Apply the rule to placements [sets, G, slots] that hold only this expert.
+    placements = np.where(np.arange(view.slots) < replicas[:, :, None], expert, -1)
+    return replicas, view.rule.shares(placements).sum(axis=2)
 
 
 def _all_permutations(replicas: IntArray, shares: FloatArray) -> tuple[IntArray, FloatArray]:
     """Return the replica sets [sets, G] with the GPUs permuted in every possible way."""
-    rows = zip(replicas.tolist(), shares.tolist(), strict=True)
-    seen = {tuple(zip(counts, split, strict=True)) for counts, split in rows}
+    # Here a replica set is a tuple with one (replica count, share) pair for each GPU.
+    seen = set()
+    for gpu_counts, gpu_shares in zip(replicas.tolist(), shares.tolist(), strict=True):
+        seen.add(tuple(zip(gpu_counts, gpu_shares, strict=True)))
+
+    # A rotation and an exchange of the first two GPUs generate all permutations.
     pending = list(seen)
     while pending:
-        option = pending.pop()
-        # A rotation and an exchange of the first two generate all permutations.
-        new = {option[1:] + option[:1], option[1::-1] + option[2:]} - seen
-        seen |= new
-        pending += new
+        replica_set = pending.pop()
+        rotated = replica_set[1:] + replica_set[:1]
+        exchanged = replica_set[:2][::-1] + replica_set[2:]
+        unseen = {rotated, exchanged} - seen
+        seen |= unseen
+        pending += unseen
         if len(seen) > MAX_SETS:
             raise SpentError
-    table = np.array(sorted(seen))
-    return table[:, :, 0].astype(np.int64), table[:, :, 1]
+
+    all_counts, all_shares = np.moveaxis(np.array(sorted(seen)), -1, 0)
+    return all_counts.astype(np.int64), all_shares
 
 
 class ReplicaSetSearch:
-    """Depth-first search, heaviest expert first, for a layer with no load above `max_load`.
+    """Memoised depth-first search, heaviest expert first, for a placement within a load limit.
 
-    The `relaxed` search lets the shares of a replica set fall on any GPUs. That makes GPUs
-    interchangeable and the search far shorter, but it can only prove infeasibility.
-    Raises `SpentError`.
+    The constructor and `fits` raise `SpentError` if they exceed `MAX_SETS` or `MAX_STEPS`.
+
+    Parameters
+    ----------
+    weights
+        The load of each expert.
+    max_load
+        The load limit of a GPU of speed 1.
+    relaxed
+        Whether the shares of a replica set may fall on any GPUs. That makes GPUs interchangeable
+        and the search far shorter, but it can then only prove infeasibility.
     """
 
     def __init__(
@@ -93,53 +119,76 @@ class ReplicaSetSearch:
         self.weights = weights
         self.max_load = max_load
         self.steps = 0
-        # With groups on nodes one node is searched at a time, and all nodes have the same sets.
-        gpus = view.gpus // (view.nodes if view.groups else 1)
+
+        # With groups on nodes, one node is searched at a time, and all nodes have the same sets.
+        nodes = view.nodes if view.groups else 1
+        gpus = view.gpus // nodes
+
         self.sets = []
+        """For each expert, the replica counts [sets, GPUs] and loads [sets, GPUs] of its sets."""
         for expert, weight in enumerate(weights):
             replicas, shares = replica_sets(view, expert)
-            is_inside = replicas[:, :gpus].any(axis=1)
-            replicas = replicas[is_inside, :gpus]
-            shares = shares[is_inside, :gpus]
+            is_in_first_node = replicas[:, :gpus].any(axis=1)
+            replicas = replicas[is_in_first_node, :gpus]
+            shares = shares[is_in_first_node, :gpus]
             if relaxed:
                 replicas, shares = _all_permutations(replicas, shares)
             self.sets.append((replicas, weight * shares))
 
     def fits(self, experts: tuple[int, ...], gpus: tuple[tuple[float, int], ...]) -> bool:
-        """Return whether the experts can fill GPUs (speed and kind); raises `SpentError`."""
+        """Return whether the experts can fill the GPUs within the load limit.
+
+        Each GPU is given by its speed and its class of pins. This search ignores the pins.
+        """
         order = sorted(experts, key=lambda expert: -self.weights[expert])
-        weights = [*self.weights[order], 0.0]
+        weights = [*self.weights[order], 0.0]  # The 0 stands for "no further expert".
 
         @functools.cache
-        def place(done: int, gpus: tuple[tuple[float, int], ...]) -> bool:
-            """`gpus` holds the load that each GPU can still take, and its free slots."""
-            capacity, free = np.array(gpus).T
-            if done == len(order):
-                return not free.any()
-            replicas, loads = self.sets[order[done]]
-            capacities = capacity - loads
-            free_slots = free - replicas
-            spare = free_slots.sum(axis=1) - (len(order) - done - 1)
-            usable = np.minimum(capacities, free_slots * weights[done + 1]).sum(axis=1)
-            # Without spare slots, every free slot takes a whole expert.
-            lightest = np.where(spare == 0, self.weights[order[-1]] * (1 - 1e-14), 0.0)
-            is_viable = ((free_slots >= 0) & (capacities >= free_slots * lightest[:, None])).all(
-                axis=1
-            )
-            is_viable &= (spare >= 0) & (usable >= math.fsum(weights[done + 1 :]) * (1 - 1e-14))
+        def place(position: int, states: tuple[tuple[float, int], ...]) -> bool:
+            """Return whether the experts from `position` on can fill the remaining slots.
+
+            `states` holds, for each GPU, the load that it can still take and its free slots.
+            """
+            capacity, free_slots = np.array(states).T
+            if position == len(order):
+                return not free_slots.any()
+
+            # Try all replica sets of this expert at once; these arrays are [sets, GPUs].
+            replicas, loads = self.sets[order[position]]
+            capacity_after = capacity - loads
+            slots_after = free_slots - replicas
+
+            # Every later expert needs a slot.
+            spare_slots = slots_after.sum(axis=1) - (len(order) - position - 1)
+            is_viable = (spare_slots >= 0) & (slots_after >= 0).all(axis=1)
+
+            # No GPU may be overloaded. Without spare slots, each free slot takes a whole expert.
+            min_slot_load = np.where(spare_slots == 0, self.weights[order[-1]] * _ROUND_DOWN, 0.0)
+            is_viable &= (capacity_after >= slots_after * min_slot_load[:, None]).all(axis=1)
+
+            # The later experts' load must fit, and no slot takes more than the heaviest of them.
+            usable_capacity = np.minimum(capacity_after, slots_after * weights[position + 1])
+            later_load = math.fsum(weights[position + 1 :])
+            is_viable &= usable_capacity.sum(axis=1) >= later_load * _ROUND_DOWN
+
             if self.relaxed:
-                # Of two GPUs in the same state, let the first take at least as much.
-                are_equal = (np.diff(capacity) == 0) & (np.diff(free) == 0)
-                is_viable &= (np.diff(loads, axis=1)[:, are_equal] <= 0).all(axis=1)
+                # Of two GPUs in the same state, let the first take at least as much load.
+                equals_next_gpu = (np.diff(capacity) == 0) & (np.diff(free_slots) == 0)
+                is_viable &= (np.diff(loads, axis=1)[:, equals_next_gpu] <= 0).all(axis=1)
+
             for option in np.flatnonzero(is_viable):
                 self.steps += 1
                 if self.steps > MAX_STEPS:
                     raise SpentError
-                useful = capacities[option] * (free_slots[option] > 0)
-                after = zip(useful.tolist(), free_slots[option].tolist(), strict=True)
-                # The order of the GPUs matters only while an expert can still be replicated.
-                is_ordered = spare[option] and not self.relaxed
-                if place(done + 1, tuple(after if is_ordered else sorted(after))):
+
+                # Equivalent states should share a cache entry. So a full GPU gets the capacity 0,
+                # and the GPUs are sorted unless the rule still has replicas to divide tokens among.
+                open_capacity = np.where(slots_after[option] > 0, capacity_after[option], 0.0)
+                next_states = zip(open_capacity.tolist(), slots_after[option].tolist(), strict=True)
+                order_matters = spare_slots[option] > 0 and not self.relaxed
+                if place(
+                    position + 1, tuple(next_states if order_matters else sorted(next_states))
+                ):
                     return True
             return False
 

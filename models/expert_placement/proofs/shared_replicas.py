@@ -1,9 +1,20 @@
-"""Lower bound on `step_load` from the replica counts, which all steps must share.
+"""LP dual bound on `step_load` from the replica counts, which all steps must share.
 
-Greedy replication orders the S spare replicas that a step wants: its heaviest replica only falls to
-the k-th value if the placement has all of the first k. Choosing S replicas for all steps is then a
-maximum-weight closure problem with a budget, which the dual of its LP bounds. Each saving is
-credited to the replicas that it needs, and no placement saves more than the S largest credits.
+`step_load` is the load of the busiest GPU, summed over T steps and L layers. A layer has E experts
+and S spare slots for extra replicas. Each step would like to replicate its own hot experts, but one
+choice of S replicas must serve all steps. The bound is derived as follows:
+
+1. For each step, run S rounds of greedy replication: give one more replica to the expert whose
+   replicas are heaviest. The step *wants* these replicas. Its heaviest replica falls to the value
+   after round k only if the placement has the replicas of all the first k rounds.
+2. Each round thus lowers a bound on the step's peak load. This *saving* needs all replicas of the
+   rounds so far, and is divided among them in proportion to arbitrary positive *multipliers*. A
+   replica's *credit* is the sum of its portions over all rounds and steps.
+3. A placement has at most S of the wanted replicas, and loses at least the credits of the others.
+   So it costs at least the peaks with all savings, plus the smallest credits that must be absent.
+
+This is the dual of the LP relaxation of a maximum-weight closure problem with a budget. The solver
+tunes the multipliers, and the certificate stores them.
 """
 
 import numpy as np
@@ -14,69 +25,121 @@ from planner.models.expert_placement.proofs.replica_sets import max_replicas
 from planner.models.expert_placement.view import View
 
 MAX_ENTRIES = 10_000_000
-"""Steps are merged above this many loads, a spare slot counting as 16. Stored bounds rely on it."""
+"""Consecutive steps are merged to keep their array entries below this. Stored bounds rely on it."""
+ENTRIES_PER_SPARE_SLOT = 16
+"""Entries that a spare slot counts for in each step and layer; an expert counts for one."""
 
 
 def check_seconds(view: View) -> float:
-    """Return about how long checking the bound takes; finding it takes twice as long."""
+    """Estimate the seconds that checking the bound takes; finding it takes twice as long."""
+    # The time grows with the steps times the slots, until steps are merged.
     return min(2e-7 * view.profile.step_count * view.layers * view.width, 0.7)
 
 
 class ReplicaDemand:
-    """The spare replicas that each of T steps wants, in L layers of E experts.
+    """The extra replicas that the steps want, and the lower bounds that follow from them.
 
-    Multipliers and credits have `shape`: a row per layer, and a column per wanted replica.
+    Attributes
+    ----------
+    spare
+        The number of spare slots of a layer, S.
+    steps
+        [T, L, E] tokens of each expert.
+    light_divisors
+        With at most r replicas, each carries at least the expert's tokens over entry r - 1.
+    heaviest
+        [S + 1, T, L] load of the heaviest replica after 0 to S greedy rounds.
+    max_extra
+        [L, E] the largest number of extra replicas that any step wants for an expert.
+    shape
+        The shape of multipliers and credits: a row per layer, and a column per wanted replica.
+    wanted
+        [S, T, L] the replica that each round adds, as a flat index into an array of that shape.
     """
 
     def __init__(self, view: View) -> None:
-        self.view, self.spare = view, view.width - view.experts
-        entries_per_step = view.layers * (view.experts + 16 * self.spare)
+        self.view = view
+        self.spare = view.width - view.experts
+        entries_per_step = view.layers * (view.experts + ENTRIES_PER_SPARE_SLOT * self.spare)
         self.steps = step_weights(view, max(MAX_ENTRIES // entries_per_step, 1))
         heavy_divisors, self.light_divisors = share_divisors(view, max_replicas(view))
-        shares, extra = self.steps.copy(), np.zeros(self.steps.shape, dtype=np.int64)
-        step, layer = np.indices(shares.shape[:2])
-        rounds = []
+
+        # Replicate greedily in all steps and layers at once. Each list gets a [T, L] per round.
+        replica_loads = self.steps.copy()
+        extra = np.zeros(self.steps.shape, dtype=np.int64)
+        step, layer = np.indices(replica_loads.shape[:2])
+        chosen_experts = []
+        extra_before = []
+        heaviest = []
         for _ in range(self.spare):
-            hottest = step, layer, shares.argmax(axis=2)
-            rounds.append((hottest[-1], extra[hottest], shares[hottest]))
+            expert = replica_loads.argmax(axis=2)
+            hottest = step, layer, expert
+            chosen_experts.append(expert)
+            extra_before.append(extra[hottest])
+            heaviest.append(replica_loads[hottest])
+
             extra[hottest] += 1
-            shares[hottest] = self.steps[hottest] / heavy_divisors.take(extra[hottest], mode="clip")
-        experts, ordinals, heaviest = map(np.array, zip(*rounds, strict=True))
-        self.heaviest = np.array([*heaviest, shares.max(axis=2)])
-        """[S + 1, T, L] load of the heaviest replica after each number of greedy rounds."""
-        self.extra = extra.max(axis=0)
-        """[L, E] the most spare replicas that any step wants for an expert."""
-        self.shape = view.layers, int(self.extra.sum(axis=1).max())
-        first_column = self.extra.cumsum(axis=1) - self.extra
-        self.wanted: IntArray = layer * self.shape[1] + first_column[layer, experts] + ordinals
-        """[S, T, L] the replica that each round adds, as a flat index into `shape`."""
+            divisors = heavy_divisors.take(extra[hottest], mode="clip")
+            replica_loads[hottest] = self.steps[hottest] / divisors
+        heaviest.append(replica_loads.max(axis=2))
+        self.heaviest = np.array(heaviest)
+
+        # The wanted replicas of a layer are numbered expert by expert.
+        self.max_extra = extra.max(axis=0)
+        columns = int(self.max_extra.sum(axis=1).max())
+        self.shape = view.layers, columns
+        first_column = self.max_extra.cumsum(axis=1) - self.max_extra
+        column = first_column[layer, np.array(chosen_experts)] + np.array(extra_before)
+        self.wanted: IntArray = layer * columns + column
 
     def peaks(self, unwanted: int) -> FloatArray:
-        """Return the bounds [S + 1, T, L] on the peak that follow from `heaviest`.
+        """Return lower bounds [S + 1, T, L] on a step's peak load after 0 to S greedy rounds.
 
-        Up to `unwanted` replicas that no step wants may lighten the other slots of that GPU.
+        The GPU with the heaviest replica has at least the lightest replica in each other slot.
+        The placement may have up to `unwanted` replicas that no step wants, which lighten those.
         """
-        divisors = self.light_divisors.take(self.extra + unwanted, mode="clip")
-        companions = (self.view.slots - 1) * (self.steps / divisors).min(axis=2)
-        mean = self.steps.sum(axis=2) / self.view.speed.sum()
-        return np.asarray(np.maximum((self.heaviest + companions) / self.view.speed.max(), mean))
+        divisors = self.light_divisors.take(self.max_extra + unwanted, mode="clip")
+        other_slots_load = (self.view.slots - 1) * (self.steps / divisors).min(axis=2)
+        gpu_load = (self.heaviest + other_slots_load) / self.view.speed.max()
+
+        mean_load = self.steps.sum(axis=2) / self.view.speed.sum()
+        return np.asarray(np.maximum(gpu_load, mean_load))
 
     def credits(self, peaks: FloatArray, multipliers: FloatArray) -> FloatArray:
-        """Split each fall of `peaks` among the replicas so far, in proportion to `multipliers`."""
-        weights = multipliers.take(self.wanted)
-        per_weight = (peaks[:-1] - peaks[1:]) / weights.cumsum(axis=0)
-        credited = weights * per_weight[::-1].cumsum(axis=0)[::-1]
-        totals = np.bincount(self.wanted.ravel(), credited.ravel(), multipliers.size)
+        """Return the credit of each wanted replica, given the result of `peaks`.
+
+        With m[j] for the multiplier of round j's replica, that replica gets from each step
+
+            m[j] x (sum over the rounds k >= j of saving[k] / (m[1] + ... + m[k])).
+        """
+        round_multipliers = multipliers.take(self.wanted)  # [S, T, L]
+        savings = peaks[:-1] - peaks[1:]
+        saving_rates = savings / round_multipliers.cumsum(axis=0)
+        round_credits = round_multipliers * saving_rates[::-1].cumsum(axis=0)[::-1]
+
+        # Add up the credits of each replica over the steps.
+        totals = np.bincount(self.wanted.ravel(), round_credits.ravel(), multipliers.size)
         return np.asarray(totals, dtype=np.float64).reshape(self.shape)
 
     def bounds(self, multipliers: FloatArray) -> FloatArray:
-        """Return each layer's bound [L] for any positive `multipliers`, rounded down."""
-        bounds, fewest = np.full(self.view.layers, np.inf), 0
-        # Each case covers a range of unwanted replicas, which displace wanted ones.
-        while fewest <= self.spare:
-            most = fewest * 3 // 2 if self.view.slots > 1 else self.spare
-            peaks, absent = self.peaks(most), self.shape[1] - self.spare + fewest
-            forgone = np.sort(self.credits(peaks, multipliers))[:, :absent].sum(axis=1)
-            bounds, fewest = np.minimum(bounds, peaks[-1].sum(axis=0) + forgone), most + 1
-        operations = len(self.steps) + 2 * self.spare + self.shape[1] + 8
+        """Return each layer's lower bound [L] for any positive `multipliers`, rounded down."""
+        _, wanted_count = self.shape
+        bounds = np.full(self.view.layers, np.inf)
+
+        # A placement may spend spare slots on unwanted replicas. Take the minimum over ranges of
+        # their number, which grow geometrically. With one slot per GPU they lighten no other slot,
+        # so one range covers all cases.
+        min_unwanted = 0
+        while min_unwanted <= self.spare:
+            max_unwanted = min_unwanted * 3 // 2 if self.view.slots > 1 else self.spare
+            peaks = self.peaks(max_unwanted)
+
+            # Each unwanted replica displaces a wanted one.
+            absent_count = wanted_count - self.spare + min_unwanted
+            lost_credits = np.sort(self.credits(peaks, multipliers))[:, :absent_count].sum(axis=1)
+            bounds = np.minimum(bounds, peaks[-1].sum(axis=0) + lost_credits)
+            min_unwanted = max_unwanted + 1
+
+        # Allow one unit of rounding error for each operation in the sums above.
+        operations = len(self.steps) + 2 * self.spare + wanted_count + 8
         return np.asarray(bounds * (1 - operations * np.finfo(float).eps))

@@ -1,7 +1,12 @@
-"""Branch and bound for the `step_load` of one tiny layer, on arrays of partial placements.
+"""Breadth-first branch and bound for the objective `step_load` of one tiny layer.
 
-Each level gives one expert its replica set, heaviest expert first. There are n partial placements,
-G GPUs with c slots, and T steps. Moves are neither limited nor priced.
+`step_load` is the load of the busiest GPU, summed over T steps. There are G GPUs with c slots. Each
+level of the search tree gives one expert its *replica set*, the number of its replicas on each GPU,
+heaviest expert first. All n partial placements of a level are held in one array [n, G, c] of expert
+ids, with -1 for an empty slot.
+
+The bound of a partial placement sums, over the steps, the larger of its peak so far and the mean
+load of all experts. Moves from a current placement are neither limited nor priced.
 """
 
 import itertools
@@ -10,10 +15,10 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.expert_placement.proofs.replica_sets import can_enumerate, replica_sets
-from planner.models.expert_placement.view import View
+from planner.models.expert_placement.view import BoolArray, View
 
 MAX_SLOTS = 16
-"""Maximum slots of a layer for the search to run."""
+"""Maximum slots of a layer for the search to run. A tuning value."""
 MAX_ENTRIES = 20_000_000
 """Array entries of one level at which the search gives up: about half a second."""
 
@@ -24,54 +29,91 @@ def applies(view: View) -> bool:
 
 
 def placements_below(view: View, layer: int, value: float) -> IntArray | None:
-    """Return the layers [n, G, c] with a lower `step_load`, best first; `None` if unknown.
+    """Return the placements [n, G, c] of a layer with a `step_load` below `value`, best first.
 
-    Symmetric ones are left out. If there are none, `value` is a lower bound, up to rounding.
+    Symmetric placements are left out. An empty result proves that `value` is a lower bound, up to
+    rounding. `None` means that the search does not apply, or grew too large.
     """
     if not applies(view):
         return None
-    steps = view.profile.by_step(layer)
-    order = np.argsort(-steps.sum(axis=0), kind="stable")
-    mean = steps.sum(axis=1) / view.speed.sum()
+
+    steps = view.profile.by_step(layer)  # [T, E] tokens of each expert
+    heaviest_first = np.argsort(-steps.sum(axis=0), kind="stable")
+    mean_load = steps.sum(axis=1) / view.speed.sum()
+    cutoff = value * (1 - 1e-13)  # A placement that is lower only by rounding does not count.
+
     placed = np.full((1, view.gpus, view.slots), -1)
-    loads = np.zeros((1, view.gpus, len(steps)))
-    for done, expert in enumerate(order.tolist(), start=1):
+    loads = np.zeros((1, view.gpus, len(steps)))  # [n, G, T]
+    for placed_count, expert in enumerate(heaviest_first.tolist(), start=1):
+        # For each replica set and GPU, these are its replicas and its share of the expert's load.
         replicas, shares = replica_sets(view, expert)
         if len(placed) * replicas.size > MAX_ENTRIES:
             return None
-        parent, choice = _branches(view, layer, placed, expert, replicas, view.experts - done)
+
+        experts_left = view.experts - placed_count
+        parent, chosen_set = _branches(view, layer, placed, expert, replicas, experts_left)
         if len(parent) * view.gpus * (len(steps) + view.slots) > MAX_ENTRIES:
             return None
-        # Sorting keeps the empty slots first.
-        is_new = np.arange(view.slots) < replicas[choice, :, None]
-        placed = np.sort(np.where(is_new, expert, placed[parent]))
-        loads = loads[parent] + shares[choice, :, None] * steps[:, expert]
-        bounds = np.maximum((loads / view.speed[:, None]).max(axis=1), mean).sum(axis=1)
-        kept = np.argsort(bounds, kind="stable")[: np.count_nonzero(bounds < value * (1 - 1e-13))]
-        placed, loads = placed[kept], loads[kept]
+
+        # The new replicas take the first slots of a GPU. Sorting keeps the empty slots first.
+        is_new_replica = np.arange(view.slots) < replicas[chosen_set, :, None]
+        placed = np.sort(np.where(is_new_replica, expert, placed[parent]))
+        loads = loads[parent] + shares[chosen_set, :, None] * steps[:, expert]
+
+        # Keep the placements whose bound is below the cutoff, lowest bound first.
+        peaks = (loads / view.speed[:, None]).max(axis=1)  # [n, T]
+        bounds = np.maximum(peaks, mean_load).sum(axis=1)
+        survivor_count = np.count_nonzero(bounds < cutoff)
+        survivors = np.argsort(bounds, kind="stable")[:survivor_count]
+        placed = placed[survivors]
+        loads = loads[survivors]
     return placed
 
 
 def _branches(
-    view: View, layer: int, placed: IntArray, expert: int, replicas: IntArray, left: int
+    view: View, layer: int, placed: IntArray, expert: int, replicas: IntArray, experts_left: int
 ) -> tuple[IntArray, ...]:
-    """Return the pairs of placement and replica set that leave slots for `left` more experts."""
-    free = (placed < 0).sum(axis=2)
-    free_after = free.sum(axis=1)[:, None] - replicas.sum(axis=1)
-    fits = free_after >= left if left else free_after == 0
+    """Return the feasible ways to add `expert`, as indices into `placed` and into `replicas`.
+
+    `replicas` [sets, G] holds the expert's replica sets. `experts_left` more experts follow.
+    """
+    free_slots = (placed < 0).sum(axis=2)  # [n, G]
+
+    # Every later expert needs a slot, and the last expert must fill all that remain.
+    free_slots_after = free_slots.sum(axis=1)[:, None] - replicas.sum(axis=1)  # [n, sets]
+    if experts_left:
+        is_feasible = free_slots_after >= experts_left
+    else:
+        is_feasible = free_slots_after == 0
+
+    # The replicas must fit into the slots that pins and expert groups allow them to take.
+    usable_slots = free_slots
     if view.allowed is not None:
-        free *= view.allowed[layer, :, expert]
+        usable_slots = np.where(view.allowed[layer, :, expert], usable_slots, 0)
     if view.groups:
-        size = view.experts // view.groups
-        by_node = placed.reshape(len(placed), view.nodes, view.width // view.nodes, 1)
-        holds = (by_node // size == np.arange(view.groups)).any(axis=2)
-        holds[..., expert // size] = True
-        free *= (holds.sum(axis=2) <= view.groups // view.nodes)[:, view.node]
+        node_accepts = _nodes_accepting(view, placed, expert)
+        usable_slots = np.where(node_accepts[:, view.node], usable_slots, 0)
     for gpu in range(view.gpus):
-        fits &= replicas[:, gpu] <= free[:, gpu, None]
-    # Of two interchangeable GPUs with the same experts, the first takes at least as many replicas.
-    for gpus in () if view.planning_rule else view.gpu_classes:
-        for first, second in itertools.pairwise(gpus):
-            differ = (placed[:, first] != placed[:, second]).any(axis=1)
-            fits &= differ[:, None] | (replicas[:, first] >= replicas[:, second])
-    return np.nonzero(fits)
+        is_feasible &= replicas[:, gpu] <= usable_slots[:, gpu, None]
+
+    # Break symmetry: of two interchangeable GPUs with the same experts, the first takes at least
+    # as many replicas. This is invalid if the engine's shares depend on the order of the GPUs.
+    if view.planning_rule is None:
+        for gpus in view.gpu_classes:
+            for first, second in itertools.pairwise(gpus):
+                experts_differ = (placed[:, first] != placed[:, second]).any(axis=1)
+                is_ordered = replicas[:, first] >= replicas[:, second]
+                is_feasible &= experts_differ[:, None] | is_ordered
+    return np.nonzero(is_feasible)
+
+
+def _nodes_accepting(view: View, placed: IntArray, expert: int) -> BoolArray:
+    """Return [n, nodes]: whether a node can add `expert` within its equal share of the groups."""
+    group_size = view.experts // view.groups
+    node_slots = placed.reshape(len(placed), view.nodes, view.width // view.nodes)
+    group_of_slot = node_slots // group_size  # -1 for an empty slot
+
+    # [n, nodes, groups]: the groups that a node would hold after adding the expert.
+    holds_group = (group_of_slot[..., None] == np.arange(view.groups)).any(axis=2)
+    holds_group[..., expert // group_size] = True
+    return np.asarray(holds_group.sum(axis=2) <= view.groups // view.nodes)
