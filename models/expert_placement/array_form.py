@@ -1,4 +1,9 @@
-"""Vectorised evaluation of physical-to-logical expert maps [layer, slot]."""
+"""Vectorised evaluation of many expert placements at once, for `planner.evaluator`.
+
+A placement is given as a physical-to-logical *map* [layer, slot], as in DeepSeek's load balancer
+EPLB. Slots are numbered GPU by GPU, and each holds the id of an expert, or -1 if it is empty. The
+objective and the constraints are those of `evaluate.py`.
+"""
 
 from typing import Any
 
@@ -23,24 +28,31 @@ class ExpertMaps(ArrayForm):
         self.quantity = f"the expert in each slot, or -1; each GPU has {view.slots} in a row"
         self.axes = {"layer": range(view.layers), "slot": range(view.width)}
         self.limits = (-1, view.experts - 1)
+
+        # The work size is the number of entries of the largest array that one plan needs.
         steps = view.profile.step_count if view.sums_steps else 1
-        tokens = view.profile.records[:, 0].size if instance.objective == "fan_out" else 0
-        # For loads, the tables [layer, GPU, expert] take a byte per entry instead of eight.
-        table = view.layers * view.gpus * view.width // (8 if instance.balances else 1)
-        self.work_size = max(
-            table, max(view.layers, steps) * view.width, view.layers * steps, tokens
-        )
+        trace_entries = view.profile.records[:, 0].size if instance.objective == "fan_out" else 0
+        table_entries = view.layers * view.gpus * view.width
+        if instance.balances:
+            # For loads, the tables [layer, GPU, expert] take a byte per entry instead of eight.
+            table_entries //= 8
+        slot_entries = max(view.layers, steps) * view.width
+        self.work_size = max(table_entries, slot_entries, view.layers * steps, trace_entries)
 
     def score(self, plans: IntArray) -> Scores:
-        """Evaluate maps [plan, layer, slot]; one that lacks an expert has no value."""
+        """Evaluate maps [plan, layer, slot]; a map that lacks an expert has the value NaN."""
         view = self.view
         placed = plans.reshape(len(plans), view.layers, view.gpus, view.slots)
-        feasible = np.asarray(by_layer(placed, view.experts).all(axis=(1, 2)))
+
+        replica_counts = by_layer(placed, view.experts)  # [plan, layer, expert]
+        has_all_experts = np.asarray(replica_counts.all(axis=(1, 2)))
         value = np.full(len(plans), np.nan)
-        if feasible.any():
-            value[feasible] = total_costs(view, placed[feasible])
+        if has_all_experts.any():
+            value[has_all_experts] = total_costs(view, placed[has_all_experts])
+
+        feasible = has_all_experts
         for excess in excesses(view, placed):
-            feasible &= (excess.amount <= 0).reshape(len(plans), -1).all(axis=1)
+            feasible = feasible & (excess.amount <= 0).reshape(len(plans), -1).all(axis=1)
         return Scores(value, feasible)
 
     def plan(self, array: IntArray) -> Placement:
@@ -59,13 +71,19 @@ class ExpertMaps(ArrayForm):
         return plan.experts
 
     def from_native(self, given: Any) -> Any:
-        """Accept the three arrays of EPLB, torch tensors, and rows for dense layers too."""
-        if isinstance(given, list | tuple) and [getattr(x, "ndim", 0) for x in given] == [2, 3, 2]:
-            given = given[0]  # `phy2log`, which `log2phy` and `logcnt` follow from.
+        """Extract the map from EPLB's result, a torch tensor, or an array with dense layers."""
+        # EPLB returns `phy2log`, `log2phy` and `logcnt`. Only the first is needed.
+        if isinstance(given, list | tuple):
+            dimensions = [getattr(array, "ndim", 0) for array in given]
+            if dimensions == [2, 3, 2]:
+                given = given[0]
+
         if hasattr(given, "detach"):
             given = given.detach().cpu().numpy()
-        dense = len(self.view.model.dense_layers or ())
-        full_shape = (self.view.layers + dense, self.view.width)
-        if dense and isinstance(given, np.ndarray) and given.shape[-2:] == full_shape:
+
+        # Drop the rows of the decoder layers that have no experts.
+        dense_count = len(self.view.model.dense_layers or ())
+        full_shape = (self.view.layers + dense_count, self.view.width)
+        if dense_count and isinstance(given, np.ndarray) and given.shape[-2:] == full_shape:
             return given[..., self.view.decoder_layers, :]
         return given

@@ -14,18 +14,21 @@ from planner.models.expert_placement.view import View
 
 
 def evaluate(instance: ExpertPlacement, plan: Placement) -> Evaluation:
-    """Return the objective on the profile tokens, metrics, and the first place of each violation.
+    """Return a plan's objective, metrics, warnings, and the first place of each violation.
 
-    A plan that no engine could run has no objective.
+    The objective refers to the routing that is planned on, not to the held-out tokens. A malformed
+    plan, such as one that lacks an expert, has no objective value and no metrics.
     """
-    view, name = instance.view, instance.objective
+    view = instance.view
+    name = instance.objective
+
     malformation = next(malformations(view, plan), None)
     value = None if malformation else total_cost(view, plan.by_gpu(view), plan.shares)
     objectives = (Objective(name=name, value=value, unit=str(OBJECTIVES[name].unit)),)
     if malformation:
         return Evaluation(objectives=objectives, metrics={}, violations=(malformation,))
-    pair = scored_pair(view, plan)
-    metrics = measure(view, plan, pair)
+
+    metrics = measure(view, plan, scored_pair(view, plan))
     return Evaluation(
         objectives=objectives,
         metrics=metrics,
@@ -36,6 +39,8 @@ def evaluate(instance: ExpertPlacement, plan: Placement) -> Evaluation:
 
 
 def scored_pair(view: View, plan: Placement) -> tuple[View, Placement] | None:
-    """Return the `held_out_pair`, unless its plan is malformed."""
+    """Return the view with held-out tokens and the plan to score on them, unless malformed."""
     pair = held_out_pair(view, plan)
-    return None if pair is None or any(malformations(*pair)) else pair
+    if pair is None or any(malformations(*pair)):
+        return None
+    return pair

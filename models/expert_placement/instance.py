@@ -1,4 +1,11 @@
-"""The instance of expert placement: its fields, with what is computed from them."""
+"""The instance of expert placement, which asks for the GPUs of each expert of each layer.
+
+The input fields are declared in `input/fields.py`. `ExpertPlacement` adds the defaults that depend
+on other fields, the validation across fields, and `view`, which holds the instance as arrays.
+
+A *step* is one batch or time window of the recorded routing. A *move* copies an expert to a GPU
+that does not hold it in the current placement, `migration.placement`.
+"""
 
 import contextlib
 import functools
@@ -19,7 +26,8 @@ from planner.models.expert_placement.view import View, compile_view
 
 
 def _default_objective(fields: Fields) -> Goal:
-    """Return `step_load` for several steps; invalid input is left to `cross_check`."""
+    """Return `step_load` if the recording has several steps, and otherwise `load`."""
+    # Invalid input is reported by `cross_check`. `workload.risk` applies only to `load`.
     with contextlib.suppress(InvalidFieldError):
         if not fields.workload.risk and not any(find_issues(fields)):
             recording, _, _ = read_routing(fields, fields.model.completed())
@@ -35,21 +43,25 @@ class ExpertPlacement(Fields):
     )
 
     def corrected(self) -> Self:
-        """Return the instance with its price on moves, and with today's formulas."""
+        """Return the instance for a new solve: with the default move price and all corrections."""
         return former.with_corrections(self._with_move_price())
 
     def _with_move_price(self) -> Self:
-        """Return the instance with `migration.relative_price`, which version 2 sets by default."""
+        """Return the instance with `migration.relative_price` set, unless it has another price."""
         migration = self.migration
         if not migration or not self.balances or migration.price:
             return self
 
-        price = migration.relative_price
-        if price is None and self.schema_version > 1 and not self.limits_moves:
-            price = MOVE_PRICE
-        if price and "price" in migration.model_fields_set:
-            price = 0.0  # Stored data omits `price: 0`, so this field records it.
-        priced = migration.model_copy(update={"relative_price": price})
+        # From schema version 2 on, moves have a price by default, unless they are limited.
+        relative_price = migration.relative_price
+        if relative_price is None and self.schema_version > 1 and not self.limits_moves:
+            relative_price = MOVE_PRICE
+
+        # An explicit `price: 0` makes moves free. Stored data omits it, so this field records it.
+        if relative_price and "price" in migration.model_fields_set:
+            relative_price = 0.0
+
+        priced = migration.model_copy(update={"relative_price": relative_price})
         return self.model_copy(update={"migration": priced})
 
     @functools.cached_property
@@ -59,11 +71,18 @@ class ExpertPlacement(Fields):
 
     def sidecars(self) -> tuple[Sidecar, ...]:
         """Return the instance's data files, without traversing its inline arrays."""
-        work, placement = self.workload, self.migration and self.migration.placement
-        arrays = (self.topology.distance, work.trace, work.loads, work.transitions, placement)
+        workload = self.workload
+        arrays = (
+            self.topology.distance,
+            workload.trace,
+            workload.loads,
+            workload.transitions,
+            self.migration.placement if self.migration else None,
+        )
         return tuple(array for array in arrays if isinstance(array, Sidecar))
 
     def _named_figures(self) -> dict[str, Any]:
+        """Return the model with the sizes that its name stands for, if it has a name."""
         return {"model": self.model.completed()} if self.model.name else {}
 
     def _unused(self) -> Iterator[tuple[str, str]]:
@@ -80,6 +99,11 @@ class ExpertPlacement(Fields):
     def cross_check(self) -> Iterator[Issue]:
         """Yield the validation errors that involve several fields; see `validation/`."""
         try:
-            yield from list(find_issues(self)) or find_size_issues(self.view)
+            issues = list(find_issues(self))
+            if issues:
+                yield from issues
+            else:
+                # The view can be built only from fields that have passed the first checks.
+                yield from find_size_issues(self.view)
         except InvalidFieldError as error:
             yield error.issue

@@ -1,4 +1,9 @@
-"""The plan: the expert in each of c slots of G GPUs in L layers, and the default placement."""
+"""The plan of expert placement, and the placement that serving engines use by default.
+
+A plan holds one of E experts in each of c slots of G GPUs in L layers. For the objective
+`step_load`, it is made from all recorded steps. It then carries a *trial*: a second plan, made
+without the last steps, which shows how well the method does on traffic that it has not seen.
+"""
 
 from typing import Literal
 
@@ -40,9 +45,10 @@ PLANS = (Placement,)
 
 
 def held_out_pair(view: View, plan: Placement) -> tuple[View, Placement] | None:
-    """Return the view with held-out tokens and a plan that has not seen them, if there are any."""
+    """Return a view with held-out tokens and a plan that has not seen them; `None` without one."""
     if view.evaluation is not None:
         return view, plan
+
     trial = plan.trial
     if view.trial is None or trial is None or trial.checksum != view.trial.profile.checksum:
         return None
@@ -50,7 +56,7 @@ def held_out_pair(view: View, plan: Placement) -> tuple[View, Placement] | None:
 
 
 def changes(old: Placement, new: Placement) -> int | None:
-    """Return how many slots hold another expert; `None` where the plans differ in size."""
+    """Return how many slots hold another expert; `None` if the plans differ in size."""
     is_comparable = old.experts.shape == new.experts.shape
     return int((old.experts != new.experts).sum()) if is_comparable else None
 
@@ -58,10 +64,13 @@ def changes(old: Placement, new: Placement) -> int | None:
 def into_slots(view: View, gpu_of: IntArray) -> IntArray:
     """Return the placement [L, G, c] that has each expert on its GPU `gpu_of` [L, E or more]."""
     placed = np.full((len(gpu_of), view.gpus, view.slots), -1)
-    for layer, row in enumerate(gpu_of[:, : view.experts]):
-        order = np.argsort(row, kind="stable")
-        gpu = row[order]
-        placed[layer, gpu, np.arange(len(gpu)) - np.searchsorted(gpu, gpu)] = order
+    for layer, gpu_of_expert in enumerate(gpu_of[:, : view.experts]):
+        experts = np.argsort(gpu_of_expert, kind="stable")
+        gpus = gpu_of_expert[experts]
+
+        # An expert's slot is its position after the first expert of the same GPU.
+        slots = np.arange(len(gpus)) - np.searchsorted(gpus, gpus)
+        placed[layer, gpus, slots] = experts
     return placed
 
 
@@ -70,5 +79,6 @@ def contiguous(view: View) -> IntArray:
     if not view.fills_slots:
         gpu_of = np.arange(view.experts) * view.gpus // view.experts
         return into_slots(view, np.tile(gpu_of, (view.layers, 1)))
-    row = np.arange(view.width) % view.experts
-    return np.tile(row.reshape(view.gpus, view.slots), (view.layers, 1, 1))
+
+    expert_of_slot = np.arange(view.width) % view.experts
+    return np.tile(expert_of_slot.reshape(view.gpus, view.slots), (view.layers, 1, 1))

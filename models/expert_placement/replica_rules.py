@@ -1,9 +1,15 @@
-"""How serving engines choose among the replicas of an expert, and the shares that result.
+"""How serving engines choose among the replicas of an expert, and the token shares that result.
 
-Every rank is assumed to send the same number of tokens to each expert. Placements are [n, G, c]:
-n independent layers, G GPUs, c slots per GPU.
+A *replica rule* says which replica each *rank*, a GPU that sends tokens, uses. `Nearest` is the
+rule of SGLang, and `ByRank` that of vLLM-Ascend. All ranks are assumed to send equally many tokens
+to an expert, so a replica's share is the fraction of the ranks that choose it.
+
+Placements are arrays [n, G, c] of expert ids, or -1: n independent layers, G GPUs, c slots per GPU.
+`Replicas` lists all replicas in flat, sorted arrays. The replicas of one expert, or those of one
+expert on one node, are then a *run* of consecutive entries, which a mask of its start identifies.
 """
 
+import math
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -18,33 +24,48 @@ from planner.models.base.arrays import FloatArray, IntArray
 class Replicas:
     """The slots whose expert has several replicas, sorted by layer, expert and slot.
 
-    Every attribute has one entry per such slot. `ids` [n, E] gives the model's number of each
-    expert where the placement numbers them differently.
+    If `placed` numbers the experts differently from the model, `ids` [n, E] gives the model's
+    numbers. Every attribute has one entry per replica.
+
+    Attributes
+    ----------
+    slot
+        The index into the flattened placement.
+    count
+        The number of replicas of the same expert.
+    gpu
+        The GPU that holds the replica.
+    expert
+        The model's number of the expert.
+    is_first
+        Whether this is the lowest slot of its expert, and thus the start of the expert's run.
     """
 
     def __init__(self, placed: IntArray, ids: IntArray | None = None) -> None:
         layers, gpus, slots = placed.shape
-        stride = placed.max() + 2
-        key = (placed + 1 + stride * np.arange(layers)[:, None, None]).ravel()
-        count = np.bincount(key)[key]
-        replicated = np.flatnonzero((count > 1) & (placed.ravel() >= 0))
-        self.slot = replicated[np.argsort(key[replicated], kind="stable")]
-        """Index into the flattened placement."""
-        self.count = count[self.slot]
-        """Replicas of the slot's expert."""
+
+        # Give each pair of layer and expert its own key. The shift by 1 admits empty slots.
+        keys_per_layer = placed.max() + 2
+        key = (placed + 1 + keys_per_layer * np.arange(layers)[:, None, None]).ravel()
+        replica_count = np.bincount(key)[key]
+        replicated_slots = np.flatnonzero((replica_count > 1) & (placed.ravel() >= 0))
+
+        self.slot = replicated_slots[np.argsort(key[replicated_slots], kind="stable")]
+        self.count = replica_count[self.slot]
         self.gpu = self.slot // slots % gpus
         self.expert = placed.ravel()[self.slot]
         if ids is not None:
-            self.expert = ids[self.slot // (gpus * slots), self.expert]
-        self.is_first = _starts(key[self.slot])
-        """Whether this is the lowest slot of its expert."""
+            layer = self.slot // (gpus * slots)
+            self.expert = ids[layer, self.expert]
+        self.is_first = _run_starts(key[self.slot])
 
     def first_in(self, place: IntArray) -> NDArray[np.bool_]:
-        """Return whether each slot is its expert's lowest in its `place`, a GPU or a node."""
-        return self.is_first | _starts(place)
+        """Return whether each replica is its expert's lowest in its `place`, a GPU or a node."""
+        return self.is_first | _run_starts(place)
 
 
-def _starts(values: IntArray) -> NDArray[np.bool_]:
+def _run_starts(values: IntArray) -> NDArray[np.bool_]:
+    """Mark the first entry, and each entry that differs from the one before."""
     starts = np.ones(len(values), dtype=bool)
     starts[1:] = values[1:] != values[:-1]
     return starts
@@ -66,27 +87,32 @@ class ReplicaRule(ABC):
     """An engine's choice of a replica for the tokens of each rank."""
 
     ranks: int
-    """GPUs that send tokens."""
+    """The number of GPUs that send tokens."""
     node: IntArray
     """[G] node of each GPU of the placement, in ascending order."""
 
     def within_node(self) -> Self:
-        """Return the rule for one node that holds all replicas of its experts; all ranks send."""
+        """Return the rule for a placement of one node, to which the ranks of all nodes send."""
         return replace(self, node=self.node[self.node == 0])
 
     def shares(self, placed: IntArray, ids: IntArray | None = None) -> FloatArray:
         """Return [n, G, c]: each slot's share of its expert's tokens; see `Replicas` for `ids`."""
         replicas = Replicas(placed.reshape(-1, *placed.shape[-2:]), ids)
+
+        # The only slot of an expert takes all its tokens.
         shares = (placed >= 0).astype(np.float64).ravel()
         shares[replicas.slot] = self.senders(replicas) / self.ranks
         return shares.reshape(placed.shape)
 
     def traffic(self, loads: FloatArray, slots: IntArray) -> FloatArray:
-        """Return the tokens [G, G] from GPU to GPU for one layer [G, c] with `loads` [E]."""
+        """Return the tokens [G, G] from GPU to GPU for a layer `slots` [G, c] with `loads` [E]."""
         replicas = Replicas(slots[None])
-        chosen = np.tile((slots.ravel() >= 0).astype(np.float64), (self.ranks, 1))
-        chosen[:, replicas.slot] = self.choices(replicas)
-        tokens = chosen.reshape(self.ranks, *slots.shape) * loads[slots] / self.ranks
+
+        # [ranks, G c]: the probability that a rank's token for a slot's expert takes that slot.
+        probability = np.tile((slots.ravel() >= 0).astype(np.float64), (self.ranks, 1))
+        probability[:, replicas.slot] = self.choices(replicas)
+
+        tokens = probability.reshape(self.ranks, *slots.shape) * loads[slots] / self.ranks
         return np.asarray(tokens.sum(axis=2))
 
     @abstractmethod
@@ -115,20 +141,27 @@ class Nearest(ReplicaRule):
 
     @cached_property
     def node_sizes(self) -> IntArray:
-        """GPUs of each node."""
+        """The number of GPUs of each node."""
         return np.bincount(self.node)
 
     def pinned(self, replicas: Replicas) -> FloatArray:
-        """Return, for each replica, the number of ranks that use no other."""
+        """Return, for each replica, the number of ranks that use only this replica."""
         node = self.node[replicas.gpu]
-        leads_gpu = replicas.first_in(replicas.gpu)
-        leads_node = replicas.first_in(node)
-        spans_nodes = run_totals(replicas.is_first, leads_node) > 1
-        neighbours = self.node_sizes[node] - run_totals(leads_node, leads_gpu)
-        return np.asarray(leads_gpu + neighbours * (leads_node & spans_nodes))
+        is_first_on_gpu = replicas.first_in(replicas.gpu)
+        is_first_on_node = replicas.first_in(node)
+        spans_nodes = run_totals(replicas.is_first, is_first_on_node) > 1
+
+        # The first replica on a GPU gets that GPU's rank. The first on a node also gets the node's
+        # ranks that have no replica of their own.
+        ranks_without_replica = self.node_sizes[node] - run_totals(
+            is_first_on_node, is_first_on_gpu
+        )
+        from_own_gpu = is_first_on_gpu.astype(np.float64)
+        from_own_node = np.where(is_first_on_node & spans_nodes, ranks_without_replica, 0.0)
+        return np.asarray(from_own_gpu + from_own_node)
 
     def senders(self, replicas: Replicas) -> FloatArray:
-        """Return the pinned ranks of each replica, plus an equal part of the others."""
+        """Return the `pinned` ranks of each replica, plus an equal part of the other ranks."""
         pinned = self.pinned(replicas)
         unpinned = self.ranks - run_totals(replicas.is_first, pinned)
         return np.asarray(pinned + unpinned / replicas.count)
@@ -136,30 +169,40 @@ class Nearest(ReplicaRule):
     def choices(self, replicas: Replicas) -> FloatArray:
         """Return [ranks, replicas]: each rank spreads its tokens over its nearest replicas."""
         node = self.node[replicas.gpu]
-        leads_node = replicas.first_in(node)
-        spans_nodes = run_totals(replicas.is_first, leads_node) > 1
-        is_own = (np.arange(self.ranks)[:, None] == replicas.gpu) & replicas.first_in(replicas.gpu)
-        is_near = (self.node[:, None] == node) & leads_node & spans_nodes
-        priority = np.where(is_own, 2, is_near)
-        highest = np.maximum.reduceat(priority, np.flatnonzero(replicas.is_first), axis=1)
-        highest = highest[:, replicas.is_first.cumsum() - 1]
+        is_first_on_gpu = replicas.first_in(replicas.gpu)
+        is_first_on_node = replicas.first_in(node)
+        spans_nodes = run_totals(replicas.is_first, is_first_on_node) > 1
+
+        # A rank's priority is 2 for the replica of its GPU, 1 for that of its node, and else 0.
+        is_gpu_choice = (np.arange(self.ranks)[:, None] == replicas.gpu) & is_first_on_gpu
+        is_node_choice = (self.node[:, None] == node) & is_first_on_node & spans_nodes
+        priority = np.select([is_gpu_choice, is_node_choice], [2, 1], default=0)
+
+        # Find a rank's highest priority for each expert, and repeat it for the expert's replicas.
+        highest_by_expert = np.maximum.reduceat(priority, np.flatnonzero(replicas.is_first), axis=1)
+        highest = highest_by_expert[:, replicas.is_first.cumsum() - 1]
         return np.asarray(np.where(highest > 0, priority == highest, 1 / replicas.count))
 
     def share_bounds(self, count: int) -> tuple[float, float]:
-        """Return the bounds; equal shares need one node, one replica per node, or full nodes."""
+        """Return lower bounds on the largest and the smallest share of `count` replicas."""
         nodes = len(self.node_sizes)
-        size = int(self.node_sizes.max())
-        are_equal = nodes * size == len(self.node)
-        if nodes == 1 or count == 1 or (are_equal and count == 2):
+        node_size = int(self.node_sizes.max())
+        has_equal_nodes = nodes * node_size == len(self.node)
+
+        # In these cases the shares are equal in every placement.
+        if nodes == 1 or count == 1 or (has_equal_nodes and count == 2):
             return 1 / count, 1 / count
-        # A replica has its own rank, and its part of the nodes without a replica.
-        smallest = (1 + max(self.ranks - count * size, 0) / count) / self.ranks
-        if count <= max(nodes, size) or not are_equal:
+
+        # Every replica gets its own rank, and its part of the ranks on nodes without a replica.
+        smallest = (1 + max(self.ranks - count * node_size, 0) / count) / self.ranks
+        if count <= max(nodes, node_size) or not has_equal_nodes:
             return 1 / count, smallest
-        # The busiest replica is the first of the node that holds the fewest.
-        used = np.arange(-(-count // size), nodes + 1)
-        from_own_node = size - count // used + 1
-        from_other_nodes = (nodes - used) * size / count
+
+        # The busiest replica is the first one of the node that holds the fewest. Take the minimum
+        # over the number of nodes that hold replicas.
+        used_nodes = np.arange(math.ceil(count / node_size), nodes + 1)
+        from_own_node = node_size - count // used_nodes + 1
+        from_other_nodes = (nodes - used_nodes) * node_size / count
         return float((from_own_node + from_other_nodes).min()) / self.ranks, smallest
 
 
@@ -168,31 +211,34 @@ class ByRank(ReplicaRule):
     """vLLM-Ascend 0.23.0 (`generate_log2phy_map`): one fixed replica for each rank.
 
     Of r replicas, rank i takes number i mod r. With tensor parallelism it takes number
-    (TP rank + DP rank + expert) mod r.
+    (key + expert) mod r, where the rank's *key* is its tensor-parallel plus its data-parallel rank.
     """
 
     tensor_parallel: int
+    """The number of ranks in a tensor-parallel group."""
 
     @cached_property
     def _keys(self) -> IntArray:
-        """[ranks] TP rank + DP rank, which without tensor parallelism is the rank itself."""
+        """[ranks] each rank's key, which without tensor parallelism is the rank itself."""
         data_rank, tensor_rank = np.divmod(np.arange(self.ranks), self.tensor_parallel)
         return np.asarray(data_rank + tensor_rank)
 
     def _residues(self, replicas: Replicas) -> IntArray:
         """Return the key, modulo the replica count, of the ranks that take each replica."""
-        position = np.arange(len(replicas.slot)) - run_heads(replicas.is_first)
+        replica_number = np.arange(len(replicas.slot)) - run_heads(replicas.is_first)
         shift = replicas.expert if self.tensor_parallel > 1 else 0
-        return np.asarray((position - shift) % replicas.count)
+        return np.asarray((replica_number - shift) % replicas.count)
 
     def _ranks_by_residue(self, count: int) -> IntArray:
+        """Return [count]: the number of ranks whose key has each residue modulo `count`."""
         return np.bincount(self._keys % count, minlength=count)
 
     def senders(self, replicas: Replicas) -> FloatArray:
         """Return the number of ranks that take each replica."""
         residues = self._residues(replicas)
         senders = np.zeros(len(residues))
-        for count in np.flatnonzero(np.bincount(replicas.count)).tolist():
+        distinct_counts = np.flatnonzero(np.bincount(replicas.count))
+        for count in distinct_counts.tolist():
             has_count = replicas.count == count
             senders[has_count] = self._ranks_by_residue(count)[residues[has_count]]
         return senders

@@ -1,6 +1,16 @@
-"""An instance as arrays: L layers, E experts, G working GPUs with c slots in each layer."""
+"""An instance of expert placement as arrays, which the evaluator, bounds and searches share.
+
+`compile_view` reads the instance's data and builds the `View`. There are L mixture-of-experts (MoE)
+layers of E experts, and G working GPUs with c *slots* in each layer. Failed GPUs are left out of
+all arrays. A placement is an array [L, G, c] of expert ids, with -1 for an empty slot.
+
+An expert in several slots has *replicas*. A *replica rule* is an engine's way of dividing tokens
+among them. A *move* copies an expert to a GPU that does not hold it in the current placement. A
+*step* is one batch or time window of the recorded routing.
+"""
 
 import functools
+import math
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -29,6 +39,7 @@ class View:
     """The arrays and derived sizes that the evaluator, the bounds and the methods share."""
 
     fields: Fields
+    """The instance's input fields."""
     model: Model
     """The model, with sizes completed from the catalog and the workload."""
     profile: Routing
@@ -46,15 +57,17 @@ class View:
     node: IntArray
     """[G] node of each GPU, counted among the nodes that have a working GPU."""
     speed: FloatArray
+    """[G] relative speed, by which a GPU's load is divided."""
     distance: FloatArray
     """[G, G] cost of sending a token from one GPU to another."""
     groups: int
-    """Groups that are kept on nodes; 0 without that rule."""
+    """The number of expert groups if each must stay on one node, and otherwise 0."""
     current: IntArray | None
-    """[L, G, any number of slots]: the current placement."""
+    """[L, G, any number of slots]: the current placement, if the instance gives one."""
     allowed: BoolArray | None
     """[L, G, E]: whether `pin` lets a GPU hold an expert; `None` without pins."""
     notes: tuple[str, ...]
+    """Remarks for the user on how the recording was read."""
     trial: "View | None" = None
     """For `step_load`, whose profile has all steps: the view that holds the last ones out."""
 
@@ -74,7 +87,7 @@ class View:
         return self.gpus * self.slots
 
     def rule_of(self, split: Split) -> ReplicaRule | None:
-        """Return the replica rule that a value of `split` names, if it names one."""
+        """Return the replica rule for a value of `split`; `None` for `even` and `uneven`."""
         if split == "nearest":
             return Nearest(ranks=self.gpus, node=self.node)
         if split == "by_rank":
@@ -84,10 +97,13 @@ class View:
 
     @property
     def node_groups(self) -> int:
-        """Groups that could be kept on nodes; 0 unless several equal nodes divide them."""
-        groups, sizes = self.model.groups or 1, np.bincount(self.node)
-        is_uneven = groups % self.nodes or self.experts % groups or np.ptp(sizes)
-        return 0 if is_uneven or self.nodes == 1 else groups
+        """The number of expert groups if they divide over several equal nodes, and otherwise 0."""
+        groups = self.model.groups or 1
+        has_equal_nodes = np.ptp(np.bincount(self.node)) == 0
+        groups_divide = groups % self.nodes == 0 and self.experts % groups == 0
+        if self.nodes > 1 and has_equal_nodes and groups_divide:
+            return groups
+        return 0
 
     @property
     def has_replicas(self) -> bool:
@@ -101,7 +117,8 @@ class View:
 
     @property
     def planning_rule(self) -> ReplicaRule | None:
-        """`rule`, or `None` if it gives equal shares in every placement within the limits."""
+        """The `rule` that searches must respect; `None` if it always gives equal shares."""
+        # `nearest` splits evenly if an expert's replicas are on different GPUs of one node.
         on_one_node = self.nodes == 1 or self.groups > 0
         if self.fields.split == "nearest" and on_one_node and self.fields.limits.distinct_gpus:
             return None
@@ -114,13 +131,17 @@ class View:
 
     @functools.cached_property
     def price(self) -> float:
-        """The penalty per move, a replica that a GPU has to fetch."""
+        """The penalty that the objective adds for each move."""
         migration = self.fields.migration
-        if migration and migration.relative_price and self.fields.balances and not migration.price:
+        if migration is None:
+            return 0.0
+
+        # A relative price is a share of a GPU's mean load in a layer.
+        if migration.relative_price and self.fields.balances and not migration.price:
             mean_load = self.profile.weights.sum() / self.layers / self.speed.sum()
             # Two significant digits keep the integer coefficients of the CP model small.
             return float(f"{migration.relative_price * mean_load:.2g}")
-        return migration.price if migration else 0.0
+        return migration.price
 
     @property
     def counts_moves(self) -> bool:
@@ -129,14 +150,15 @@ class View:
 
     @property
     def sums_steps(self) -> bool:
-        """Whether the objective has a peak for each of several steps, so it is not `load`."""
+        """Whether the objective sums the peak loads of several steps."""
         return self.fields.objective == "step_load" and self.profile.step_count > 1
 
     @property
     def can_steady(self) -> bool:
-        """Whether the option `steady` applies, which also lowers the per-step peaks."""
-        is_plain = self.fields.objective == "load" and self.fields.split != "uneven"
-        return is_plain and not self.counts_moves and len(self.profile.records) > 2
+        """Whether the option `steady` applies, which also lowers the peaks of the single steps."""
+        if self.fields.objective != "load" or self.fields.split == "uneven":
+            return False
+        return not self.counts_moves and len(self.profile.records) > 2
 
     @property
     def is_uniform(self) -> bool:
@@ -145,9 +167,11 @@ class View:
 
     @property
     def expert_bytes(self) -> float | None:
-        """Size of an expert: gate, up and down projection."""
-        hidden, inner = self.model.hidden, self.model.intermediate
-        return 3 * hidden * inner * self.model.bytes_per_weight if hidden and inner else None
+        """The bytes of an expert's gate, up and down projections; `None` if unknown."""
+        model = self.model
+        if not model.hidden or not model.intermediate:
+            return None
+        return 3 * model.hidden * model.intermediate * model.bytes_per_weight
 
     @property
     def capacity(self) -> tuple[int, str]:
@@ -172,7 +196,7 @@ class View:
 
     @functools.cached_property
     def decoder_layers(self) -> IntArray:
-        """[L] place of each MoE layer among all decoder layers."""
+        """[L] index of each MoE layer among all decoder layers, including the dense ones."""
         dense = self.model.dense_layers or ()
         return np.setdiff1d(np.arange(self.layers + len(dense)), dense)[: self.layers]
 
@@ -192,21 +216,28 @@ class View:
 
     @functools.cached_property
     def attention(self) -> IntArray:
-        """[L + 1] GPU that dispatches each layer, and collects the one before."""
-        given = self.fields.topology.attention_gpus
-        if given is not None:
-            return np.searchsorted(self.working, given)
+        """[L + 1] GPU that dispatches each layer's tokens, and collects those of the layer before.
+
+        Only the objective `distance` uses this. By default the layers are spread in order.
+        """
+        attention_gpus = self.fields.topology.attention_gpus
+        if attention_gpus is not None:
+            return np.searchsorted(self.working, attention_gpus)
         return np.minimum(np.arange(self.layers + 1) * self.gpus // self.layers, self.gpus - 1)
 
     @property
     def detour(self) -> FloatArray:
-        """[L, G] cost from the dispatching GPU to each one, and on to the collecting GPU."""
+        """[L, G] cost of a token from the dispatching GPU via each GPU to the collecting GPU."""
         return self.distance[self.attention[:-1]] + self.distance.T[self.attention[1:]]
 
     @property
     def fan_out_levels(self) -> list[tuple[float, IntArray]]:
-        """For GPUs, and nodes if they count: the cost of reaching one, and each GPU's [G]."""
-        topology, gpus = self.fields.topology, np.arange(self.gpus)
+        """The levels whose members the objective `fan_out` counts: GPUs, and possibly nodes.
+
+        Each level has the cost of reaching one member, and the member [G] that contains each GPU.
+        """
+        topology = self.fields.topology
+        gpus = np.arange(self.gpus)
         if self.fields.runtime_model != "hierarchical":
             return [(1.0, gpus)]
         return [(topology.intra_node_cost, gpus), (topology.inter_node_cost, self.node)]
@@ -219,60 +250,81 @@ class View:
         """
         classes: list[list[int]] = []
         for gpu in range(self.gpus):
-            match = next(
-                (gpus for gpus in classes[::-1] if self._are_interchangeable(gpus[0], gpu)), None
-            )
-            if match is None:
-                classes.append([gpu])
+            for members in reversed(classes):
+                if self._are_interchangeable(members[0], gpu):
+                    members.append(gpu)
+                    break
             else:
-                match.append(gpu)
-        return [np.array(gpus) for gpus in classes]
+                classes.append([gpu])
+        return [np.array(members) for members in classes]
 
     def _are_interchangeable(self, one: int, other: int) -> bool:
-        fields, is_near = self.fields, bool(self.node[one] == self.node[other])
+        """Return whether two GPUs have the same speed, pins and role in the objective."""
+        fields = self.fields
         if self.speed[one] != self.speed[other] or fields.objective == "distance":
             return False
         if self.allowed is not None and (self.allowed[:, one] != self.allowed[:, other]).any():
             return False
+
+        same_node = bool(self.node[one] == self.node[other])
         if fields.balances:
-            return is_near or not (self.groups or isinstance(self.planning_rule, Nearest))
+            return same_node or not (self.groups or isinstance(self.planning_rule, Nearest))
         if fields.objective == "fan_out":
-            return is_near or fields.runtime_model != "hierarchical"
-        order = np.arange(self.gpus)
-        order[[one, other]] = other, one
-        return all((d[one] == d[other, order]).all() for d in (self.distance, self.distance.T))
+            return same_node or fields.runtime_model != "hierarchical"
+
+        # For traffic between layers, swapping the two GPUs must leave all distances unchanged.
+        swap = np.arange(self.gpus)
+        swap[[one, other]] = other, one
+        return bool(
+            (self.distance[one] == self.distance[other, swap]).all()
+            and (self.distance[:, one] == self.distance[swap, other]).all()
+        )
 
 
 def holdings(placed: IntArray, experts: int) -> BoolArray:
     """Return [..., G, E], whether a GPU holds an expert, of a placement [..., G, c]."""
-    held = np.zeros((*placed.shape[:-1], experts + 1), dtype=bool)
-    np.put_along_axis(held, placed, True, axis=-1)
-    return held[..., :-1]
+    # Empty slots, with the id -1, mark an extra last column, which is dropped.
+    holds = np.zeros((*placed.shape[:-1], experts + 1), dtype=bool)
+    np.put_along_axis(holds, placed, True, axis=-1)
+    return holds[..., :-1]
 
 
 def compile_view(fields: Fields) -> View:
     """Return the view of fields that have passed `find_issues`; raises `InvalidFieldError`."""
-    topology, model = fields.topology, fields.model.completed()
-    profile, periods, notes = read_routing(fields, model)
-    layers, experts = profile.records.shape[1], profile.experts
+    topology = fields.topology
+    limits = fields.limits
+
+    # The recording determines the numbers of layers and experts.
+    model = fields.model.completed()
+    recording, temporal_split, notes = read_routing(fields, model)
+    layers = recording.records.shape[1]
+    experts = recording.experts
     model = model.model_copy(update={"layers": layers, "experts": experts})
+
+    # Number the nodes consecutively, leaving out those without a working GPU.
     working = np.setdiff1d(np.arange(topology.gpus), topology.failed_gpus)
-    node = np.unique(working // (topology.gpus // topology.nodes), return_inverse=True)[1]
-    groups = (model.groups or 0) if fields.limits.groups_on_nodes else 0
-    sizes = np.bincount(node)
-    if groups and (groups % len(sizes) or np.ptp(sizes)):
-        groups = 0
-    needed = experts + (fields.limits.redundant_experts or 0)
-    extra_slots = fields.limits.extra_slots if fields.limits.redundant_experts is None else 0
+    _, node = np.unique(working // (topology.gpus // topology.nodes), return_inverse=True)
+
+    # As in EPLB, groups stay on nodes only if they divide evenly over nodes of equal size.
+    groups = 0
+    if limits.groups_on_nodes and model.groups:
+        node_sizes = np.bincount(node)
+        if model.groups % len(node_sizes) == 0 and np.ptp(node_sizes) == 0:
+            groups = model.groups
+
+    needed_slots = experts + (limits.redundant_experts or 0)
+    extra_slots = limits.extra_slots if limits.redundant_experts is None else 0
+    slots = limits.slots_per_gpu or (math.ceil(needed_slots / topology.gpus) + extra_slots)
+
     view = View(
         fields=fields,
         model=model,
-        profile=profile,
+        profile=recording,
         evaluation=None,
         layers=layers,
         experts=experts,
-        slots=fields.limits.slots_per_gpu or -(-needed // topology.gpus) + extra_slots,
-        fills_slots=fields.balances or needed > experts,
+        slots=slots,
+        fills_slots=fields.balances or needed_slots > experts,
         working=working,
         node=node,
         speed=np.array(topology.speeds or [1.0] * topology.gpus)[working],
@@ -282,20 +334,27 @@ def compile_view(fields: Fields) -> View:
         allowed=allowed_gpus(fields, layers, experts, working),
         notes=tuple(notes),
     )
-    if periods is None:
+    if temporal_split is None:
         return view
-    split = replace(view, profile=periods.earlier, evaluation=periods.held_out)
-    return replace(view, trial=split) if fields.objective == "step_load" else split
+
+    # `step_load` plans on all steps, and holds some out only for a second, trial plan.
+    split_view = replace(view, profile=temporal_split.earlier, evaluation=temporal_split.held_out)
+    if fields.objective == "step_load":
+        return replace(view, trial=split_view)
+    return split_view
 
 
 def _distance_matrix(fields: Fields, working: IntArray, node: IntArray) -> FloatArray:
-    topology, path = fields.topology, "topology.distance"
+    """Return the costs [G, G], from `topology.distance` or else from the two costs per token."""
+    topology = fields.topology
     if topology.distance is None:
         costs = np.where(node[:, None] == node, topology.intra_node_cost, topology.inter_node_cost)
         np.fill_diagonal(costs, 0.0)
         return costs
+
+    path = "topology.distance"
     costs = amounts_of(array_of(topology.distance, path), path)
-    if costs.shape != (topology.gpus,) * 2:
+    if costs.shape != (topology.gpus, topology.gpus):
         raise misshapen(path, costs, f"[{topology.gpus}, {topology.gpus}], a row for each GPU")
     if costs.diagonal().any():
         message = f"GPU {costs.diagonal().argmax()} has a non-zero distance to itself"
@@ -308,14 +367,20 @@ def _distance_matrix(fields: Fields, working: IntArray, node: IntArray) -> Float
 def _current_placement(
     fields: Fields, model: Model, experts: int, working: IntArray
 ) -> IntArray | None:
+    """Return `migration.placement` as [L, G, slots], without dense layers and failed GPUs."""
     if fields.migration is None:
         return None
-    path, gpus = "migration.placement", fields.topology.gpus
+
+    path = "migration.placement"
+    gpus = fields.topology.gpus
     array = np.atleast_2d(array_of(fields.migration.placement, path))
     if array.ndim != 2 or array.shape[1] % gpus:
         wanted = (
             f"[layers, slots] with the same number of slots for each of {gpus} GPUs, -1 on new ones"
         )
         raise misshapen(path, array, wanted)
-    rows = moe_rows(ids_of(array, path, experts)[None], model, path, are_idle=False)[0]
-    return np.ascontiguousarray(rows.reshape(len(rows), gpus, -1)[:, working], dtype=np.int64)
+
+    # `moe_rows` expects a leading axis before the layers.
+    ids = ids_of(array, path, experts)
+    layers = moe_rows(ids[None], model, path, dense_must_be_empty=False)[0]
+    return np.ascontiguousarray(layers.reshape(len(layers), gpus, -1)[:, working], dtype=np.int64)

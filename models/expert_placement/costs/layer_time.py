@@ -1,7 +1,15 @@
-"""Roofline time of an MoE layer in one forward pass: weight reads, FLOPs, dispatch and combine.
+"""Roofline time of a mixture-of-experts layer in one forward pass.
 
-A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. Stored
-results are verified with the latencies and the random streams here, so these must not change.
+A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. `layer_times`
+estimates the mean time of each layer by sampling:
+
+1. Draw forward passes from the recorded *steps*, which are batches or longer time windows.
+2. For each pass and GPU, draw the number of tokens, and of *active* replicas, which get any token.
+3. A GPU reads the weights of its active replicas and computes on its tokens (`kernel_time`). The
+   pass waits for the slowest GPU.
+4. The busiest GPU sets the time of the all-to-all dispatch and combine (`exchange_time`).
+
+Stored results are verified with the latencies and random streams here, so these must not change.
 """
 
 from typing import NamedTuple
@@ -15,20 +23,29 @@ from planner.models.expert_placement.input.synthetic import normal, uniform
 from planner.models.expert_placement.view import View
 
 LAUNCH_TIME = 22e-6
-"""Seconds; fitted together with the efficiencies of `input/expand.py`."""
-NODE_LATENCY, NETWORK_LATENCY, LINK_EFFICIENCY = 26e-6, 49e-6, 0.485
-"""Seconds, and the share of `gpu_bandwidth`; fitted to DeepEP's low-latency kernels on H100."""
+"""Fixed seconds of the expert kernels; fitted with the efficiencies of `input/expand.py`."""
+
+# These three are fitted to DeepEP's low-latency kernels on H100.
+NODE_LATENCY = 26e-6
+"""Seconds of dispatch and combine on a single node."""
+NETWORK_LATENCY = 49e-6
+"""Seconds of dispatch and combine on several nodes."""
+LINK_EFFICIENCY = 0.485
+"""The share of `topology.gpu_bandwidth` that the kernels reach."""
+
 PASSES = 200
-"""Forward passes that are sampled in each layer."""
+"""Forward passes that are sampled in each layer. A tuning value."""
 LONG_WINDOW = 1e6
-"""Passes that loads stand for if they are frequencies or means, and not counts."""
+"""Forward passes that a step stands for if its loads are frequencies or means, and not counts."""
 
 
 class LayerTimes(NamedTuple):
     """Mean seconds [L] for which a pass waits for the slowest GPU of each layer."""
 
     experts: FloatArray
+    """The time to run the experts."""
     exchange: FloatArray
+    """The time of dispatch and combine."""
 
     @property
     def mean(self) -> float:
@@ -38,8 +55,11 @@ class LayerTimes(NamedTuple):
 
 def missing_fields(view: View) -> list[str]:
     """Return the fields that `layer_times` needs and the instance lacks."""
-    topology, model = view.fields.topology, view.model
-    needed = {
+    topology = view.fields.topology
+    model = view.model
+
+    # A bandwidth is not needed if the topology has no such link.
+    is_available = {
         "workload.tokens_per_pass": view.fields.workload.tokens_per_pass,
         "model.experts_per_token": model.experts_per_token,
         "model.hidden": model.hidden,
@@ -49,67 +69,100 @@ def missing_fields(view: View) -> list[str]:
         "topology.gpu_bandwidth": topology.gpu_bandwidth or view.gpus == view.nodes,
         "topology.node_bandwidth": topology.node_bandwidth or view.nodes == 1,
     }
-    return [path for path, value in needed.items() if not value]
+    return [path for path, value in is_available.items() if not value]
 
 
 def layer_times(
     view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
 ) -> LayerTimes:
-    """Return the times of a placement whose slots take these `shares`; `None` means equal.
+    """Return the times of a placement; the instance must have no `missing_fields`.
+
+    `shares` gives each slot's fraction of its expert's tokens; `None` means equal fractions.
 
     A pass is a random sample of a step's tokens, so a replica's tokens are binomial. The sample is
     the step itself if that is a single pass, and tends to a Poisson one if it is a long window.
     """
-    pass_tokens, shared = view.fields.workload.tokens_per_pass or 0, view.model.shared_experts or 0
-    routed = pass_tokens * (view.model.experts_per_token or 0)
+    pass_tokens = view.fields.workload.tokens_per_pass or 0
+    routed_per_pass = pass_tokens * (view.model.experts_per_token or 0)
+
+    # Every GPU also runs the shared experts on its own tokens.
+    shared_experts = view.model.shared_experts or 0
+    shared_tokens = shared_experts * pass_tokens / view.gpus
+
+    # Splitting one token per expert gives the shares [L, G, c].
     shares = slot_loads(np.ones((view.layers, view.experts)), placed, shares)
     activation_draws = uniform("active", PASSES, *placed.shape[1:])
     token_draws = normal("tokens", PASSES, view.gpus)
+
     times = LayerTimes(experts=np.zeros(view.layers), exchange=np.zeros(view.layers))
     for layer in np.flatnonzero(routing.loads.any(axis=1)).tolist():
-        steps = _sampled_steps(routing.by_step(layer), routed)
+        # [PASSES, G, c]: the step's tokens for a slot's expert, and the chance that one of these
+        # tokens is in the pass and goes to this slot.
+        steps = _sampled_steps(routing.by_step(layer), routed_per_pass)
         counts = steps[:, placed[layer]]
-        chance = np.minimum(routed / steps.sum(axis=1)[:, None, None] * shares[layer], 1)
-        active = (activation_draws >= (1 - chance) ** counts).sum(axis=2)
+        chance = np.minimum(routed_per_pass / steps.sum(axis=1)[:, None, None] * shares[layer], 1)
+
+        # [PASSES, G]: the active replicas, and the tokens by the normal approximation.
+        chance_idle = (1 - chance) ** counts
+        active = (activation_draws >= chance_idle).sum(axis=2)
+        mean = (counts * chance).sum(axis=2)
         deviation = np.sqrt((counts * chance * (1 - chance)).sum(axis=2))
-        tokens = np.maximum((counts * chance).sum(axis=2) + deviation * token_draws, 0)
-        seconds = kernel_time(view, active + shared, tokens + shared * pass_tokens / view.gpus)
+        tokens = np.maximum(mean + deviation * token_draws, 0)
+
+        seconds = kernel_time(view, active + shared_experts, tokens + shared_tokens)
         times.experts[layer] = (seconds / view.speed).max(axis=1).mean()
         times.exchange[layer] = exchange_time(view, tokens.max(axis=1).mean())
     return times
 
 
-def _sampled_steps(steps: FloatArray, routed: int) -> FloatArray:
-    """Return [PASSES, E]: the step that each pass is drawn from, with at least `routed` tokens."""
+def _sampled_steps(steps: FloatArray, routed_per_pass: int) -> FloatArray:
+    """Return [PASSES, E]: for each pass, the token counts of the step that it is drawn from."""
     steps = steps[steps.any(axis=1)]
+
+    # Fractional loads are not counts, so they are scaled to a long window.
     if (steps != np.rint(steps)).any():
-        steps = steps * (LONG_WINDOW * routed / steps.sum(axis=1).mean())
-    steps_per_pass = min(max(round(routed / steps.sum(axis=1).mean()), 1), len(steps))
+        steps = steps * (LONG_WINDOW * routed_per_pass / steps.sum(axis=1).mean())
+
+    # Steps that are shorter than a pass are merged with their successors.
+    steps_per_pass = min(max(round(routed_per_pass / steps.sum(axis=1).mean()), 1), len(steps))
     steps = np.add.reduceat(steps, np.arange(0, len(steps), steps_per_pass))
-    # A step gets passes in proportion to its tokens.
-    ends = steps.sum(axis=1).cumsum()
-    steps = steps[np.searchsorted(ends, (np.arange(PASSES) + 0.5) / PASSES * ends[-1])]
-    return np.asarray(steps * np.maximum(routed / steps.sum(axis=1, keepdims=True), 1))
+
+    # The passes are spaced evenly over the tokens, so a step gets them in proportion to its length.
+    step_ends = steps.sum(axis=1).cumsum()
+    pass_positions = (np.arange(PASSES) + 0.5) / PASSES * step_ends[-1]
+    steps = steps[np.searchsorted(step_ends, pass_positions)]
+
+    # A step that is still shorter than a pass is scaled up.
+    return np.asarray(steps * np.maximum(routed_per_pass / steps.sum(axis=1, keepdims=True), 1))
 
 
 def kernel_time(view: View, active: FloatArray, tokens: FloatArray) -> FloatArray:
-    """Return the seconds in which a GPU runs `tokens` in all through `active` replicas."""
-    topology, size = view.fields.topology, view.expert_bytes or 0.0
-    read_time = active * size / (topology.gpu_memory_bandwidth or np.inf)
-    flops = 2 * tokens * size / view.model.bytes_per_weight
-    bits = 4 * round(2 * view.model.bytes_per_weight)  # Scales add a little to quantised weights.
-    quantised_rate = {4: topology.gpu_compute_4bit, 8: topology.gpu_compute_8bit}.get(bits)
+    """Return the seconds in which a GPU runs a total of `tokens` through `active` replicas."""
+    topology = view.fields.topology
+    expert_bytes = view.expert_bytes or 0.0
+    read_time = active * expert_bytes / (topology.gpu_memory_bandwidth or np.inf)
+
+    # A token costs two FLOP per weight. The width is rounded to a multiple of 4 bits, because
+    # scales add a little to quantised weights.
+    flops = 2 * tokens * expert_bytes / view.model.bytes_per_weight
+    weight_bits = 4 * round(2 * view.model.bytes_per_weight)
+    quantised_rate = {4: topology.gpu_compute_4bit, 8: topology.gpu_compute_8bit}.get(weight_bits)
     arithmetic_time = flops / (quantised_rate or topology.gpu_compute or np.inf)
+
     # Reads and arithmetic overlap, though not fully where they take about equally long.
     return np.asarray(LAUNCH_TIME + np.hypot(read_time, arithmetic_time))
 
 
 def exchange_time(view: View, tokens: float) -> float:
-    """Return the seconds in which a GPU receives `tokens` evenly from all, and returns them."""
-    topology, model = view.fields.topology, view.model
+    """Return the seconds in which a GPU receives `tokens` evenly from all GPUs and returns them."""
+    topology = view.fields.topology
+    model = view.model
     if view.gpus == 1:
         return 0.0
-    size = 2 * tokens * (model.hidden or 0) * model.bytes_per_activation
+
+    total_bytes = 2 * tokens * (model.hidden or 0) * model.bytes_per_activation
+
+    # These fractions of the bytes come from other nodes, and from other GPUs of the same node.
     remote_share = 1 - 1 / view.nodes
     local_share = 1 / view.nodes - 1 / view.gpus
     if view.fields.runtime_model == "hierarchical":
@@ -117,7 +170,10 @@ def exchange_time(view: View, tokens: float) -> float:
         top_k = model.experts_per_token or 1
         remote_share = (view.nodes - 1) * (1 - remote_share**top_k) / top_k
         local_share *= view.nodes
-    link_time = size * local_share / (LINK_EFFICIENCY * (topology.gpu_bandwidth or np.inf))
+
+    # Transfers within the node and over the network run in parallel.
+    link_time = total_bytes * local_share / (LINK_EFFICIENCY * (topology.gpu_bandwidth or np.inf))
     nic_bandwidth = (topology.node_bandwidth or np.inf) * topology.nodes / topology.gpus
+    network_time = total_bytes * remote_share / nic_bandwidth
     latency = NODE_LATENCY if view.nodes == 1 else NETWORK_LATENCY
-    return latency + max(link_time, size * remote_share / nic_bandwidth)
+    return latency + max(link_time, network_time)

@@ -1,4 +1,13 @@
-"""Whether a placement's weights exceed the memory of a GPU, and what would make them fit."""
+"""GPU memory for the weights of an expert placement, and advice if they do not fit.
+
+A GPU holds one routed expert in each of its *slots* in each layer, and its part of the other
+weights: attention, dense layers, shared experts and the vocabulary. `missing_memory` compares the
+sum with `topology.gpu_memory`. `memory_fix` suggests a lower precision, fewer slots or more GPUs.
+
+The argument `expert_memory` is the metric `memory_per_gpu`, the bytes of routed experts on the
+fullest GPU. It is `None` if the size of an expert is unknown. A model's *family* records the
+precision of its published checkpoint, and how the serving engines load it.
+"""
 
 import functools
 import math
@@ -25,16 +34,17 @@ UNQUANTISED_WEIGHT = 2.0
 
 
 def missing_memory(view: View, expert_memory: object) -> float | None:
-    """Return the bytes that a GPU is known to lack, given the metric `memory_per_gpu`."""
+    """Return the bytes that a GPU lacks; `None` if the weights fit, or a size is unknown."""
     memory = view.fields.topology.gpu_memory
     if not memory or not isinstance(expert_memory, float):
         return None
+
     needed = expert_memory + (other_weights(view, view.gpus) or 0)
     return needed - memory if needed > memory else None
 
 
 def does_not_fit(view: View, expert_memory: object) -> str | None:
-    """Return one sentence with the excess and its fix, or `None` unless there is an excess."""
+    """Return a sentence with the memory use and a fix; `None` unless memory is missing."""
     if missing_memory(view, expert_memory) is None:
         return None
     taken = memory_taken(view, expert_memory)
@@ -42,50 +52,55 @@ def does_not_fit(view: View, expert_memory: object) -> str | None:
 
 
 def memory_taken(view: View, expert_memory: object) -> str:
-    """Return what the experts and the other weights take of a GPU whose memory is known."""
+    """Return a phrase such as "90 GB and the other weights 5 GB of a GPU with 80 GB"."""
     memory = view.fields.topology.gpu_memory
     assert memory is not None
     assert isinstance(expert_memory, float)
 
     taken = readable(expert_memory, SIZE)
-    if others := other_weights(view, view.gpus):
-        taken += f" and the other weights {readable(others, SIZE)}"
+    other_bytes = other_weights(view, view.gpus)
+    if other_bytes:
+        taken += f" and the other weights {readable(other_bytes, SIZE)}"
     return f"{taken} of a GPU with {readable(memory, SIZE)}"
 
 
 def other_weights(view: View, gpus: int) -> float | None:
     """Return a GPU's bytes of all weights but routed experts; `None` if the model is unknown.
 
-    They are divided as by the flags that the export for SGLang prints for so many GPUs.
+    The weights are sharded over `gpus` GPUs as by the flags that the export for SGLang prints.
     """
     model = view.model
     family = family_of(model.name)
     if model.name is None or family is None:
         return None
 
+    # The catalog's tensors do not describe a model whose sizes the user has overridden.
     tensors = _other_tensors(model.name)
-    sizes = named_sizes(model.name, "current")
-    is_changed = any(getattr(model, key) != sizes[key] for key in ("layers", "hidden"))
-    if is_changed or not tensors:
+    catalog_sizes = named_sizes(model.name, "current")
+    is_resized = any(getattr(model, key) != catalog_sizes[key] for key in ("layers", "hidden"))
+    if is_resized or not tensors:
         return None
 
-    # Beyond these sizes attention is data-parallel, so each GPU holds all of it.
-    shards = gpus if gpus in TP_SIZES else 1
-    if view.fields.split == "by_rank":  # vLLM-Ascend's degree is a field.
-        shards = max(shards, view.fields.topology.tensor_parallel)
+    # With other numbers of GPUs, attention is data-parallel, so each GPU holds all of it.
+    tensor_parallel = gpus if gpus in TP_SIZES else 1
+    if view.fields.split == "by_rank":  # For vLLM-Ascend, the user gives the degree.
+        tensor_parallel = max(tensor_parallel, view.fields.topology.tensor_parallel)
     uses_deepep = view.fields.split in ("nearest", "uneven")
     shards_shared_expert = not uses_deepep and shared_expert_divides(model, family, gpus)
 
-    # The 4-bit checkpoints of the catalog quantise only routed experts, and none its vocabulary.
+    # The catalog's 4-bit checkpoints quantise only the routed experts. No checkpoint quantises
+    # the vocabulary.
     is_4bit = max(model.bytes_per_weight, family.bytes_per_weight) < 1
     total = 0.0
     for tensor in tensors:
         is_quantised = not is_4bit and tensor.kind not in ("embedding", "output")
         size = tensor.parameters * (model.bytes_per_weight if is_quantised else UNQUANTISED_WEIGHT)
+
         if tensor.kind == "shared_experts":
-            size /= gpus if shards_shared_expert else 1
-        elif tensor.cut is not None:
-            size /= shards
+            if shards_shared_expert:
+                size /= gpus
+        elif tensor.cut is not None:  # Tensor parallelism splits this tensor.
+            size /= tensor_parallel
         total += size
     return total
 
@@ -93,6 +108,7 @@ def other_weights(view: View, gpus: int) -> float | None:
 @functools.cache
 def _other_tensors(name: str) -> tuple[Tensor, ...]:
     """Return a catalog model's tensors other than routed experts; none if they are unknown."""
+    # An entry with the key `moe` describes only the experts of a model.
     if "moe" in model_catalog("current")[name]:
         return ()
     model = Transformer.model_validate(model_fields_of(name, "current"))
@@ -100,59 +116,66 @@ def _other_tensors(name: str) -> tuple[Tensor, ...]:
 
 
 def memory_fix(view: View) -> str:
-    """Return the advice, which starts with the published precision if that is narrower."""
+    """Return advice on how to fit the weights, such as "use `limits.extra_slots: 1`"."""
     model = view.model
     family = family_of(model.name)
-    width = model.bytes_per_weight
-    if family is None or family.bytes_per_weight >= width:
-        fix = _size_that_fits(view)
-        if width > SMALLEST_WEIGHT:
-            fix += f", or set `model.bytes_per_weight` if a weight is smaller than {width:g} B"
+    weight_bytes = model.bytes_per_weight
+
+    # No narrower checkpoint is known, so the advice starts with the size of the deployment.
+    if family is None or family.bytes_per_weight >= weight_bytes:
+        fix = _resize_advice(view)
+        if weight_bytes > SMALLEST_WEIGHT:
+            fix += (
+                f", or set `model.bytes_per_weight` if a weight is smaller than {weight_bytes:g} B"
+            )
         return fix
 
+    # The published precision may be enough on its own. Otherwise it needs a resize as well.
     setting = f"`model.bytes_per_weight: {family.bytes_per_weight:g}`"
     fix = f"set {setting} ({model.name} is published in {family.precision})"
-    narrower = model.model_copy(update={"bytes_per_weight": family.bytes_per_weight})
-    published = replace(view, model=narrower)
-    if view.slots <= _most_slots(published, view.gpus):
-        return f"{fix}, or {_size_that_fits(view)}"
-    return f"{fix} and {_size_that_fits(published)}"
+    published_model = model.model_copy(update={"bytes_per_weight": family.bytes_per_weight})
+    published_view = replace(view, model=published_model)
+    if view.slots <= _max_slots(published_view, view.gpus):
+        return f"{fix}, or {_resize_advice(view)}"
+    return f"{fix} and {_resize_advice(published_view)}"
 
 
-def _size_that_fits(view: View) -> str:
-    """Return fewer slots on the same GPUs, or else more nodes with as many spare slots as now."""
+def _resize_advice(view: View) -> str:
+    """Return advice to use fewer slots on the same GPUs or, if that is not enough, more nodes."""
     topology = view.fields.topology
-    most_slots = _most_slots(view, view.gpus)
-    fewest_slots = math.ceil(view.experts / view.gpus)
-    if most_slots >= fewest_slots:
-        return f"use {slots_setting(view, topology.gpus, most_slots)}"
+    max_slots = _max_slots(view, view.gpus)
+    min_slots = math.ceil(view.experts / view.gpus)
+    if max_slots >= min_slots:
+        return f"use {slots_setting(view, topology.gpus, max_slots)}"
 
-    spare_slots = view.slots - fewest_slots
+    # Add one node at a time. Once each GPU has a single expert, more GPUs save nothing.
+    spare_slots = view.slots - min_slots
     gpus_per_node = topology.gpus // topology.nodes
     failed_gpus = topology.gpus - view.gpus
-    # Once each GPU has a single expert, more GPUs save nothing.
     for working in range(view.gpus + gpus_per_node, view.experts + gpus_per_node, gpus_per_node):
-        most_slots = _most_slots(view, working)
-        slots = math.ceil(view.experts / working) + min(spare_slots, most_slots // 2)
-        if slots <= most_slots:
+        # Keep the user's spare slots for replicas, up to half of the slots that fit.
+        max_slots = _max_slots(view, working)
+        slots = math.ceil(view.experts / working) + min(spare_slots, max_slots // 2)
+        if slots <= max_slots:
             gpus = working + failed_gpus
             size = f"{counted(gpus, 'GPU')} in {counted(gpus // gpus_per_node, 'node')}"
             return f"use {size} with {slots_setting(view, gpus, slots)}"
     return "use GPUs with more memory"
 
 
-def _most_slots(view: View, gpus: int) -> int:
-    """Return the slots per layer that fit into the advised share of one of so many GPUs."""
-    memory, expert_bytes = view.fields.topology.gpu_memory, view.expert_bytes
+def _max_slots(view: View, gpus: int) -> int:
+    """Return the slots per layer that fit into `ADVISED_SHARE` of a GPU, if there are `gpus`."""
+    memory = view.fields.topology.gpu_memory
+    expert_bytes = view.expert_bytes
     assert memory is not None
     assert expert_bytes is not None
 
-    free = ADVISED_SHARE * memory - (other_weights(view, gpus) or 0)
-    return max(0, int(free / (view.layers * expert_bytes)))
+    bytes_for_experts = ADVISED_SHARE * memory - (other_weights(view, gpus) or 0)
+    return max(0, int(bytes_for_experts / (view.layers * expert_bytes)))
 
 
 def slots_setting(view: View, gpus: int, slots: int) -> str:
-    """Return the slots of each GPU in the field that sets them in this instance."""
+    """Return the text `field: value` that gives each GPU `slots`, in the instance's own field."""
     values = {
         "limits.slots_per_gpu": slots,
         "limits.redundant_experts": gpus * slots - view.experts,

@@ -1,9 +1,13 @@
 """Cost functions of an expert placement: GPU loads, traffic, dispatch fan-out and moves.
 
-A placement [L, G, c] holds one of E experts, or -1, in each of c slots of G GPUs in L layers; n
-stands for any number of layers. Loads are in tokens. A slot's *share* is the fraction of its
-expert's tokens that it takes. `total_cost` is the objective. The functions that it calls also take
-a stack of placements [..., L, G, c], and keep its leading axes.
+A placement `placed` [L, G, c] holds one of E experts, or -1, in each of c slots of G GPUs in L
+layers; `slots` [G, c] is one layer of it. An expert in several slots has *replicas*, and a slot's
+*share* is the fraction of its expert's tokens that it takes. Loads are in tokens. A layer's *peak*
+is the maximum over its GPUs of load / speed. A *step* is one of T recorded batches or time windows.
+
+`total_cost` is the objective: the sum of `layer_costs`, which selects the formula, plus a penalty
+for `moves` from the current placement. The functions that it calls also take a stack of placements
+[..., L, G, c], and keep its leading axes. `gpu_loads` and `link_traffic` serve the reports.
 """
 
 from collections.abc import Iterator
@@ -18,15 +22,21 @@ from planner.models.expert_placement.view import View, holdings
 
 
 def by_expert(placed: IntArray, experts: int, amounts: FloatArray | None = None) -> NDArray[Any]:
-    """Return [n, E]: each expert's replicas in `placed` [n, ...], or the sum of their `amounts`."""
-    rows, width = len(placed), experts + 1
-    cells = (placed.reshape(rows, -1) + 1 + width * np.arange(rows)[:, None]).ravel()
-    sums = np.bincount(cells, None if amounts is None else amounts.ravel(), rows * width)
-    return sums.reshape(rows, width)[:, 1:]
+    """Return [n, E]: each expert's number of replicas in each row of `placed` [n, ...].
+
+    If `amounts` gives a number for each slot, return its sum over the replicas instead.
+    """
+    # One bincount serves all rows: each row has E + 1 bins, of which the first takes empty slots.
+    row_count = len(placed)
+    bins_per_row = experts + 1
+    bins = placed.reshape(row_count, -1) + 1 + bins_per_row * np.arange(row_count)[:, None]
+    slot_amounts = None if amounts is None else amounts.ravel()
+    sums = np.bincount(bins.ravel(), slot_amounts, row_count * bins_per_row)
+    return sums.reshape(row_count, bins_per_row)[:, 1:]
 
 
 def by_layer(placed: IntArray, experts: int, amounts: FloatArray | None = None) -> NDArray[Any]:
-    """Return `by_expert` [..., E] of layers [..., G, c]."""
+    """Return [..., E]: the result of `by_expert` for each layer of `placed` [..., G, c]."""
     layers = placed.reshape(-1, *placed.shape[-2:])
     return by_expert(layers, experts, amounts).reshape(*placed.shape[:-2], experts)
 
@@ -34,13 +44,22 @@ def by_layer(placed: IntArray, experts: int, amounts: FloatArray | None = None) 
 def slot_loads(
     weights: FloatArray, placed: IntArray, shares: FloatArray | None = None
 ) -> FloatArray:
-    """Return the load [n, G, c] of each slot: `weights` [n, E] split by `shares`, or equally."""
+    """Return the load [n, G, c] of each slot of n layers, whose experts have `weights` [n, E].
+
+    An expert's weight is divided among its replicas in proportion to `shares`, or else equally.
+    """
+    experts = weights.shape[1]
     if shares is not None:
         shares = shares.reshape(placed.shape)
-    total = by_layer(placed, weights.shape[1], shares)
-    first = np.arange(0, total.size, weights.shape[1]).reshape(*placed.shape[:-2], 1, 1)
-    unit = (weights / np.where(total > 0, total, 1)).take(first + placed)
-    return np.where(placed < 0, 0.0, unit if shares is None else unit * shares)
+    share_sums = by_layer(placed, experts, shares)
+    load_per_share = weights / np.where(share_sums > 0, share_sums, 1)
+
+    # Look up each slot's expert by its flat index into `load_per_share`.
+    layer_offsets = np.arange(0, share_sums.size, experts).reshape(*placed.shape[:-2], 1, 1)
+    loads = load_per_share.take(layer_offsets + placed)
+    if shares is not None:
+        loads = loads * shares
+    return np.where(placed < 0, 0.0, loads)
 
 
 def peaks(
@@ -51,33 +70,45 @@ def peaks(
 
 
 def shares_of(view: View, placed: IntArray, planned: FloatArray | None = None) -> FloatArray | None:
-    """Return the slots' shares under `split`: the engine's or the `planned`; `None` if equal."""
+    """Return the slots' shares under the engine's replica rule, or without one the `planned`.
+
+    `None` stands for equal shares.
+    """
     return planned if view.rule is None else view.rule.shares(placed)
 
 
 def split_peaks(view: View, weights: FloatArray, placed: IntArray) -> FloatArray:
-    """Return the `peaks` [n] under the instance's replica rule, or with equal shares."""
+    """Return the `peaks` [n] under the engine's replica rule, or without one for equal shares."""
     return peaks(weights, placed, view.speed, shares_of(view, placed))
 
 
 def step_peaks(
     steps: FloatArray, slots: IntArray, shares: FloatArray, speed: FloatArray
 ) -> FloatArray:
-    """Return the peak [T] in each of `steps` [T, E] of one layer [G, c] with `shares` [G, c]."""
-    # With the GPUs first, the maximum is taken over long contiguous rows.
-    slots, time_per_token = np.moveaxis(slots, -2, 0), np.moveaxis(shares / speed[:, None], -2, 0)
-    time = np.ascontiguousarray(time_per_token)[..., None, :] @ steps.T.take(slots, axis=0)
-    return np.asarray(time.max(axis=0)[..., 0, :])
+    """Return one layer's peak [T] in each of the `steps` [T, E], given its `shares` [G, c]."""
+    # With the GPUs as the first axis, the maximum is taken over long contiguous rows.
+    slots = np.moveaxis(slots, -2, 0)
+    load_per_token = np.ascontiguousarray(np.moveaxis(shares / speed[:, None], -2, 0))
+    expert_tokens = steps.T.take(slots, axis=0)
+
+    # [G, ..., 1, c] @ [G, ..., c, T] sums over the slots of each GPU.
+    loads = load_per_token[..., None, :] @ expert_tokens
+    return np.asarray(loads.max(axis=0)[..., 0, :])
 
 
 def peaks_by_step(
     view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
 ) -> FloatArray:
     """Return [L, T]: each layer's `step_peaks` with these `shares`; `None` means equal."""
+    # Splitting one token per expert gives shares that sum to 1.
     shares = slot_loads(np.ones((view.layers, view.experts)), placed, shares)
-    steps = map(routing.by_step, range(view.layers))
-    layers = zip(steps, np.moveaxis(placed, -3, 0), np.moveaxis(shares, -3, 0), strict=True)
-    return np.stack([step_peaks(*layer, view.speed) for layer in layers], axis=-2)
+
+    layer_peaks = []
+    for layer in range(view.layers):
+        slots = placed[..., layer, :, :]
+        layer_shares = shares[..., layer, :, :]
+        layer_peaks.append(step_peaks(routing.by_step(layer), slots, layer_shares, view.speed))
+    return np.stack(layer_peaks, axis=-2)
 
 
 def step_loads(
@@ -93,55 +124,75 @@ def expert_gpus(placed: IntArray, experts: int) -> IntArray:
 
 
 def moves(view: View, placed: IntArray) -> IntArray:
-    """Return [L, G]: experts that a GPU needs and does not hold in the current placement."""
+    """Count [L, G] the experts that a GPU needs and does not hold in the current placement."""
     return np.asarray((holdings(placed, view.experts) & ~view.held).sum(axis=-1))
 
 
 def dispatch(view: View, demand: FloatArray, slots: IntArray) -> tuple[FloatArray, FloatArray]:
     """Send tokens to the nearest replicas: on their GPU, else in their node, else anywhere.
 
-    `demand` [G, E] are the tokens on each GPU for each expert, `slots` [G, c] is one layer. Returns
-    the traffic [G, G] and the tokens [G, E] that each GPU's replicas take. This is the order of
-    GRACE-MoE (arXiv 2509.25041), in expectation.
+    `demand` [G, E] are the tokens on each GPU for each expert. Returns the traffic [G, G] from GPU
+    to GPU, and the tokens [G, E] that each GPU serves. This is the order of GRACE-MoE
+    (arXiv 2509.25041), in expectation.
     """
+    # [G, E]: the replicas of each expert on a GPU, and in that GPU's node.
     replicas = by_layer(slots[..., None, :], view.experts).astype(np.float64)
-    is_near = (view.node[:, None] == view.node).astype(np.float64)
-    in_node = is_near @ replicas
-    own, far = demand * (replicas > 0), demand * (in_node == 0)
-    near = demand - own - far
-    to_near = replicas / np.maximum(in_node, 1)
-    to_far = replicas / replicas.sum(axis=-2, keepdims=True)
-    local = np.eye(view.gpus) * own.sum(axis=-1, keepdims=True)
-    traffic = local + is_near * (near @ to_near.mT) + far @ to_far.mT
-    return traffic, own + (is_near @ near) * to_near + far.sum(axis=-2, keepdims=True) * to_far
+    same_node = (view.node[:, None] == view.node).astype(np.float64)
+    node_replicas = same_node @ replicas
+
+    # Divide the demand by the distance to the nearest replica.
+    local_demand = np.where(replicas > 0, demand, 0.0)
+    remote_demand = np.where(node_replicas == 0, demand, 0.0)
+    node_demand = demand - local_demand - remote_demand
+
+    # A GPU receives tokens in proportion to its replicas.
+    node_share = replicas / np.maximum(node_replicas, 1)
+    remote_share = replicas / replicas.sum(axis=-2, keepdims=True)
+
+    local_traffic = np.eye(view.gpus) * local_demand.sum(axis=-1, keepdims=True)
+    node_traffic = same_node * (node_demand @ node_share.mT)
+    traffic = local_traffic + node_traffic + remote_demand @ remote_share.mT
+
+    from_node = (same_node @ node_demand) * node_share
+    from_other_nodes = remote_demand.sum(axis=-2, keepdims=True) * remote_share
+    return traffic, local_demand + from_node + from_other_nodes
 
 
-def token_locations(view: View, slots: IntArray, taken: FloatArray | None = None) -> FloatArray:
-    """Return [G, E]: each GPU's fraction of an expert's `taken` tokens, else of its replicas."""
-    replicas = by_layer(slots[..., None, :], view.experts)
-    mass = replicas if taken is None else np.where(taken.any(-2, keepdims=True), taken, replicas)
-    return np.asarray(mass / mass.sum(axis=-2, keepdims=True))
+def token_locations(view: View, slots: IntArray, served: FloatArray | None = None) -> FloatArray:
+    """Return [G, E]: the fraction of each expert's tokens that is on each GPU after a layer.
+
+    The fractions follow the tokens `served` [G, E] by `dispatch`. If these are not given, or an
+    expert has none, they follow its replicas.
+    """
+    amounts = by_layer(slots[..., None, :], view.experts)
+    if served is not None:
+        amounts = np.where(served.any(axis=-2, keepdims=True), served, amounts)
+    return np.asarray(amounts / amounts.sum(axis=-2, keepdims=True))
 
 
 def chain_traffic(view: View, routing: Routing, placed: IntArray) -> FloatArray:
-    """Return [L - 1, G, G]: tokens that go from GPU to GPU if they stay where their expert was.
-
-    With replicas, where the tokens of an expert are follows from the layer before.
-    """
+    """Return the tokens [L - 1, G, G] from GPU to GPU if each goes straight to its next expert."""
+    # Without replicas, the traffic is H[l] @ transitions[l] @ H[l + 1].T for 0/1 holdings H.
     if ((placed >= 0).sum(axis=(-2, -1)) == view.experts).all():
-        held = holdings(placed, view.experts).astype(np.float64)
-        return np.asarray(held[..., :-1, :, :] @ routing.transitions @ held[..., 1:, :, :].mT)
+        holds = holdings(placed, view.experts).astype(np.float64)
+        return np.asarray(holds[..., :-1, :, :] @ routing.transitions @ holds[..., 1:, :, :].mT)
+
+    # With replicas, the location of an expert's tokens depends on the layer before.
     traffic = np.zeros((*placed.shape[:-3], view.layers - 1, view.gpus, view.gpus))
     layers = np.moveaxis(placed, -3, 0)
-    share = token_locations(view, layers[0])
+    locations = token_locations(view, layers[0])
     for layer, counts in enumerate(routing.transitions):
-        traffic[..., layer, :, :], taken = dispatch(view, share @ counts, layers[layer + 1])
-        share = token_locations(view, layers[layer + 1], taken)
+        traffic[..., layer, :, :], served = dispatch(view, locations @ counts, layers[layer + 1])
+        locations = token_locations(view, layers[layer + 1], served)
     return traffic
 
 
 def _parts_reached(chosen: NDArray[Any], part: IntArray) -> tuple[NDArray[Any], NDArray[np.bool_]]:
-    """Return the sorted parts [tokens, k] of each token's experts, and the first use of each."""
+    """Return each token's sorted parts [tokens, k], and a mask that marks every part once.
+
+    `chosen` [tokens, k] are expert ids, padded with -1. `part` [E] is each expert's GPU or node.
+    """
+    # The padding selects the appended last entry, the part -1, which the mask never marks.
     padded = np.insert(part, part.shape[-1], -1, axis=-1).astype(np.int16)
     parts = np.sort(padded.take(chosen, axis=-1))
     return parts, np.diff(parts, prepend=np.int16(-1)) > 0
@@ -152,14 +203,20 @@ def tokens_reaching(chosen: NDArray[Any], part: IntArray) -> IntArray:
 
     `part` [E] is the GPU or node of each expert.
     """
-    parts, is_new = _parts_reached(chosen, part)
-    return np.bincount(parts[is_new], minlength=part.max() + 1)
+    parts, is_first = _parts_reached(chosen, part)
+    return np.bincount(parts[is_first], minlength=part.max() + 1)
 
 
 def fan_out(routing: Routing, part: IntArray) -> FloatArray:
-    """Return [L]: distinct GPUs or nodes per token, summed; `part` [L, E] locates the experts."""
-    layers = map(_parts_reached, routing.records.swapaxes(0, 1), np.moveaxis(part, -2, 0))
-    return np.stack([is_new.sum(axis=(-2, -1)) for _, is_new in layers], -1, dtype=np.float64)
+    """Return [L]: the distinct GPUs or nodes that a token reaches, summed over the tokens.
+
+    `part` [L, E] is the GPU or node of each expert.
+    """
+    counts = []
+    for layer in range(part.shape[-2]):
+        _, is_first = _parts_reached(routing.records[:, layer], part[..., layer, :])
+        counts.append(is_first.sum(axis=(-2, -1)))
+    return np.stack(counts, axis=-1, dtype=np.float64)
 
 
 def layer_costs(
@@ -169,17 +226,23 @@ def layer_costs(
     objective = view.fields.objective
     if objective == "step_load":
         return step_loads(view, routing, placed, shares_of(view, placed, shares))
-    if view.fields.balances:
+
+    if view.fields.balances:  # `load` or `activated_experts`
         return peaks(routing.weights, placed, view.speed, shares_of(view, placed, shares))
+
     if objective == "distance":
-        load = slot_loads(routing.loads, placed).sum(axis=-1)
-        return np.asarray((load * view.detour).sum(axis=-1))
+        loads = slot_loads(routing.loads, placed).sum(axis=-1)
+        return np.asarray((loads * view.detour).sum(axis=-1))
+
     if objective == "fan_out":
         gpu_of = expert_gpus(placed, view.experts)
-        levels = [cost * fan_out(routing, part[gpu_of]) for cost, part in view.fan_out_levels]
-        return np.asarray(sum(levels))
-    links = chain_traffic(view, routing, placed) * view.distance
-    return np.asarray(links.sum((-2, -1)) if objective == "affinity" else links.max((-2, -1)))
+        level_costs = [cost * fan_out(routing, part[gpu_of]) for cost, part in view.fan_out_levels]
+        return np.asarray(sum(level_costs))
+
+    link_costs = chain_traffic(view, routing, placed) * view.distance
+    if objective == "affinity":
+        return np.asarray(link_costs.sum(axis=(-2, -1)))
+    return np.asarray(link_costs.max(axis=(-2, -1)))  # `max_link`
 
 
 def total_costs(view: View, placed: IntArray, shares: FloatArray | None = None) -> FloatArray:
@@ -189,55 +252,77 @@ def total_costs(view: View, placed: IntArray, shares: FloatArray | None = None) 
 
 
 def total_cost(view: View, placed: IntArray, shares: FloatArray | None = None) -> float:
-    """Return the objective."""
+    """Return the objective of one placement, on the routing that is planned on."""
     return float(total_costs(view, placed, shares))
 
 
 def gpu_loads(
     view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
 ) -> FloatArray:
-    """Return the tokens [L, G]; for `affinity` they go to the nearest replica."""
+    """Return the tokens [L, G] that each GPU serves."""
     shares = shares_of(view, placed, shares)
     loads: FloatArray = slot_loads(routing.loads, placed, shares).sum(axis=2)
+
+    # Under `affinity`, tokens take the nearest replica from the second layer on.
     if view.fields.objective == "affinity" and view.fills_slots:
-        share = token_locations(view, placed[0])
+        locations = token_locations(view, placed[0])
         for layer, counts in enumerate(routing.transitions, start=1):
-            taken = dispatch(view, share @ counts, placed[layer])[1]
-            share = token_locations(view, placed[layer], taken)
-            loads[layer] = share @ routing.loads[layer]
+            _, served = dispatch(view, locations @ counts, placed[layer])
+            locations = token_locations(view, placed[layer], served)
+            loads[layer] = locations @ routing.loads[layer]
     return loads
 
 
 def link_traffic(view: View, placed: IntArray, shares: FloatArray | None) -> Iterator[FloatArray]:
-    """Yield the profile's tokens [G, G] from GPU to GPU in each exchange of the runtime.
+    """Yield the tokens [G, G] from GPU to GPU in each exchange of the runtime.
 
-    Under dispatch and combine, equally many tokens originate on every GPU. Given a trace and no
-    replicas, a token goes once to each GPU that it needs, and with `hierarchical` once to each
-    other node, whose GPUs forward it. A context-coherent runtime without known transitions
-    yields nothing.
+    A context-coherent runtime has one exchange between consecutive layers; nothing is yielded if
+    the transitions are unknown. The other runtimes have a dispatch and a combine in each layer.
     """
-    routing, runtime, gpus = view.profile, view.fields.runtime_model, view.gpus
-    if runtime == "context_coherent":
-        yield from chain_traffic(view, routing, placed) if routing.has_transitions else ()
+    routing = view.profile
+    if view.fields.runtime_model == "context_coherent":
+        if routing.has_transitions:
+            yield from chain_traffic(view, routing, placed)
         return
-    is_traced = routing.trace is not None and (placed >= 0).sum() == routing.loads.size
-    is_near, size = view.node[:, None] == view.node, np.bincount(view.node)[view.node]
-    for layer, load in enumerate(slot_loads(routing.loads, placed, shares).sum(axis=2)):
+
+    can_use_trace = routing.trace is not None and (placed >= 0).sum() == routing.loads.size
+    for layer, loads in enumerate(slot_loads(routing.loads, placed, shares).sum(axis=2)):
         if view.fields.objective == "distance":
-            source, target = (np.arange(gpus) == gpu for gpu in view.attention[layer : layer + 2])
-            yield from (np.outer(source, load), np.outer(load, target))
+            # One GPU dispatches all tokens of the layer, and one collects them.
+            is_source = np.arange(view.gpus) == view.attention[layer]
+            is_target = np.arange(view.gpus) == view.attention[layer + 1]
+            yield np.outer(is_source, loads)
+            yield np.outer(loads, is_target)
             continue
-        out = np.tile(load / gpus, (gpus, 1))
+
+        # Equally many tokens originate on every GPU, and the combine reverses the dispatch.
         if view.rule is not None:
-            out = view.rule.traffic(routing.loads[layer], placed[layer])
-        elif is_traced:
-            chosen, gpu_of = (
-                routing.records[:, layer],
-                expert_gpus(placed[[layer]], view.experts)[0],
-            )
-            to_gpu = np.pad(tokens_reaching(chosen, gpu_of), (0, gpus))[:gpus]
-            out[:] = to_gpu / gpus
-            if runtime == "hierarchical":
-                to_node = np.pad(tokens_reaching(chosen, view.node[gpu_of]), (0, gpus))[view.node]
-                out = np.where(is_near, to_gpu, to_node / gpus) / size
-        yield from (out, out.T)
+            sent = view.rule.traffic(routing.loads[layer], placed[layer])
+        elif can_use_trace:
+            sent = _traced_dispatch(view, layer, placed[layer])
+        else:
+            sent = np.tile(loads / view.gpus, (view.gpus, 1))
+        yield sent
+        yield sent.T
+
+
+def _traced_dispatch(view: View, layer: int, slots: IntArray) -> FloatArray:
+    """Return the dispatch traffic [G, G] of a layer without replicas, from the token trace.
+
+    A token goes once to each GPU that has any of its experts. In the `hierarchical` runtime it goes
+    once to each such node, whose GPUs forward it.
+    """
+    gpus = view.gpus
+    chosen = view.profile.records[:, layer]
+    gpu_of = expert_gpus(slots, view.experts)
+
+    # The padding adds zeros for the last GPUs or nodes, in case they hold no expert.
+    to_gpu = np.pad(tokens_reaching(chosen, gpu_of), (0, gpus))[:gpus]
+    if view.fields.runtime_model != "hierarchical":
+        return np.tile(to_gpu / gpus, (gpus, 1))
+
+    # [G]: the tokens for each GPU's node, and the number of GPUs that share the forwarding.
+    to_node = np.pad(tokens_reaching(chosen, view.node[gpu_of]), (0, gpus))[view.node]
+    node_size = np.bincount(view.node)[view.node]
+    same_node = view.node[:, None] == view.node
+    return np.asarray(np.where(same_node, to_gpu, to_node / gpus) / node_size)

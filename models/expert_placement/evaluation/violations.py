@@ -1,4 +1,13 @@
-"""The constraints that a placement can violate: its structure first, then the limits."""
+"""The constraints that an expert placement can violate.
+
+A placement holds an expert id, or -1, in each slot of each GPU in each layer. There are two checks:
+
+1. `malformations` finds plans that cannot serve every token, such as one that lacks an expert.
+2. `constraint_violations` compares a well-formed plan with the instance's limits. It reports the
+   amounts of `excesses`, which also evaluates whole stacks of placements for the array form.
+
+`VIOLATIONS` gives the meaning and an example of each code, for the reference manual.
+"""
 
 from collections.abc import Iterator
 from typing import Any, NamedTuple
@@ -9,7 +18,7 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.expert_placement.costs.objectives import by_expert, by_layer, moves, slot_loads
-from planner.models.expert_placement.evaluation.metric_values import resident
+from planner.models.expert_placement.evaluation.metric_values import resident_slots
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View, holdings
 
@@ -40,13 +49,19 @@ VIOLATIONS = {
     "moves-exceeded": ("The plan moves more replicas than allowed.", "120 moves with `moves: 100`"),
 }
 
+SHARE_TOLERANCE = 1e-6
+"""Rounding error that is accepted in the sum of an expert's token shares."""
+
 
 class Excess(NamedTuple):
     """By how much placements exceed the limit that a field sets; positive amounts violate it."""
 
     code: str
+    """A key of `VIOLATIONS`."""
     field: str
+    """The input field that sets the limit."""
     entity: str
+    """What the last axis of `amount` counts, such as "GPU" or "expert", or else "all layers"."""
     amount: NDArray[Any]
     """[..., layers, entities], or for a limit on all layers [..., entities] or [...]."""
 
@@ -56,26 +71,34 @@ def malformations(view: View, plan: Placement) -> Iterator[Violation]:
 
     Consume only the first: later checks assume that the earlier ones have passed.
     """
-    experts, shares = plan.experts, plan.shares
+    experts = plan.experts
+    shares = plan.shares
     for table in (experts, shares):
         if table is not None and table.shape != (view.layers, view.width):
             where = f"{list(table.shape)} for {view.layers} layers of {view.width} slots"
             yield Violation(code="plan-shape", constraint="model", where=where)
+
     is_unknown = (experts < -1) | (experts >= view.experts)
     yield from _violation("expert-unknown", "model.experts", "slot", is_unknown)
+
     is_missing = by_expert(experts, view.experts) == 0
     yield from _violation("expert-uncovered", "model.experts", "expert", is_missing)
+
     if shares is not None:
-        are_fixed = view.fields.split != "uneven"
-        yield from _violation("expert-shares", "split", "slot", (shares < 0) | are_fixed)
-        is_off = np.abs(by_expert(experts, view.experts, shares) - 1) > 1e-6
-        yield from _violation("expert-shares", "split", "expert", is_off)
+        # Only `split: uneven` lets a plan choose how replicas share an expert's tokens.
+        shares_are_forbidden = view.fields.split != "uneven"
+        yield from _violation("expert-shares", "split", "slot", (shares < 0) | shares_are_forbidden)
+
+        has_wrong_sum = np.abs(by_expert(experts, view.experts, shares) - 1) > SHARE_TOLERANCE
+        yield from _violation("expert-shares", "split", "expert", has_wrong_sum)
 
 
 def constraint_violations(view: View, placed: IntArray) -> Iterator[Violation]:
     """Yield the constraints that a well-formed placement [layers, GPUs, slots] violates."""
     for code, field, entity, amount in excesses(view, placed):
-        if amount.ndim == 2:
+        # Messages number the GPUs as the user does, counting the failed ones.
+        is_per_layer = amount.ndim == 2
+        if is_per_layer:
             names = view.working if entity == "GPU" else None
             yield from _violation(code, field, entity, amount, names)
         elif amount.max() > 0:
@@ -86,12 +109,16 @@ def constraint_violations(view: View, placed: IntArray) -> Iterator[Violation]:
 def excesses(view: View, placed: IntArray) -> Iterator[Excess]:
     """Yield the excess of placements [..., layers, GPUs, slots] over each limit."""
     limits = view.fields.limits
+
+    # Either every slot is filled, or every expert is placed exactly once.
     if view.fills_slots:
-        empty = (placed < 0).sum(axis=-1)
-        yield Excess("expert-slot-empty", "limits.redundant_experts", "GPU", empty)
+        empty_slots = (placed < 0).sum(axis=-1)
+        yield Excess("expert-slot-empty", "limits.redundant_experts", "GPU", empty_slots)
     else:
-        extra = by_layer(placed, view.experts) - 1
-        yield Excess("expert-copied", "limits.redundant_experts", "expert", extra)
+        extra_replicas = by_layer(placed, view.experts) - 1
+        yield Excess("expert-copied", "limits.redundant_experts", "expert", extra_replicas)
+
+    # These rules restrict where the replicas of an expert may be.
     if limits.distinct_gpus:
         repeats = (placed >= 0).sum(axis=-1) - holdings(placed, view.experts).sum(axis=-1)
         yield Excess("expert-repeated", "limits.distinct_gpus", "GPU", repeats)
@@ -99,14 +126,18 @@ def excesses(view: View, placed: IntArray) -> Iterator[Excess]:
         surplus = surplus_groups(view, placed)
         yield Excess("expert-group-split", "limits.groups_on_nodes", "node", surplus)
     if view.allowed is not None:
-        is_off = (holdings(placed, view.experts) & ~view.allowed).sum(axis=-2)
-        yield Excess("expert-off-pin", "pin", "expert", is_off)
+        forbidden_gpus = (holdings(placed, view.experts) & ~view.allowed).sum(axis=-2)
+        yield Excess("expert-off-pin", "pin", "expert", forbidden_gpus)
+
+    # A GPU has limits on its tokens in each layer, and on its experts over all layers.
     if limits.peak_to_average is not None:
         load = slot_loads(view.profile.loads, placed).sum(axis=-1)
         excess = load - view.load_cap[:, None] * view.speed
         yield Excess("gpu-overloaded", "limits.peak_to_average", "GPU", excess)
     capacity, field = view.capacity
-    yield Excess("gpu-overfull", field, "GPU", resident(view, placed) - capacity)
+    yield Excess("gpu-overfull", field, "GPU", resident_slots(view, placed) - capacity)
+
+    # A move copies an expert to a GPU that does not hold it in the current placement.
     if limits.moves is not None:
         excess = moves(view, placed).sum(axis=(-2, -1)) - limits.moves
         yield Excess("moves-exceeded", "limits.moves", "all layers", excess)
@@ -117,19 +148,26 @@ def excesses(view: View, placed: IntArray) -> Iterator[Excess]:
 
 def surplus_groups(view: View, placed: IntArray) -> IntArray:
     """Return [layers, nodes]: how many more expert groups a node holds than its equal share."""
-    group = placed.reshape(*placed.shape[:-2], view.nodes, -1) // (view.experts // view.groups)
-    return np.asarray(holdings(group, view.groups).sum(axis=-1) - view.groups // view.nodes)
+    group_size = view.experts // view.groups
+    group_of_slot = placed.reshape(*placed.shape[:-2], view.nodes, -1) // group_size
+    groups_held = holdings(group_of_slot, view.groups).sum(axis=-1)
+    return np.asarray(groups_held - view.groups // view.nodes)
 
 
 def _violation(
     code: str, field: str, entity: str, excess: NDArray[Any], names: IntArray | None = None
 ) -> Iterator[Violation]:
-    """Yield one violation that names the first positive entry of `excess` and counts the rest."""
-    cells = np.argwhere(excess > 0)
-    if len(cells):
-        layer, index = cells[0]
-        where = f"{entity} {index if names is None else names[index]} in MoE layer {layer}"
-        where += f" and {len(cells) - 1} more" if len(cells) > 1 else ""
-        yield Violation(
-            code=code, constraint=field, where=where, amount=float(excess[layer, index])
-        )
+    """Yield at most one violation, which names the first positive entry and counts the others.
+
+    `excess` is [layers, entities]. `names` gives the entities' numbers for the message.
+    """
+    positions = np.argwhere(excess > 0)
+    if len(positions) == 0:
+        return
+
+    layer, index = positions[0]
+    name = index if names is None else names[index]
+    where = f"{entity} {name} in MoE layer {layer}"
+    if len(positions) > 1:
+        where += f" and {len(positions) - 1} more"
+    yield Violation(code=code, constraint=field, where=where, amount=float(excess[layer, index]))

@@ -1,11 +1,19 @@
-"""Warnings that a placement's objective or time estimates may not hold in a serving engine."""
+"""Warnings that a placement's objective or time estimates may not hold in a serving engine.
+
+`find_warnings` runs one independent check after another on the instance, the plan and its metrics.
+`WARNINGS` gives the meaning, an example and the fix of each code, for the reference manual.
+
+The *profile* is the recorded routing that is planned on, and a *step* is one batch or time window
+of it. The *contiguous* placement has the experts in index order. An expert *group* is a block of
+consecutive experts; in group-limited routing, a token chooses its experts from only a few groups.
+"""
 
 import math
 from collections.abc import Iterator, Mapping
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import readable
@@ -69,14 +77,20 @@ WARNINGS = {
 
 MIN_RISES = 12
 """Counts that must rise from step to step, while none falls, to rule out chance."""
-UNBALANCED = 1.25
+MIN_TOKENS_PER_EXPERT = 10
+"""With this many tokens, chance does not leave half of the expert ids unused in every layer."""
+
+# The following are tuning values.
+UNBALANCED_RATIO = 1.25
 """Peak-to-average load above which a plan for traffic gets a warning."""
-UNDERSTATED = 1.01
-"""Warning threshold for the ratio of the real to the stated number of activated experts."""
-NOTABLE = 1.05
+UNDERSTATED_RATIO = 1.01
+"""Warning threshold for the expected number of activated experts, relative to the objective."""
+NOTABLE_RATIO = 1.05
 """Warning threshold for the ratio of per-step to total balance, or of remote nodes per token."""
-SAMPLE = 1024
+MAX_SAMPLED_TOKENS = 1024
 """Maximum number of tokens of a trace, evenly spaced, whose remote nodes are counted."""
+ASSUMED_TOP_K = 8
+"""Experts per token in the estimate of remote nodes, if the model does not give them."""
 
 
 def find_warnings(
@@ -86,9 +100,12 @@ def find_warnings(
     yield from _exceeded_memory(view, metrics)
     yield from _cumulative_loads(view)
     yield from _ineffective_objective(view)
-    yield from _poor_balance_or_fit(view, metrics)
+    yield from _uncapped_load(view, metrics)
+    yield from _unbalanced_steps(view, metrics)
+    yield from _overfitted_plan(view, metrics)
     yield from _irregular_topology(view)
-    yield from _missing_data(view, metrics)
+    yield from _assumed_values(view, metrics)
+    yield from _partial_recording(view)
     if view.fields.balances and view.node_groups and not view.groups:
         yield from _spread_groups(view, plan)
     if view.fields.objective == "activated_experts" and view.has_replicas:
@@ -96,6 +113,7 @@ def find_warnings(
 
 
 def _exceeded_memory(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
+    """Warn if the weights do not fit into the memory of a GPU."""
     missing = missing_memory(view, metrics.get("memory_per_gpu"))
     if missing is None:
         return
@@ -110,10 +128,14 @@ def _exceeded_memory(view: View, metrics: Mapping[str, Metric]) -> Iterator[Plan
 
 
 def _cumulative_loads(view: View) -> Iterator[PlanWarning]:
+    """Warn if the loads never fall, and the user has not said whether they are running totals."""
     if view.fields.workload.loads is None or view.fields.workload.cumulative is not None:
         return
-    steps = np.concatenate([part.records for part in (view.profile, view.evaluation) if part])
-    later, earlier = steps[1:], steps[:-1]
+
+    routings = [routing for routing in (view.profile, view.evaluation) if routing is not None]
+    steps = np.concatenate([routing.records for routing in routings])
+    earlier = steps[:-1]
+    later = steps[1:]
     if len(steps) > 2 and (later >= earlier).all() and (later > earlier).sum() >= MIN_RISES:
         message = (
             f"No count falls in {len(steps)} steps. Counters that are never reset make the balance "
@@ -123,8 +145,10 @@ def _cumulative_loads(view: View) -> Iterator[PlanWarning]:
 
 
 def _ineffective_objective(view: View) -> Iterator[PlanWarning]:
+    """Warn if the objective counts a cost that no placement changes in this runtime or trace."""
     objective = view.fields.objective
     runtime = view.fields.runtime_model
+
     if objective in ("affinity", "max_link") and runtime != "context_coherent":
         message = (
             f"`{objective}` saves no traffic with `runtime_model: {runtime}`, where a token "
@@ -142,7 +166,8 @@ def _ineffective_objective(view: View) -> Iterator[PlanWarning]:
     yield PlanWarning(code="placement-without-effect", field="objective", message=message)
 
 
-def _poor_balance_or_fit(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
+def _uncapped_load(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
+    """Warn if a plan for traffic overloads a GPU, and a load cap could prevent that."""
     fields = view.fields
     could_cap = (
         fields.objective in ("affinity", "max_link", "fan_out")
@@ -151,34 +176,53 @@ def _poor_balance_or_fit(view: View, metrics: Mapping[str, Metric]) -> Iterator[
         and view.slots > 1
     )
     ratio = metrics["peak_to_average"]
-    if could_cap and isinstance(ratio, float) and ratio > UNBALANCED:
+    if could_cap and isinstance(ratio, float) and ratio > UNBALANCED_RATIO:
         yield PlanWarning(
             code="placement-unbalanced",
             field="limits.peak_to_average",
             message=f"The busiest GPU receives {ratio:.2f} times the mean load; "
             "`limits.peak_to_average` caps that.",
         )
-    steps = metrics.get("step_balance") if fields.objective == "load" else None
+
+
+def _unbalanced_steps(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
+    """Warn if the objective `load` balances the total load, but not the single steps."""
+    if view.fields.objective != "load":
+        return
+
+    per_step = metrics.get("step_balance")
     total = metrics["peak_to_average_weighted"]
-    if isinstance(steps, float) and isinstance(total, float) and steps > NOTABLE * total:
+    if (
+        isinstance(per_step, float)
+        and isinstance(total, float)
+        and per_step > NOTABLE_RATIO * total
+    ):
         yield PlanWarning(
             code="placement-unbalanced",
             field="objective",
-            message=f"Max/mean is {total:.2f} for the total load but {steps:.2f} per step, and "
+            message=f"Max/mean is {total:.2f} for the total load but {per_step:.2f} per step, and "
             "GPUs wait for the busiest one in every step. Solve with `--set objective=step_load`.",
         )
-    seen = metrics["profile_to_contiguous"]
-    unseen = metrics.get("evaluation_to_contiguous")
-    if isinstance(seen, float) and isinstance(unseen, float) and seen < 1 <= unseen:
+
+
+def _overfitted_plan(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
+    """Warn if the plan beats the contiguous placement on the profile but not on held-out tokens."""
+    profile_ratio = metrics["profile_to_contiguous"]
+    held_out_ratio = metrics.get("evaluation_to_contiguous")
+    if not isinstance(profile_ratio, float) or not isinstance(held_out_ratio, float):
+        return
+
+    if profile_ratio < 1 <= held_out_ratio:
         yield PlanWarning(
             code="placement-overfitted",
             field="workload.loads" if view.profile.trace is None else "workload.trace",
             message="The plan beats the contiguous placement on the profile tokens only: on the "
-            f"held-out ones it costs {unseen:.3g} times as much. Record more tokens.",
+            f"held-out ones it costs {held_out_ratio:.3g} times as much. Record more tokens.",
         )
 
 
 def _irregular_topology(view: View) -> Iterator[PlanWarning]:
+    """Warn if the working GPUs do not suit the expert groups or the engine's replica rule."""
     fields = view.fields
     if fields.limits.groups_on_nodes and not view.groups:
         yield PlanWarning(
@@ -187,14 +231,18 @@ def _irregular_topology(view: View) -> Iterator[PlanWarning]:
             message=f"`limits.groups_on_nodes` is ignored, as in EPLB: {view.model.groups} groups "
             f"cannot be divided evenly among {view.nodes} nodes with {view.gpus} GPUs.",
         )
+
+    if view.rule is None:
+        return
+
     sizes = np.bincount(view.node)
     degree = fields.topology.tensor_parallel
-    if view.rule and fields.split == "nearest" and np.ptp(sizes):
+    if fields.split == "nearest" and sizes.min() != sizes.max():
         message = (
             f"SGLang assumes equal nodes, but these have {sizes.min()} to {sizes.max()} working "
             "GPUs, so its balance will differ. Leave out whole nodes, or as many GPUs on each."
         )
-    elif view.rule and fields.split == "by_rank" and view.gpus % degree:
+    elif fields.split == "by_rank" and view.gpus % degree != 0:
         message = (
             f"{view.gpus} GPUs cannot form tensor-parallel groups of {degree}. Leave out more GPUs."
         )
@@ -204,44 +252,75 @@ def _irregular_topology(view: View) -> Iterator[PlanWarning]:
 
 
 def _spread_groups(view: View, plan: Placement) -> Iterator[PlanWarning]:
+    """Warn if tokens reach notably more nodes than if each expert group stayed on one node."""
     in_order = np.tile(np.arange(view.experts), (view.layers, 1))
-    spread, kept = _remote_nodes(view, plan.experts), _remote_nodes(view, in_order)
+    planned = _remote_nodes(view, plan.experts)
+    grouped = _remote_nodes(view, in_order)
+
     basis = "traced"
     if view.profile.trace is None:
         basis = "estimated, as if each token chose from half of the groups"
-    if spread > NOTABLE * kept:
+    if planned > NOTABLE_RATIO * grouped:
         yield PlanWarning(
             code="expert-groups-ignored",
             field="limits.groups_on_nodes",
-            message=f"The plan spreads expert groups, so a token reaches {spread:.1f} remote nodes "
-            f"per layer, against {kept:.1f} with groups on nodes as in hierarchical EPLB ({basis})"
-            ". `--set limits.groups_on_nodes=true` gives up balance for less traffic.",
+            message=f"The plan spreads expert groups, so a token reaches {planned:.1f} remote "
+            f"nodes per layer, against {grouped:.1f} with groups on nodes as in hierarchical EPLB "
+            f"({basis}). `--set limits.groups_on_nodes=true` gives up balance for less traffic.",
         )
 
 
 def _remote_nodes(view: View, experts: IntArray) -> float:
-    """Return the mean number of other nodes that a token is sent to in a layer."""
-    nodes, trace, missed = view.nodes, view.profile.trace, []
-    groups, top_k = view.node_groups, view.model.experts_per_token or 8
-    drawn = min(groups // 2, top_k)
-    for layer, loads in enumerate(view.profile.loads.reshape(view.layers, groups, -1) + 1e-9):
+    """Return the mean number of other nodes that a token is sent to in a layer.
+
+    `experts` [layers, slots] holds the expert in each slot, node by node.
+    """
+    nodes = view.nodes
+    trace = view.profile.trace
+
+    miss_chances = []  # For each layer, the chance that a token does not reach a given node.
+    for layer in range(view.layers):
+        # [nodes, experts]: the chance that a remote token for an expert goes to a node.
         replicas = by_expert(experts[layer].reshape(nodes, -1), view.experts)
-        hit = replicas / replicas.sum(axis=0)
+        hit_chance = replicas / replicas.sum(axis=0)
         if view.fields.split == "nearest":  # Only the nodes without a replica send.
-            hit *= (replicas == 0).sum(axis=0) / (nodes - 1)
-        if trace is not None:
-            chosen = trace[:: -(-len(trace) // SAMPLE), layer]
-            missed.append((1 - hit[:, chosen]).prod(axis=2, where=chosen >= 0).mean())
-            continue
-        # A token draws groups uniformly, and equally many experts from each by load. `poly` sums
-        # the chance of missing a node over all sets of groups.
-        by_group = ((1 - hit).reshape(nodes, groups, -1) * loads).sum(axis=2) / loads.sum(axis=1)
-        sums = [np.poly(-row)[drawn] for row in by_group ** (top_k / drawn)]
-        missed.append(np.mean(sums) / math.comb(groups, drawn))
-    return float((nodes - 1) * (1 - np.mean(missed)))
+            hit_chance *= (replicas == 0).sum(axis=0) / (nodes - 1)
+
+        if trace is None:
+            miss_chances.append(_estimated_miss_chance(view, layer, hit_chance))
+        else:
+            stride = math.ceil(len(trace) / MAX_SAMPLED_TOKENS)
+            chosen = trace[::stride, layer]  # [tokens, k] expert ids, padded with -1
+            miss_chances.append((1 - hit_chance[:, chosen]).prod(axis=2, where=chosen >= 0).mean())
+
+    return float((nodes - 1) * (1 - np.mean(miss_chances)))
 
 
-def _missing_data(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
+def _estimated_miss_chance(view: View, layer: int, hit_chance: FloatArray) -> float:
+    """Estimate from a layer's loads the mean chance that a token does not reach a given node.
+
+    A token is assumed to draw half of the groups uniformly, and equally many experts from each, in
+    proportion to their loads. `hit_chance` is [nodes, experts].
+    """
+    groups = view.node_groups
+    top_k = view.model.experts_per_token or ASSUMED_TOP_K
+    drawn_groups = min(groups // 2, top_k)
+
+    # [nodes, groups]: the chance that one expert, and then all experts, drawn from a group miss a
+    # node. The small constant avoids 0 / 0 for a group without tokens.
+    loads = view.profile.loads[layer].reshape(groups, -1) + 1e-9
+    expert_miss = (1 - hit_chance).reshape(view.nodes, groups, -1)
+    draw_miss = (expert_miss * loads).sum(axis=2) / loads.sum(axis=1)
+    group_miss = draw_miss ** (top_k / drawn_groups)
+
+    # Average the product of these chances over all sets of d drawn groups. The sum over the sets
+    # is coefficient d of the polynomial with the roots -group_miss, by Vieta's formulas.
+    sums = [np.poly(-node_miss)[drawn_groups] for node_miss in group_miss]
+    return float(np.mean(sums) / math.comb(groups, drawn_groups))
+
+
+def _assumed_values(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
+    """Warn if a time estimate relies on a value that the instance does not give."""
     model = view.model
     if metrics.get("migration_time") and view.nodes > 1 and not view.fields.topology.node_bandwidth:
         yield PlanWarning(
@@ -250,6 +329,7 @@ def _missing_data(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWar
             message="`migration_time` assumes that weights move between nodes as fast as within "
             "one, as does `migration_pause`. Give `topology.node_bandwidth`.",
         )
+
     if "compute_time" in metrics and model.shared_experts and not model.experts_per_token:
         yield PlanWarning(
             code="expert-figure-assumed",
@@ -257,41 +337,51 @@ def _missing_data(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWar
             message="`compute_time` assumes one routed expert per token to count the work of "
             "shared experts. Give `model.experts_per_token`.",
         )
+
+
+def _partial_recording(view: View) -> Iterator[PlanWarning]:
+    """Warn if the recording lacks some of each token's experts, or a range of expert ids."""
+    model = view.model
     trace = view.profile.trace
-    needs_all = view.fields.objective not in ("affinity", "max_link")
-    if needs_all and trace is not None and trace.shape[2] < (model.experts_per_token or 0):
+    needs_all_experts = view.fields.objective not in ("affinity", "max_link")
+    if needs_all_experts and trace is not None and trace.shape[2] < (model.experts_per_token or 0):
         yield PlanWarning(
             code="expert-trace-partial",
             field="workload.trace",
             message=f"The trace holds {trace.shape[2]} of the {model.experts_per_token} experts "
             "of each token, so the load and traffic of the others are not counted. Record all.",
         )
-    used = np.flatnonzero(view.profile.loads.any(axis=0))
-    # With ten tokens per expert, chance does not leave half of the ids unused in every layer.
-    if view.profile.loads.sum() >= 10 * view.experts and np.ptp(used) < view.experts // 2:
+
+    used_ids = np.flatnonzero(view.profile.loads.any(axis=0))
+    has_enough_tokens = view.profile.loads.sum() >= MIN_TOKENS_PER_EXPERT * view.experts
+    if has_enough_tokens and np.ptp(used_ids) < view.experts // 2:
         yield PlanWarning(
             code="expert-trace-partial",
             field="workload.loads" if trace is None else "workload.trace",
-            message=f"The recording looks incomplete: in every layer only experts {used[0]} to "
-            f"{used[-1]} of {view.experts} have tokens, as in one rank's counts. Record all ranks.",
+            message=f"The recording looks incomplete: in every layer only experts {used_ids[0]} to "
+            f"{used_ids[-1]} of {view.experts} have tokens, as in one rank's counts. "
+            "Record all ranks.",
         )
 
 
 def _activated_replicas(view: View, plan: Placement) -> Iterator[PlanWarning]:
-    """Compare the objective with its value if each token picks a replica independently."""
+    """Warn if more experts are active than the objective says, once each token picks a replica."""
     placed = plan.by_gpu(view)
     shares = slot_loads(np.ones_like(view.profile.loads), placed, plan.shares)
+
+    # A replica is active in a step unless all tokens of its expert pick other replicas.
     expected = 0.0
     for layer, slots in enumerate(placed):
-        tokens = view.profile.by_step(layer)[:, slots]
+        tokens = view.profile.by_step(layer)[:, slots]  # [steps, GPUs, slots]
         chance_active = 1 - (1 - shares[layer]) ** tokens
         expected += (chance_active.mean(axis=0).sum(axis=1) / view.speed).max()
-    stated = layer_costs(view, view.profile, placed, plan.shares).sum()
-    if expected > UNDERSTATED * stated:
+
+    objective = layer_costs(view, view.profile, placed, plan.shares).sum()
+    if expected > UNDERSTATED_RATIO * objective:
         yield PlanWarning(
             code="replicas-activated-together",
             field=view.slots_field,
-            message=f"{stated:.4g} activated experts assumes that one replica takes all tokens of "
-            f"a step; an engine that spreads them activates {expected:.4g}. Plan without "
+            message=f"{objective:.4g} activated experts assumes that one replica takes all tokens "
+            f"of a step; an engine that spreads them activates {expected:.4g}. Plan without "
             "replicas, or use `objective: load`.",
         )

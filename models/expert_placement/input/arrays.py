@@ -2,6 +2,15 @@
 
 `array_of` is the entry point. Throughout, `path` is the dotted name of the field, such as
 `workload.loads`; it decides which table layouts are accepted, and locates errors.
+
+A CSV table has one of three layouts, which `from_table` recognises by the headings:
+
+- A *labelled matrix* has the same names on its rows and columns.
+- A *long* table has a line per entry, such as `token, layer, expert` or `layer, expert, count`.
+- A *wide* table has a line per row of the array, and a column per expert, layer, slot or GPU.
+
+*Key* columns (`token`, `step`, `layer`, `gpu`) say where a line belongs. Their ids need not be
+consecutive: each is replaced by its *rank* among the distinct ids of the column.
 """
 
 import itertools
@@ -35,9 +44,13 @@ INPUT_ERRORS = {
 
 _MAX_ENTRIES = 2**26
 """Maximum number of entries of an array that is built from the rows of a table."""
+_MAX_EXPERTS = 4096
+"""Limit on the expert ids of a table if the number of experts is unknown, as `fields.MAX_SIZE`."""
 _KEYS = ("token", "step", "layer", "gpu")
 _COUNTS = ("count", "load", "tokens")
+"""Headings of the column with the token counts in a long table."""
 _ROW_LABELS = ("", "unnamed: 0", "index", "from", "source", "src")
+"""Headings of a column that only labels the rows of a wide table."""
 _LAYOUTS = (
     "Give the columns `token, layer, expert` or `layer, expert, count`, or one array row per line."
 )
@@ -65,9 +78,11 @@ class InvalidFieldError(PicklableError):
 
 
 def _read(value: object, handler: object, info: ValidationInfo) -> ArrayFile | list[Any]:
+    """Validate an array field: a file name, a mapping that names a file, or nested lists."""
     if isinstance(value, str | Mapping):
-        named = {"file": value} if isinstance(value, str) else value
-        return ArrayFile.model_validate(named, context=info.context)
+        reference = {"file": value} if isinstance(value, str) else value
+        return ArrayFile.model_validate(reference, context=info.context)
+
     fix = "Give lists of numbers, all of one length, or `{file: NAME.npz}`."
     try:
         array = np.asarray(value)
@@ -86,7 +101,7 @@ def array_of(
 ) -> NDArray[Any]:
     """Return the array of the field at `path`; raises `InvalidFieldError`.
 
-    A table of counts may leave out some of the `experts`, if these are known.
+    If the number of `experts` is given, a long table of counts may leave some of them out.
     """
     if isinstance(numbers, list):
         array = np.asarray(numbers)
@@ -94,6 +109,7 @@ def array_of(
         array = from_table(numbers.content, path, experts)
     else:
         array = from_archive(numbers.content.arrays, numbers.array, path)
+
     if array.size == 0 or array.dtype.kind not in "iuf":
         raise InvalidFieldError(
             "routing-value", path, "the array holds no numbers", "Give numbers."
@@ -104,14 +120,22 @@ def array_of(
 def from_archive(
     arrays: Mapping[str, NDArray[Any]], names: str | tuple[str, ...] | None, path: str
 ) -> NDArray[Any]:
-    """Return the named arrays, else the only one, else that with the name of the field."""
-    names = names or (next(iter(arrays)) if len(arrays) == 1 else path.rpartition(".")[2])
-    for name in (names,) if isinstance(names, str) else names:
+    """Return an array of a NumPy file by its name, or a stack of several.
+
+    Without `names`, return the file's only array, or else the one that is named like the field.
+    """
+    if not names:
+        field_name = path.rpartition(".")[2]
+        names = next(iter(arrays)) if len(arrays) == 1 else field_name
+
+    required = (names,) if isinstance(names, str) else names
+    for name in required:
         if name not in arrays:
             fix = f"Name one with `array`: {', '.join(arrays)}."
             if path.endswith("loads") and [entry.ndim for entry in arrays.values()].count(2) > 1:
                 fix += " Several names, with commas and oldest first, are read as time windows."
             raise InvalidFieldError("sidecar-array", path, f"the file has no array `{name}`", fix)
+
     if isinstance(names, str):
         return arrays[names]
     if len({arrays[name].shape for name in names}) > 1:
@@ -122,37 +146,57 @@ def from_archive(
 
 
 def from_table(content: SidecarContent, path: str, experts: int | None) -> NDArray[Any]:
-    """Return the array that a table holds in one of the layouts of `ArrayFile`.
+    """Return the array of a CSV table, whose columns are `content.arrays`.
 
     Only the columns that are used are looked up, so that the loader can name the others.
     """
+    # The loader stores a labelled matrix as the arrays `corner`, `from` and `matrix`.
     if "corner" in content.arrays and "matrix" in content.arrays:
         names = content.arrays["from"].astype(str).tolist()
         _refuse_summary_row(names, path)
         order = _column_order(names, path)
         return _unambiguous(content, content.arrays["matrix"][np.ix_(order, order)], path)
+
+    headings = _headings_by_name(content)
+    keys = {name: _ranks(content, headings[name], path) for name in _KEYS if name in headings}
+    value_columns = [headings[name] for name in headings if name not in (*keys, "expert")]
+
+    # A long trace has the columns `token` and `layer`, and one or more columns of expert ids.
+    is_trace = path.endswith("trace")
+    expert_columns = [
+        headings[name] for name in headings if re.fullmatch(r"(expert|e|top)[-_ ]?\d*", name)
+    ]
+    if is_trace and list(keys) == ["token", "layer"] and expert_columns:
+        ids = [_ids(content, expert_columns[i], path) for i in labels.order_of(expert_columns)]
+        return _long_trace(keys["token"], keys["layer"], np.column_stack(ids), path)
+
+    # A long table of loads has the column `expert`, and one column of counts under any name.
+    count_columns = [name for name in value_columns if name.lower() in _COUNTS] or value_columns
+    if path.endswith("loads") and "expert" in headings and len(count_columns) == 1:
+        expert_column = _ids(content, headings["expert"], path)
+        expert = ids_of(expert_column, path, experts or _MAX_EXPERTS, least=0)
+        tokens = _unambiguous(content, _numbers(content, count_columns[0], path), path)
+        return _scatter_add([*_load_axes(keys), expert], tokens, path, min_width=experts or 0)
+
+    # Any other table must be wide. A wide trace has one line per token, and so no other key.
+    has_extra_keys = is_trace and any(name != "token" for name in keys)
+    if "expert" in headings or not value_columns or has_extra_keys:
+        message = f"the columns are {', '.join(list(headings)[:9])}"
+        raise InvalidFieldError("sidecar-array", path, message, _LAYOUTS)
+    return _from_wide_table(content, value_columns, keys, path, experts)
+
+
+def _headings_by_name(content: SidecarContent) -> dict[str, str]:
+    """Return the table's headings by their plain names, such as `{"layer": "Layer_ID"}`."""
     headings: dict[str, str] = {}
     for heading in content.arrays:
         name = re.sub(r"(?<=\w{3})[-_ ]?(id|idx|index)$", "", heading.lower())
-        # Beside `token_idx`, a `token_id` is that of the vocabulary.
-        if not headings.get(name, "").lower().endswith(("idx", "index")):
+
+        # An index takes precedence: beside `token_idx`, a `token_id` is that of the vocabulary.
+        has_index_column = headings.get(name, "").lower().endswith(("idx", "index"))
+        if not has_index_column:
             headings[name] = heading
-    keys = {name: _ranks(content, headings[name], path) for name in _KEYS if name in headings}
-    others = [headings[name] for name in headings if name not in (*keys, "expert")]
-    is_trace = path.endswith("trace")
-    chosen = [headings[name] for name in headings if re.fullmatch(r"(expert|e|top)[-_ ]?\d*", name)]
-    if is_trace and list(keys) == ["token", "layer"] and chosen:
-        ids = [_ids(content, chosen[index], path) for index in labels.order_of(chosen)]
-        return _long_trace(keys["token"], keys["layer"], np.column_stack(ids), path)
-    counts = [name for name in others if name.lower() in _COUNTS] or others
-    if path.endswith("loads") and "expert" in headings and len(counts) == 1:
-        expert = ids_of(_ids(content, headings["expert"], path), path, experts or 4096, least=0)
-        tokens = _unambiguous(content, _numbers(content, counts[0], path), path)
-        return _scatter_add([*_load_axes(keys), expert], tokens, path, experts or 0)
-    if "expert" in headings or not others or (is_trace and set(keys) - {"token"}):
-        message = f"the columns are {', '.join(list(headings)[:9])}"
-        raise InvalidFieldError("sidecar-array", path, message, _LAYOUTS)
-    return _from_wide_table(content, others, keys, path, experts)
+    return headings
 
 
 def _from_wide_table(
@@ -164,11 +208,12 @@ def _from_wide_table(
 ) -> NDArray[Any]:
     """Return the array of a table with a column per expert, layer, slot or GPU.
 
-    `keys` holds each row's rank by `step`, `layer` and the like; `headings` are the other columns.
+    `keys` holds the ranks of the key columns, and `headings` are the other columns.
     """
+    # Select the columns of the array, and put them in order.
     is_square = path.endswith(("transitions", "distance"))
-    unlabelled = [name for name in headings if name.lower() not in _ROW_LABELS]
-    names = labels.array_columns(unlabelled, len(content.lines) if is_square else experts)
+    candidates = [name for name in headings if name.lower() not in _ROW_LABELS]
+    names = labels.array_columns(candidates, len(content.lines) if is_square else experts)
     if not names:
         raise InvalidFieldError(
             "sidecar-array", path, f"the columns are {', '.join(headings[:9])}", _LAYOUTS
@@ -178,15 +223,23 @@ def _from_wide_table(
     if path.endswith("trace"):
         return rows
     rows = _unambiguous(content, rows, path)
+
+    # Key columns place the rows. Loads with the same step and layer are added up.
     if keys and path.endswith("loads"):
-        axes = [index[:, None] for index in _load_axes(keys) or [np.zeros(len(rows), dtype=int)]]
-        return _scatter_add([*axes, np.arange(len(names))], rows, path, 0)
+        row_indices = _load_axes(keys) or [np.zeros(len(rows), dtype=int)]
+        axes = [index[:, None] for index in row_indices]
+        return _scatter_add([*axes, np.arange(len(names))], rows, path, min_width=0)
     if keys:
-        return rows[np.argsort(next(iter(keys.values())), kind="stable")]
-    if is_square and content.arrays[headings[0]].tolist() == names:
+        first_key = next(iter(keys.values()))
+        return rows[np.argsort(first_key, kind="stable")]
+
+    # Otherwise, labels in the first column may order the rows.
+    first_heading = headings[0]
+    if is_square and content.arrays[first_heading].tolist() == names:
         return rows[order]
-    if headings[0] not in names and not labels.is_summary(headings[0]):
-        return rows[_row_order(content, headings[0], path)]
+    if first_heading not in names and not labels.is_summary(first_heading):
+        return rows[_row_order(content, first_heading, path)]
+
     if is_square and order != sorted(order):
         message = "the columns are not in the order of their numbers, and the rows have no labels"
         raise InvalidFieldError(
@@ -196,30 +249,38 @@ def _from_wide_table(
 
 
 def _column_order(names: list[str], path: str) -> list[int]:
-    """Return the order of the columns of a wide table; refuse those that are not its axis."""
+    """Return the order of a wide table's columns; refuse headings that do not fit the field."""
+    # Host names that are not sorted stand in the user's order of ranks.
     if path.endswith("distance") and not labels.is_index(names[0]) and names != sorted(names):
-        return list(range(len(names)))  # Host names, in the user's order of ranks.
-    is_of_experts = path.endswith(("loads", "transitions"))
-    if is_of_experts and {labels.form_of(name) for name in names} <= {"l#", "layer#"}:
+        return list(range(len(names)))
+
+    needs_experts = path.endswith(("loads", "transitions"))
+    if needs_experts and {labels.form_of(name) for name in names} <= {"l#", "layer#"}:
         message = f"`{names[0]}` names a layer, but the columns must be experts"
         raise InvalidFieldError("sidecar-array", path, message, "Transpose the table.")
-    has_layers = labels.form_of(names[0]).startswith(("l#", "layer#"))
-    if has_layers and len(labels.counters(names)) > 1:
+
+    starts_with_layer = labels.form_of(names[0]).startswith(("l#", "layer#"))
+    if starts_with_layer and len(labels.varying_numbers(names)) > 1:
         message = f"`{names[0]}` to `{names[-1]}` combine two axes in the columns"
         raise InvalidFieldError("sidecar-array", path, message, _LAYOUTS)
+
     order = labels.order_of(names)
-    if numbers := labels.numbers_of(names):
-        for left, right in itertools.pairwise(order):
-            both = f"`{names[left]}` and `{names[right]}`"
-            if numbers[left] == numbers[right]:
-                raise InvalidFieldError(
-                    "sidecar-array", path, f"{both} have the same number", "Keep one."
-                )
-            if is_of_experts and numbers[right] > numbers[left] + 1:
-                fix = "Give every expert a column, with 0 if it had no tokens."
-                raise InvalidFieldError(
-                    "sidecar-array", path, f"a column is missing between {both}", fix
-                )
+    numbers = labels.numbers_of(names)
+    if not numbers:
+        return order
+
+    # Numbers must not repeat, and those of experts must have no gaps.
+    for left, right in itertools.pairwise(order):
+        both = f"`{names[left]}` and `{names[right]}`"
+        if numbers[left] == numbers[right]:
+            raise InvalidFieldError(
+                "sidecar-array", path, f"{both} have the same number", "Keep one."
+            )
+        if needs_experts and numbers[right] > numbers[left] + 1:
+            fix = "Give every expert a column, with 0 if it had no tokens."
+            raise InvalidFieldError(
+                "sidecar-array", path, f"a column is missing between {both}", fix
+            )
     return order
 
 
@@ -234,8 +295,11 @@ def _row_order(content: SidecarContent, heading: str, path: str) -> list[int]:
     _refuse_not_finite(content, heading, path)
     names = column.astype(str).tolist()
     _refuse_summary_row(names, path)
+
     # An index that starts again, as after `pandas.concat`, gives no order.
-    return labels.order_of(names) if len(set(names)) == len(names) else list(range(len(names)))
+    if len(set(names)) < len(names):
+        return list(range(len(names)))
+    return labels.order_of(names)
 
 
 def _load_axes(keys: dict[str, NDArray[Any]]) -> list[NDArray[Any]]:
@@ -247,6 +311,7 @@ def _load_axes(keys: dict[str, NDArray[Any]]) -> list[NDArray[Any]]:
 
 
 def _numbers(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
+    """Return a column, which must be numeric and not empty."""
     column = content.arrays[heading]
     if not len(column):
         raise InvalidFieldError("routing-value", path, "the table has no rows", "Give numbers.")
@@ -262,18 +327,22 @@ def _ids(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
     """Return a column of numbers, which may be written as labels such as `layer_3`."""
     column = content.arrays[heading]
     if column.dtype.kind == "U":
-        distinct, inverse = np.unique(column, return_inverse=True)
+        distinct, label_of_row = np.unique(column, return_inverse=True)
         names = distinct.tolist()
         _refuse_summary_row(names, path)
-        if all(name[:1].isalpha() for name in names) and (numbers := labels.numbers_of(names)):
-            return np.array(numbers)[inverse]
+
+        if all(name[:1].isalpha() for name in names):
+            numbers = labels.numbers_of(names)
+            if numbers:
+                return np.array(numbers)[label_of_row]
     return _numbers(content, heading, path)
 
 
 def _ranks(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
-    """Return the rank of each row's id among the distinct ones of its column."""
+    """Return the rank of each row's id among the distinct ids of its column."""
     _refuse_not_finite(content, heading, path)
-    return np.unique(_ids(content, heading, path), return_inverse=True)[1]
+    _, ranks = np.unique(_ids(content, heading, path), return_inverse=True)
+    return ranks
 
 
 def _refuse_not_finite(content: SidecarContent, heading: str, path: str) -> None:
@@ -281,6 +350,7 @@ def _refuse_not_finite(content: SidecarContent, heading: str, path: str) -> None
     column = content.arrays[heading]
     if column.dtype.kind != "f" or np.isfinite(column).all():
         return
+
     row = int(np.argmin(np.isfinite(column)))
     place = f"line {content.lines[row]}" if content.lines else f"row {row}"
     message = f"{place}: the column `{heading}` contains `{column[row]}`"
@@ -288,15 +358,18 @@ def _refuse_not_finite(content: SidecarContent, heading: str, path: str) -> None
 
 
 def _refuse_summary_row(names: list[str], path: str) -> None:
-    for name in filter(labels.is_summary, names):
-        message = f"the row `{name}` looks like a summary of the others"
-        raise InvalidFieldError("routing-value", path, message, "Remove it.")
+    """Refuse a row label such as `total`, whose row would be counted as data."""
+    for name in names:
+        if labels.is_summary(name):
+            message = f"the row `{name}` looks like a summary of the others"
+            raise InvalidFieldError("routing-value", path, message, "Remove it.")
 
 
 def _unambiguous(content: SidecarContent, values: NDArray[Any], path: str) -> NDArray[Any]:
-    """Return the values; refuse counts of tokens such as `6.100` beside `800`.
+    """Return the values, unless they are token counts whose points may be thousands separators.
 
-    Where all have three decimals the reading changes only their scale, not the plan.
+    `6.100` beside `800` is refused. If all counts have three decimals they are accepted, because
+    the two readings then differ only in scale, and give the same plan.
     """
     points = content.ambiguous
     if points is None or not path.endswith(("loads", "transitions")):
@@ -309,11 +382,11 @@ def _unambiguous(content: SidecarContent, values: NDArray[Any], path: str) -> ND
 
 
 def _scatter_add(
-    indices: list[NDArray[Any]], counts: NDArray[Any], path: str, width: int
+    indices: list[NDArray[Any]], counts: NDArray[Any], path: str, min_width: int
 ) -> NDArray[Any]:
-    """Accumulate `counts` at their indices into an array with at least `width` columns."""
+    """Add up `counts` at their `indices`, one per axis, in an array of at least `min_width`."""
     shape = [int(axis.max()) + 1 for axis in indices]
-    array = _allocate([*shape[:-1], max(shape[-1], width)], 0, path)
+    array = _allocate([*shape[:-1], max(shape[-1], min_width)], 0, path)
     np.add.at(array, tuple(indices), amounts_of(counts, path))
     return array
 
@@ -321,17 +394,28 @@ def _scatter_add(
 def _long_trace(
     token: NDArray[Any], layer: NDArray[Any], chosen: NDArray[Any], path: str
 ) -> NDArray[Any]:
-    """Return the trace [tokens, layers, k] of a long-format table, padded with -1."""
-    tokens, layers = int(token.max()) + 1, int(layer.max()) + 1
-    order = np.argsort(token * layers + layer, kind="stable")
-    cell = (token * layers + layer)[order]
-    rank = np.arange(len(cell)) - np.searchsorted(cell, cell)
-    trace = _allocate([tokens * layers, int(rank.max()) + 1, chosen.shape[1]], -1, path)
-    trace[cell, rank] = chosen[order]
+    """Return the trace [tokens, layers, k] of a long table, padded with -1.
+
+    Each line has a `token`, a `layer`, and a row of `chosen` experts. Lines with the same token and
+    layer are joined in the order of the file.
+    """
+    tokens = int(token.max()) + 1
+    layers = int(layer.max()) + 1
+
+    # Sort the lines by their cell, a pair of token and layer, and number them within each cell.
+    cell_of_line = token * layers + layer
+    order = np.argsort(cell_of_line, kind="stable")
+    cells = cell_of_line[order]
+    position_in_cell = np.arange(len(cells)) - np.searchsorted(cells, cells)
+
+    lines_per_cell = int(position_in_cell.max()) + 1
+    trace = _allocate([tokens * layers, lines_per_cell, chosen.shape[1]], -1, path)
+    trace[cells, position_in_cell] = chosen[order]
     return trace.reshape(tokens, layers, -1)
 
 
 def _allocate(shape: list[int], value: float, path: str) -> NDArray[Any]:
+    """Return an array filled with `value`, unless it would be too large."""
     if math.prod(shape) > _MAX_ENTRIES:
         message = f"the table implies an array of shape {shape}"
         raise InvalidFieldError("routing-shape", path, message, "Check the names of its columns.")
@@ -339,30 +423,36 @@ def _allocate(shape: list[int], value: float, path: str) -> NDArray[Any]:
 
 
 def ids_of(array: NDArray[Any], path: str, experts: int, least: int = -1) -> NDArray[np.int16]:
-    """Return an array of expert ids; raises `InvalidFieldError` at the first invalid entry."""
+    """Return an array of expert ids; raises `InvalidFieldError` at the first invalid entry.
+
+    `least` is the lowest valid id. The default allows -1, which marks padding or an empty slot.
+    """
     if array.dtype.kind not in "biuf":
         message = f"the {path} holds text or null"
         raise InvalidFieldError(
             "routing-value", path, message, "Give ids as numbers without quotes."
         )
-    wrong = (array < least) | (array >= experts)
+
+    is_invalid = (array < least) | (array >= experts)
     if array.dtype.kind == "f":
-        wrong |= array != np.rint(array)
-    _refuse(array, wrong, path, f"Give ids from 0 to {experts - 1}, or fix `model.experts`.")
+        is_invalid |= array != np.rint(array)
+    _refuse(array, is_invalid, path, f"Give ids from 0 to {experts - 1}, or fix `model.experts`.")
     return array.astype(np.int16)
 
 
 def amounts_of(array: NDArray[Any], path: str) -> NDArray[np.float64]:
     """Return an array of counts or costs; raises `InvalidFieldError` at the first invalid entry."""
     amounts = array.astype(np.float64)
-    wrong = (amounts != 0) & ~((amounts >= 1e-60) & (amounts <= 1e18))
-    _refuse(array, wrong, path, "Give 0, or numbers from 1e-60 to 1e18.")
+    is_in_range = (amounts >= 1e-60) & (amounts <= 1e18)
+    is_invalid = (amounts != 0) & ~is_in_range
+    _refuse(array, is_invalid, path, "Give 0, or numbers from 1e-60 to 1e18.")
     return amounts
 
 
-def _refuse(array: NDArray[Any], wrong: NDArray[np.bool_], path: str, fix: str) -> None:
-    if wrong.any():
-        position = [int(index) for index in np.unravel_index(wrong.argmax(), wrong.shape)]
+def _refuse(array: NDArray[Any], is_invalid: NDArray[np.bool_], path: str, fix: str) -> None:
+    """Raise an error that names the first invalid entry, if there is one."""
+    if is_invalid.any():
+        position = [int(index) for index in np.unravel_index(is_invalid.argmax(), is_invalid.shape)]
         raise InvalidFieldError(
             "routing-value", path, f"the entry {position} is {array[tuple(position)]:g}", fix
         )

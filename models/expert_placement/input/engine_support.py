@@ -1,4 +1,11 @@
-"""The models whose experts SGLang and vLLM are known to place, from `engine_support.toml`."""
+"""Which mixture-of-experts models the serving engines SGLang and vLLM can load with a placement.
+
+An engine is given a placement as an *expert map*, the expert in each slot of each GPU. Whether it
+follows the map depends on the weight loader of the model. `engine_support.toml` records this for
+each `Family` of models, with the flags that the model needs; this module loads that table.
+
+EPLB is the engines' built-in expert load balancer, and DeepEP is an all-to-all backend of SGLang.
+"""
 
 import tomllib
 from collections.abc import Sequence
@@ -11,7 +18,7 @@ from planner.models.expert_placement.input.fields import Model
 TP_SIZES = (1, 2, 4, 8)
 """Tensor-parallel sizes over which the heads and dense layers of every supported model divide."""
 FP8_BLOCK = 128
-"""Rows that share one scale, and so cannot be split over GPUs."""
+"""Rows of an FP8 weight matrix that share one scale, and so cannot be split over GPUs."""
 _WEIGHT_BYTES = {"BF16": 2.0, "FP8": 1.0, "FP4": 0.5, "MXFP4": 0.5, "INT4": 0.5}
 
 
@@ -20,16 +27,20 @@ class Family:
     """Models of the catalog that share their code in both engines and their precision."""
 
     models: Sequence[str]
+    """Names in the catalog."""
     precision: str
-    """Of the routed experts in the publisher's checkpoint."""
+    """The number format of the routed experts in the publisher's checkpoint."""
     sglang: Literal["replicas", "permutations"] | None = None
-    """The maps that SGLang's loader follows: any, or only those without replicas."""
+    """The maps that SGLang's loader follows: all, only those without replicas, or none."""
     sglang_cause: str = "it ignores the map and loads them in index order"
-    """Why it does not follow the others."""
+    """The explanation for the user if SGLang does not follow a map."""
     vllm: Literal["run", "read"] | None = None
-    """How we know that vLLM loads replicas for its EPLB, and so for the plug-in, if it does."""
+    """Whether vLLM was run, or its source read, to confirm that it loads replicas for its EPLB.
+
+    The planner's plug-in for vLLM depends on that. `None` means that it is not confirmed.
+    """
     vllm_flags: str = ""
-    """Flags that this needs."""
+    """The flags that vLLM needs to load replicas."""
     has_deepep: bool = True
     """Whether SGLang's kernels for this precision work with DeepEP."""
     can_replicate_shared_expert: bool = False
@@ -41,7 +52,7 @@ class Family:
 
     @property
     def bytes_per_weight(self) -> float:
-        """The width of `precision`, without its scales."""
+        """The bytes of one weight in the published precision, without quantisation scales."""
         return _WEIGHT_BYTES[self.precision]
 
 
@@ -59,9 +70,10 @@ def family_of(model: str | None) -> Family | None:
 
 
 def shared_expert_divides(model: Model, family: Family, gpus: int) -> bool:
-    """Return whether SGLang can shard the shared expert over so many GPUs."""
+    """Return whether SGLang can shard the model's shared expert over `gpus` GPUs."""
     width = (model.shared_experts or 0) * (model.intermediate or 0)
-    # Beside FP4 experts, the shared one is FP8.
+
+    # A checkpoint with FP4 routed experts has an FP8 shared expert.
     is_fp8 = family.precision in ("FP8", "FP4") or model.bytes_per_weight == 1
     block = FP8_BLOCK if is_fp8 else 1
     return width % (gpus * block) == 0

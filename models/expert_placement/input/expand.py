@@ -1,4 +1,13 @@
-"""Derives this problem's `topology` and `model` from the shared `cluster`, `model` and `job`."""
+"""Derives this problem's `topology` and `model` from the shared `cluster`, `model` and `job`.
+
+A user may describe the hardware and the transformer in the form that all problems share. Before
+validation, `expand` translates these descriptions into the fields of expert placement: the numbers
+of GPUs and nodes, their bandwidths and speeds, and the sizes of mixture-of-experts (MoE) layers.
+
+The result is an `Expansion`. Its `fields` are the derived values, its `sources` name the input that
+each came from, for error messages, and its `uses` list the descriptions that were read. Throughout,
+`given` is the user's unvalidated input, and a *pool* is a set of nodes with the same kind of GPU.
+"""
 
 import contextlib
 from collections.abc import Mapping
@@ -24,8 +33,11 @@ from planner.models.descriptions.transformer import Tensor, Transformer
 from planner.models.expert_placement.input.engine_support import FAMILIES
 from planner.models.expert_placement.input.fields import MAX_SIZE, moe_sizes, named_sizes
 
-MEMORY_EFFICIENCY, COMPUTE_EFFICIENCY = 0.83, 0.615
-"""Shares of the data-sheet rates; fitted to InferSim's FP8 grouped GEMMs on H800."""
+# The shares of the data-sheet rates that expert kernels reach. Both are fitted to InferSim's FP8
+# grouped GEMMs on H800.
+MEMORY_EFFICIENCY = 0.83
+COMPUTE_EFFICIENCY = 0.615
+
 _OTHER_COSTS = ("distance", "intra_node_cost")
 """Fields of `topology` with which the user sets the unit of costs."""
 
@@ -39,10 +51,13 @@ def expand(
         _add_topology(expansion, cluster, given)
     if model is not None:
         _add_model(expansion, model)
+
     if job is not None and "parameter_bytes" in job.model_fields_set:
         precision = {"bytes_per_weight": job.parameter_bytes}
-        if isinstance(name := given.get("model"), str):
-            expansion.rewritten["model"] = {"name": name, **precision}
+        given_model = given.get("model")
+        if isinstance(given_model, str):
+            # A bare name must become a mapping to take a further field.
+            expansion.rewritten["model"] = {"name": given_model, **precision}
         else:
             expansion.fields.setdefault("model", {}).update(precision)
         expansion.sources["model.bytes_per_weight"] = "job.parameter_bytes"
@@ -50,12 +65,13 @@ def expand(
 
     # Stored violations name `redundant_experts`, whichever field sets the slots.
     has_slots = given_at(given, "limits.slots_per_gpu") is not None
-    slots = "limits.slots_per_gpu" if has_slots else "limits.extra_slots"
-    expansion.sources["limits.redundant_experts"] = slots
+    slots_field = "limits.slots_per_gpu" if has_slots else "limits.extra_slots"
+    expansion.sources["limits.redundant_experts"] = slots_field
     return expansion
 
 
 def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]) -> None:
+    """Add the section `topology` that describes the cluster; raises `ExpansionError`."""
     if cluster.gpus > MAX_SIZE:
         message = f"an expert-parallel group has at most {MAX_SIZE:,} GPUs, not {cluster.gpus:,}"
         raise ExpansionError("cluster", message, "Select its `nodes` or `hosts`.")
@@ -64,10 +80,13 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
             message = f"both `cluster` and `topology.{key}` give the number of GPUs"
             fix = "Remove it, and select `nodes` or `hosts` of the cluster."
             raise ExpansionError(f"topology.{key}", message, fix, code="one-of")
+
     links = interconnect(cluster)
     topology: dict[str, Any] = {"gpus": cluster.gpus, "nodes": cluster.gpus // links.gpus_per_node}
+
     # Nodes of one GPU send nothing within the node, but times are reported only with a rate.
-    if gpu_bandwidth := links.gpu_bandwidth or links.node_bandwidth:
+    gpu_bandwidth = links.gpu_bandwidth or links.node_bandwidth
+    if gpu_bandwidth:
         topology["gpu_bandwidth"] = quantity(gpu_bandwidth, RATE)
     if links.node_bandwidth and gpu_bandwidth:
         topology["node_bandwidth"] = quantity(links.node_bandwidth, RATE)
@@ -75,86 +94,124 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
         slowdown = gpu_bandwidth * links.gpus_per_node / links.node_bandwidth
         if all(given_at(given, f"topology.{key}") is None for key in _OTHER_COSTS):
             topology["inter_node_cost"] = max(1.0, round(slowdown, 2))
+
     if given.get("schema_version") != 1:
         topology["gpu_memory"] = quantity(min(pool.gpu.memory for pool in links.pools), SIZE)
-    expansion.fields["topology"] = topology | _compute_rates(links.pools)
-    has_rates = all(pool.gpu.peak and pool.gpu.memory_bandwidth for pool in links.pools)
-    if has_rates and given_at(given, "workload.tokens_per_pass") is not None:
-        expansion.fields["topology"] |= _kernel_rates(links.pools, given)
+
+    # The time of a forward pass needs the rates of the expert kernels, which take precedence.
+    topology |= _compute_rates(links.pools)
+    has_data_sheet = all(pool.gpu.peak and pool.gpu.memory_bandwidth for pool in links.pools)
+    if has_data_sheet and given_at(given, "workload.tokens_per_pass") is not None:
+        topology |= _kernel_rates(links.pools, given)
+
+    expansion.fields["topology"] = topology
     expansion.notes += links.notes
-    size = size_path(cluster, links.pools[0]) if len(links.pools) == 1 else "cluster"
-    expansion.sources |= {"topology": "cluster", "topology.gpus": size, "topology.nodes": size}
+    size_source = size_path(cluster, links.pools[0]) if len(links.pools) == 1 else "cluster"
+    expansion.sources |= {
+        "topology": "cluster",
+        "topology.gpus": size_source,
+        "topology.nodes": size_source,
+    }
     expansion.uses.add("cluster")
 
 
 def _compute_rates(pools: tuple[Pool, ...]) -> dict[str, Any]:
-    """Return the sustained rate of the fastest kind of GPU, and each GPU's speed relative to it."""
+    """Return `gpu_compute` of the fastest kind of GPU, and all GPUs' `speeds` relative to it."""
+    # A single kind of GPU needs no known peak rate.
     if len({pool.gpu for pool in pools}) == 1 and pools[0].gpu.peak is None:
         fields = {}
         speeds = [pool.speed for pool in pools]
     else:
-        rates = [gpu_value(pool, "peak") * pool.fit.matrix_efficiency for pool in pools]
+        rates = _sustained_rates(pools)
         fields = {"gpu_compute": quantity(max(rates), COMPUTE)}
         speeds = [pool.speed * rate / max(rates) for pool, rate in zip(pools, rates, strict=True)]
+
     if set(speeds) == {1.0}:
         return fields
-    by_gpu = [speed for pool, speed in zip(pools, speeds, strict=True) for _ in range(pool.gpus)]
-    return {**fields, "speeds": by_gpu}
+
+    gpu_speeds = []
+    for pool, speed in zip(pools, speeds, strict=True):
+        gpu_speeds += [speed] * pool.gpus
+    return {**fields, "speeds": gpu_speeds}
+
+
+def _sustained_rates(pools: tuple[Pool, ...]) -> list[float]:
+    """Return the FLOP/s that a GPU of each pool sustains in matrix products."""
+    return [gpu_value(pool, "peak") * pool.fit.matrix_efficiency for pool in pools]
 
 
 def _kernel_rates(pools: tuple[Pool, ...], given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the rates of expert kernels at speed 1; of several kinds of GPU, the lowest."""
-    rates = [gpu_value(pool, "peak") * pool.fit.matrix_efficiency for pool in pools]
+    """Return the memory bandwidth and the FLOP/s of expert kernels on a GPU of speed 1."""
+    rates = _sustained_rates(pools)
 
-    def lowest(figure: str) -> float:
-        # A GPU without units for a precision computes in 16 bits.
-        values = (getattr(pool.gpu, figure) or gpu_value(pool, "peak") for pool in pools)
-        return min(value * (max(rates) / rate) for value, rate in zip(values, rates, strict=True))
+    def lowest(attribute: str) -> float:
+        """Return the lowest data-sheet value over the pools, each scaled to speed 1."""
+        values = []
+        for pool, rate in zip(pools, rates, strict=True):
+            # A GPU without units for a precision computes in 16 bits.
+            value = getattr(pool.gpu, attribute) or gpu_value(pool, "peak")
+            values.append(value * (max(rates) / rate))
+        return min(values)
 
     fields = {
         "gpu_memory_bandwidth": quantity(MEMORY_EFFICIENCY * lowest("memory_bandwidth"), RATE)
     }
-    for bits in () if given_at(given, "topology.gpu_compute") else ("", "_8bit", "_4bit"):
-        fields[f"gpu_compute{bits}"] = quantity(COMPUTE_EFFICIENCY * lowest(f"peak{bits}"), COMPUTE)
+    if not given_at(given, "topology.gpu_compute"):
+        for suffix in ("", "_8bit", "_4bit"):
+            flop_rate = COMPUTE_EFFICIENCY * lowest(f"peak{suffix}")
+            fields[f"gpu_compute{suffix}"] = quantity(flop_rate, COMPUTE)
     return fields
 
 
 def _add_model(expansion: Expansion, model: Transformer) -> None:
+    """Add the section `model` with the sizes of the MoE layers; raises `ExpansionError`."""
     try:
         sizes = moe_sizes(model)
     except PydanticCustomError as error:
         fix = fix_of(error)
         raise ExpansionError("model", error.message(), fix, code=error.type) from None
-    # Exports need to know that no layer is dense.
+
+    # Even an empty list is kept, because exports need to know that no layer is dense.
     fields = {**sizes, "dense_layers": list(sizes.get("dense_layers", ()))}
-    # With the name they also know how an engine treats the model.
+
+    # A name from the catalog tells exports how an engine treats the model. Keep the model's name
+    # if its sizes are unchanged, and otherwise look for a known model with the same layers.
     with contextlib.suppress(PydanticCustomError):  # The name may be that of a dense `base`.
         if named_sizes(model.name) == sizes:
             fields["name"] = model.name
-    if "name" not in fields and (name := _catalog_name(model)):
-        fields["name"] = name
-        expansion.notes.append(f"The model has the layers of `{name}`, and is treated as such.")
+    if "name" not in fields:
+        name = _catalog_name(model)
+        if name:
+            fields["name"] = name
+            expansion.notes.append(f"The model has the layers of `{name}`, and is treated as such.")
+
     expansion.fields["model"] = fields
     expansion.sources["model"] = "model"
     expansion.uses.add("model")
 
 
 def _catalog_name(model: Transformer) -> str | None:
-    """Return the model of the catalog that has the same layers, as for its `config.json`."""
+    """Return the name of a catalog model with the same layers, to recognise a `config.json`."""
     catalog = model_catalog()
     sizes = moe_sizes(model)
-    names = [name for family in FAMILIES.values() for name in family.models if name in catalog]
-    described = [name for name in names if "moe" not in catalog[name]]
-    candidates = [Transformer.named(name) for name in described if named_sizes(name) == sizes]
-    equal = [each for each in candidates if _layer_tensors(each) == _layer_tensors(model)]
-    if not equal:
+
+    matches = []
+    for family in FAMILIES.values():
+        for name in family.models:
+            # An entry with the key `moe` describes only the experts, so it cannot be compared.
+            if name not in catalog or "moe" in catalog[name] or named_sizes(name) != sizes:
+                continue
+            candidate = Transformer.named(name)
+            if _layer_tensors(candidate) == _layer_tensors(model):
+                matches.append(candidate)
+    if not matches:
         return None
 
     # Qwen3 and Qwen3-VL differ only in their type, and the releases of Kimi K2 in their settings.
     def likeness(other: Transformer) -> tuple[bool, bool]:
         return other.model_type == model.model_type, other.settings == model.settings
 
-    return max(equal, key=likeness).name
+    return max(matches, key=likeness).name
 
 
 def _layer_tensors(model: Transformer) -> list[Tensor]:

@@ -1,4 +1,12 @@
-"""Input schema of expert placement: the model, the GPUs, the recorded routing and the limits."""
+"""Input schema of expert placement: the model, the GPUs, the recorded routing and the limits.
+
+`Fields`, at the end, is the whole input, and the classes before it are its sections. Their
+docstrings become the reference manual. `named_sizes` and `moe_sizes` derive the sizes of `Model`
+from the catalog of known models, or from the description of a whole transformer.
+
+A *slot* holds one expert of one layer on a GPU, and an expert in several slots has *replicas*. A
+*step* is one batch or time window of the recording. EPLB is DeepSeek's expert load balancer.
+"""
 
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
@@ -83,16 +91,22 @@ class Model(NamedRecord):
     @classmethod
     def _in_catalog(cls, name: str | None) -> str | None:
         # Stored results are read without tables; there the name is only a label for exports.
-        if name is None or not (catalog := model_catalog()):
+        if name is None:
+            return None
+        catalog = model_catalog()
+        if not catalog:
             return name
-        with_experts = {
-            key: entry
-            for key, entry in catalog.items()
-            if {"moe", "experts"} & set(catalog.get(entry.get("base", key), {}))
-        }
+
+        # An unknown name should get only mixture-of-experts models as suggestions.
+        moe_models = {}
+        for model_name, entry in catalog.items():
+            base_entry = catalog.get(entry.get("base", model_name), {})
+            if "moe" in base_entry or "experts" in base_entry:
+                moe_models[model_name] = entry
+
         key = names.find(
             name,
-            catalog if names.matches(name, catalog) else with_experts,
+            catalog if names.matches(name, catalog) else moe_models,
             code="moe-model-unknown",
             what="mixture-of-experts model",
             otherwise="give the sizes and no name",
@@ -112,13 +126,18 @@ def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, A
     entry = model_catalog(edition).get(name or "")
     if entry is None:
         return {}
+
+    # An entry describes either a whole transformer, or under the key `moe` only its experts.
     if "moe" not in entry:
         return moe_sizes(Transformer.model_validate(model_fields_of(name, edition)))
-    return {key: tuple(x) if isinstance(x, list) else x for key, x in entry["moe"].items()}
+    return {
+        field: tuple(size) if isinstance(size, list) else size
+        for field, size in entry["moe"].items()
+    }
 
 
 def moe_sizes(model: Transformer) -> dict[str, Any]:
-    """Return the fields of `Model` for a shared description, or raise a validation error."""
+    """Return the fields of `Model` for a whole transformer, or raise a validation error."""
     label = f"`{model.name}`" if model.name else "the model"
     if model.experts and not model.moe_layers:
         message = f"{label} has only dense layers with `layers: {model.layers}`"
@@ -126,23 +145,24 @@ def moe_sizes(model: Transformer) -> dict[str, Any]:
     if not model.moe_layers:
         fix = "Use a mixture-of-experts model, such as `deepseek-v3`."
         raise field_error("moe-model-unknown", f"{label} has no experts", fix)
+
+    # Shared experts are counted in units of one routed expert.
     width = model.effective_expert_feed_forward
-    shared, remainder = divmod(model.shared_feed_forward or 0, width)
+    shared_experts, remainder = divmod(model.shared_feed_forward or 0, width)
     if remainder or not model.gated:
-        what = (
-            "shared experts of a different width"
-            if remainder
-            else "experts with two weight matrices"
-        )
+        feature = "experts with two weight matrices"
+        if remainder:
+            feature = "shared experts of a different width"
         fix = "Give `layers`, `experts`, `experts_per_token`, `hidden` and `intermediate` instead."
         raise field_error(
-            "model-unsupported", f"{label} has {what}, which are not modelled here", fix
+            "model-unsupported", f"{label} has {feature}, which are not modelled here", fix
         )
+
     sizes = {
         "layers": len(model.moe_layers),
         "experts": model.experts,
         "experts_per_token": model.experts_per_token,
-        "shared_experts": shared,
+        "shared_experts": shared_experts,
         "groups": model.expert_groups,
         "dense_layers": tuple(sorted(set(range(model.layers)).difference(model.moe_layers))),
         "hidden": model.effective_expert_latent,

@@ -12,7 +12,7 @@ Given = TypeVar("Given", bound=Fields)
 
 
 def with_corrections(given: Given) -> Given:
-    """Time a layer by its forward pass, instead of its FLOPs alone."""
+    """Switch on `workload.timed_by_pass`, to time a layer by forward passes, not FLOPs alone."""
     if given.topology.gpu_compute:
         return switched_on(given, "workload", "timed_by_pass")
     return given

@@ -1,10 +1,19 @@
-"""Header heuristics for wide CSV tables: which columns hold the array, and in which order."""
+"""Header heuristics for wide CSV tables: which columns hold the array, and in which order.
+
+A wide table has one column per expert, layer, slot or GPU, with labels such as `e0`, `e1`, `e2`.
+It may also have other columns, such as `total` or `timestamp`. `array_columns` drops those, and
+`order_of` sorts the rest by the numbers in their labels.
+
+Labels are compared by their *form*, in which `#` stands for each number; see `form_of`.
+"""
 
 import re
 from collections import Counter
 from collections.abc import Sequence
 
 _NUMBER = re.compile(r"\d{1,15}")
+
+# These patterns match the forms of statistics, of row identifiers, and of the array's own columns.
 _SUMMARY = re.compile(
     r"(grand|row|sub)?(totals?|sum|summe|gesamt|all|mean|avg|average|median|min|max|std)"
     r"(tokens|load|count)?"
@@ -28,52 +37,63 @@ def is_index(label: str) -> bool:
     return _AXIS.fullmatch(form_of(label)) is not None
 
 
-def counters(labels: Sequence[str]) -> list[tuple[int, ...]]:
+def varying_numbers(labels: Sequence[str]) -> list[tuple[int, ...]]:
     """Return, for each number that varies between the labels, its value in every label.
 
-    `l3_e0, l3_e1` give `[(0, 1)]`. There are none unless all labels hold equally many numbers.
+    `l3_e0, l3_e1` give `[(0, 1)]`. If no number varies, the last one is returned. The result is
+    empty unless all labels hold equally many numbers.
     """
-    numbers = [tuple(map(int, _NUMBER.findall(label))) for label in labels]
-    if len(set(map(len, numbers))) != 1:
+    numbers_by_label = [tuple(map(int, _NUMBER.findall(label))) for label in labels]
+    if len({len(numbers) for numbers in numbers_by_label}) != 1:
         return []
-    places = list(zip(*numbers, strict=True))
-    return [values for values in places if len(set(values)) > 1] or places[-1:]
+
+    values_by_position = list(zip(*numbers_by_label, strict=True))
+    varying = [values for values in values_by_position if len(set(values)) > 1]
+    return varying or values_by_position[-1:]
 
 
 def numbers_of(labels: Sequence[str]) -> tuple[int, ...] | None:
-    """Return the number that identifies each label, or `None` if they are plain names."""
-    varying = counters(labels)
+    """Return the number that identifies each label, or `None` if the labels are plain names."""
+    varying = varying_numbers(labels)
     if len(varying) != 1:
         return None
+
+    # Labels of different forms count as numbered only if their numbers are 0, 1, 2 and so on.
     (numbers,) = varying
-    forms = set(map(form_of, labels))
+    have_one_form = len({form_of(label) for label in labels}) == 1
     is_range = sorted(numbers) == list(range(len(labels)))
-    return numbers if len(forms) == 1 or is_range else None
+    return numbers if have_one_form or is_range else None
 
 
 def array_columns(headings: Sequence[str], width: int | None) -> list[str]:
     """Return the headings that belong to the array, which has `width` columns if that is known."""
-    kept = [
+    candidates = [
         name for name in headings if not (is_summary(name) or _BOOKKEEPING.fullmatch(form_of(name)))
     ]
-    if len(kept) == width or numbers_of(kept):
-        return kept
-    # pandas calls a second `gpu0` `gpu0.1`.
-    forms = {name: form_of(name).replace("##", "#") for name in kept}
+    if len(candidates) == width or numbers_of(candidates):
+        return candidates
+
+    # pandas renames a second `gpu0` to `gpu0.1`, which should still have the form `gpu#`.
+    forms = {name: form_of(name).replace("##", "#") for name in candidates}
+
+    # Take the commonest form that names a known axis, or that is numbered and has a majority.
     for form, count in Counter(forms.values()).most_common():
-        is_majority = "#" in form and 2 * count > len(kept)
-        if count > 1 and (_AXIS.fullmatch(form) or is_majority):
-            return [name for name in kept if forms[name] == form]
-    return kept
+        is_numbered_majority = "#" in form and 2 * count > len(candidates)
+        if count > 1 and (_AXIS.fullmatch(form) or is_numbered_majority):
+            return [name for name in candidates if forms[name] == form]
+    return candidates
 
 
 def order_of(labels: Sequence[str]) -> list[int]:
-    """Return the positions of the labels in the order of their numbers; plain names keep theirs."""
+    """Return the positions of the labels, sorted by their numbers; plain names keep their order."""
     positions = range(len(labels))
-    if numbers := numbers_of(labels):
-        return sorted(positions, key=numbers.__getitem__)
+    numbers = numbers_of(labels)
+    if numbers:
+        return sorted(positions, key=lambda position: numbers[position])
     if list(labels) != sorted(labels):
         return list(positions)
-    # Sorted as text, `gpu10_slot0` stands before `gpu2_slot0`.
-    padded = [_NUMBER.sub(lambda number: number[0].zfill(15), label) for label in labels]
-    return sorted(positions, key=padded.__getitem__)
+
+    # The labels are sorted as text, which puts `gpu10_slot0` before `gpu2_slot0`. Padding the
+    # numbers with zeros restores their numerical order.
+    padded = [_NUMBER.sub(lambda match: match.group().zfill(15), label) for label in labels]
+    return sorted(positions, key=lambda position: padded[position])

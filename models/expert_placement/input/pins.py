@@ -1,4 +1,9 @@
-"""Parses the field `pin`, with its wildcards, into a mask of the GPUs that each expert may use."""
+"""Parses the field `pin`, with its wildcards, into a mask of the GPUs that each expert may use.
+
+A pin maps experts to GPUs or nodes, as in `layer_0_expert_3: gpu_1` or `expert_1*: [node_0]`. Its
+key is a *full name* if it gives one layer and one expert, and otherwise a *pattern*. A full name
+takes precedence over patterns. Two patterns that select the same expert must agree on its GPUs.
+"""
 
 import fnmatch
 import re
@@ -26,34 +31,42 @@ _PLACE = re.compile(r"(gpu|node)_?([0-9]{1,9})")
 def allowed_gpus(
     fields: Fields, layers: int, experts: int, working: IntArray
 ) -> NDArray[np.bool_] | None:
-    """Return [L, G, E]: whether a working GPU may hold an expert; `None` if all may hold all.
+    """Return [layers, working GPUs, experts]: whether a GPU may hold an expert.
 
-    A full name takes precedence over a pattern. Raises `InvalidFieldError`.
+    `working` lists the GPUs that have not failed. The result is `None` if nothing is restricted.
+    Raises `InvalidFieldError`.
     """
     if not fields.pin:
         return None
+
+    # For each pin, find its GPUs, and an index of its experts into arrays [layers, experts].
     keys = sorted(fields.pin, key=_is_full_name)
-    places = np.array([_gpus(fields.topology, key, fields.pin[key]) for key in keys])
-    cells = [np.ix_(*_matches(key, layers, experts)) for key in keys]
-    is_named = np.zeros((layers, experts), dtype=bool)
-    entry = np.full((layers, experts), -1)
-    for index in reversed(range(len(keys))):
-        key = keys[index]
+    gpu_masks = np.array([_gpu_mask(fields.topology, key, fields.pin[key]) for key in keys])
+    selections = [np.ix_(*_matches(key, layers, experts)) for key in keys]
+
+    # Assign a pin to each expert. The full names sort last, so they are assigned first.
+    has_full_name = np.zeros((layers, experts), dtype=bool)
+    pin_of = np.full((layers, experts), -1)
+    for pin in reversed(range(len(keys))):
+        key = keys[pin]
+        selected = selections[pin]
         if _is_full_name(key):
-            is_named[cells[index]] = True
-            entry[cells[index]] = index
+            has_full_name[selected] = True
+            pin_of[selected] = pin
             continue
-        is_open = ~is_named[cells[index]]
-        before = entry[cells[index]]
-        for other in np.unique(before[is_open & (before >= 0)]):
-            if (places[other] != places[index]).any():
+
+        pattern_applies = ~has_full_name[selected]
+        previous_pins = pin_of[selected]
+        for other in np.unique(previous_pins[pattern_applies & (previous_pins >= 0)]):
+            if (gpu_masks[other] != gpu_masks[pin]).any():
                 message = f"`{key}` and `{keys[other]}` pin the same expert differently"
                 fix = "Name that expert in full, such as `layer_0_expert_3`, or remove a pattern."
                 raise _error(key, message, fix)
-        entry[cells[index]] = np.where(is_open, index, before)
-    # Entry -1, that of an expert without a pin, selects the last row.
-    rows = np.vstack([places[:, working], np.ones(len(working), dtype=bool)])
-    allowed = np.ascontiguousarray(rows[entry].swapaxes(1, 2))
+        pin_of[selected] = np.where(pattern_applies, pin, previous_pins)
+
+    # An expert without a pin has the index -1, which selects a last mask that allows all GPUs.
+    working_masks = np.vstack([gpu_masks[:, working], np.ones(len(working), dtype=bool)])
+    allowed = np.ascontiguousarray(working_masks[pin_of].swapaxes(1, 2))
     return None if allowed.all() else allowed
 
 
@@ -62,7 +75,9 @@ def _is_full_name(key: str) -> bool:
 
 
 def _error(key: str, message: str, fix: str) -> InvalidFieldError:
-    return InvalidFieldError("expert-pin", "pin" if "." in key else f"pin.{key}", message, fix)
+    # Paths are split at dots, so a key with a dot cannot be part of one.
+    path = "pin" if "." in key else f"pin.{key}"
+    return InvalidFieldError("expert-pin", path, message, fix)
 
 
 def _matches(key: str, layers: int, experts: int) -> tuple[list[int], list[int]]:
@@ -73,10 +88,13 @@ def _matches(key: str, layers: int, experts: int) -> tuple[list[int], list[int]]
         raise _error(key, f"`{key}` is not the name of an expert", fix)
 
     def numbers(pattern: str, count: int, entity: str) -> list[int]:
+        """Return the numbers below `count` that match; `entity` names them in an error."""
+        selected = []
         if "*" in pattern:
             selected = [i for i in range(count) if fnmatch.fnmatchcase(str(i), pattern)]
-        else:
-            selected = [int(pattern)] if int(pattern) < count else []
+        elif int(pattern) < count:
+            selected = [int(pattern)]
+
         if not selected:
             raise _error(key, f"there is no {entity} {pattern}", f"Use 0 to {count - 1}.")
         return selected
@@ -85,13 +103,14 @@ def _matches(key: str, layers: int, experts: int) -> tuple[list[int], list[int]]
     return numbers(layer or "*", layers, "MoE layer"), numbers(expert, experts, "expert")
 
 
-def _gpus(topology: Topology, key: str, written: Sequence[str]) -> NDArray[np.bool_]:
-    """Return, for all `topology.gpus`, whether the value of a pin includes them."""
-    is_included = np.zeros(topology.gpus, dtype=bool)
+def _gpu_mask(topology: Topology, key: str, places: Sequence[str]) -> NDArray[np.bool_]:
+    """Return, for all `topology.gpus`, whether the GPU or its node is among a pin's `places`."""
     fix = "Write `gpu_1`, `node_0`, or a list of them."
-    if not written:
+    if not places:
         raise _error(key, "the pin names no GPU or node", fix)
-    for name in written:
+
+    is_included = np.zeros(topology.gpus, dtype=bool)
+    for name in places:
         match = _PLACE.fullmatch(name)
         if match is None:
             raise _error(key, f"`{name}` is not the name of a GPU or node", fix)
@@ -99,5 +118,7 @@ def _gpus(topology: Topology, key: str, written: Sequence[str]) -> NDArray[np.bo
         count = topology.gpus if kind == "gpu" else topology.nodes
         if int(number) >= count:
             raise _error(key, f"there is no `{name}`", f"Use `{kind}_0` to `{kind}_{count - 1}`.")
+
+        # The reshaped mask has a row for each GPU, or for each node.
         is_included.reshape(count, -1)[int(number)] = True
     return is_included
