@@ -1,7 +1,13 @@
 """Integer numbering of the paths and links of a Clos fabric, with vectorised link loads.
 
-A path chooses an uplink lane (one of the parallel links, or a plane), a spine, a core switch and a
-downlink lane. A tier is one direction of one layer of links: leaf-spine, spine-core or host ports.
+A path goes from the source leaf up to a spine, between pods on to a core switch, and down again to
+the target leaf. A lane is one of the parallel links between a leaf and a spine, or a plane of a
+multi-plane fabric. A route is the number of a path's four choices: uplink lane, spine, core switch
+and downlink lane. All flows share the same route numbers.
+
+A tier is one direction of one layer of links. Tiers 0 and 1 are the uplinks and downlinks of the
+leaves. The core links (up, down) and the hosts' ports (up, down) follow if the fabric has them. A
+path uses at most one link of each tier, so paths are arrays link[tier, ...].
 """
 
 import math
@@ -43,70 +49,92 @@ class Routes:
 
     A route is the C-order index of (lane up, spine, core, lane down), with 0 for a switch that the
     path skips. Links are numbered tier by tier, after `NO_LINK` (infinite rate) and `NO_PATH` (rate
-    0). With `keeps_pins`, a pinned flow's routes over other spines are invalid.
+    0). With `keeps_pins`, a pinned flow's routes over other spines are invalid. Without `flows`,
+    the object only numbers the routes and links of the fabric.
     """
 
     def __init__(
         self, fabric: Fabric, flows: Flows = _NO_FLOWS, *, keeps_pins: bool = False
     ) -> None:
-        self.fabric, self.flows = fabric, flows
-        self._pinned = flows.pins.spine if keeps_pins and flows.pins is not None else None
+        self.fabric = fabric
+        self.flows = flows
+        self._pinned_spine = flows.pins.spine if keeps_pins and flows.pins is not None else None
+
         self.cores = 1 if fabric.core is None else fabric.core.shape[2]
+        """Core switches above each spine."""
+        # Where the lanes are separate planes, a path goes down in the plane in which it went up.
         self._down_lanes = 1 if fabric.keeps_lane else fabric.lanes
         self.shape = (fabric.lanes, fabric.spines, self.cores, self._down_lanes)
         self.count = math.prod(self.shape)
+        """Number of routes."""
+
         self.tiers = [fabric.up, fabric.down]
-        """Rate[leaf, pod or host, ...] of each tier, upwards and then downwards."""
+        """By tier: rate[end, ...] of its links, whose lower end is a leaf, a pod or a host."""
         self.ends = _crossing_ends(flows.source, flows.target)
-        """By tier: the leaf, pod or host one of whose links each flow must take; else -1."""
+        """By tier: the end[flow] at which a flow must use a link, or -1 if it may skip the tier."""
         if fabric.core is not None:
             self.tiers += [fabric.core] * 2
             self.ends += _crossing_ends(fabric.pod(flows.source), fabric.pod(flows.target))
         if fabric.port is not None:
             self.tiers += [fabric.port] * 2
             self.ends += flows.nics
+
         self.first = np.cumsum([2, *(tier.size for tier in self.tiers)])
         """Number of the first link of each tier, followed by the number of links."""
         self.rate = np.concatenate([[np.inf, 0.0], *(tier.ravel() for tier in self.tiers)])
+        """Rate[link], beginning with the two placeholders; 0 for a link that is down."""
         self.routed = np.flatnonzero(np.max(self.ends, axis=0) >= 0)
         """The flows that use a link, and therefore appear in a plan."""
 
     def number(self, up: IntArray, spine: IntArray, core: IntArray, down: IntArray) -> IntArray:
-        """Return the routes with these choices."""
+        """Return the routes with the given uplink lane, spine, core switch and downlink lane."""
         return np.asarray(
             np.ravel_multi_index((up, spine, core, down % self._down_lanes), self.shape)
         )
 
     def choices(self, route: IntArray) -> tuple[IntArray, IntArray, IntArray, IntArray]:
-        """Return lane up, spine, core and lane down."""
+        """Return the uplink lane, spine, core switch and downlink lane; the inverse of `number`."""
         rest, down = np.divmod(route, self._down_lanes)
         rest, core = np.divmod(rest, self.cores)
         up, spine = np.divmod(rest, self.fabric.spines)
         return up, spine, core, up if self.fabric.keeps_lane else down
 
     def links(self, flow: IntArray, route: IntArray) -> IntArray:
-        """Return link[tier, ...] of flows on routes; the two are broadcast."""
-        fabric, (up, spine, core, down) = self.fabric, self.choices(route)
+        """Return link[tier, ...] of the given flows on the given routes, which are broadcast.
+
+        A tier that the path skips has `NO_LINK`. A route that the flow cannot take has `NO_PATH`
+        in tier 0.
+        """
+        fabric = self.fabric
+        up, spine, core, down = self.choices(route)
         source, target = self.flows.source[flow], self.flows.target[flow]
+
         # A flow within a leaf needs a spine only to change planes.
         uses_spine = (source != target) | (up != down)
         ends = [np.where(uses_spine, source, -1), np.where(uses_spine, target, -1)]
         ends += [end[flow] for end in self.ends[2:]]
-        offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]
+
         # A skipped switch must be 0, so that each path has exactly one route number.
         is_invalid = ~uses_spine & (spine > 0)
-        if self._pinned is not None:
-            is_invalid |= (self._pinned[flow] >= 0) & (self._pinned[flow] != spine)
+        if fabric.core is not None:
+            stays_in_pod = ends[2] < 0
+            is_invalid |= stays_in_pod & (core > 0)
+        if self._pinned_spine is not None:
+            pinned_spine = self._pinned_spine[flow]
+            is_invalid |= (pinned_spine >= 0) & (pinned_spine != spine)
+
+        # By tier: the position of the chosen link among the links of its leaf, pod or host.
+        offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]
         if fabric.core is not None:
             planes = fabric.core.shape[3]
             offsets += [(spine * self.cores + core) * planes + up % planes] * 2
-            stays_in_pod = ends[2] < 0
-            is_invalid |= stays_in_pod & (core > 0)
-        offsets += [up, down]
+        offsets += [up, down]  # The hosts' ports; unused on a fabric without planes.
+
         links = np.empty((len(ends), *uses_spine.shape), dtype=np.int64)
-        for index, (end, tier) in enumerate(zip(ends, self.tiers, strict=True)):
-            links[index] = np.where(
-                end < 0, NO_LINK, self.first[index] + end * tier[0].size + offsets[index]
+        for tier, (end, rates) in enumerate(zip(ends, self.tiers, strict=True)):
+            links_per_end = rates[0].size
+            links[tier] = np.where(
+                end < 0, NO_LINK, self.first[tier] + end * links_per_end + offsets[tier]
             )
         links[0, is_invalid] = NO_PATH
         return links
@@ -132,44 +160,66 @@ class Routes:
         return load
 
     def times(self, load: FloatArray) -> FloatArray:
-        """Return load over rate by link; infinite where one that is down has a load."""
+        """Return load / rate of each link; infinite where a link that is down carries traffic."""
         times = np.where(load > 0, np.inf, 0.0)
         np.divide(load, self.rate, out=times, where=self.rate > 0)
         return times
 
     def time(self, subflows: Routed) -> float:
-        """Return the highest load over rate."""
+        """Return the time of the busiest link, its load / rate."""
         return float(self.times(self.loads(subflows)).max())
 
     def commodities(
         self, by_target: IntArray | None = None, among: IntArray | None = None
     ) -> tuple[IntArray, IntArray]:
-        """Group flows by their paths; return a flow of each group, and group[flow] or -1."""
-        among = self.routed if among is None else among
+        """Group the flows that have the same candidate paths.
+
+        Parameters
+        ----------
+        by_target
+            A number[flow] that replaces the flow's target in the grouping.
+        among
+            The flows to group; by default, all that use a link.
+
+        Returns
+        -------
+        tuple
+            The first flow of each group, and group[flow], which is -1 outside `among`.
+        """
+        if among is None:
+            among = self.routed
+
         source, target = self.flows.source, self.flows.target
         if self.fabric.port is not None:
-            source, target = (
-                np.where(nic < 0, leaf, self.fabric.leaves + nic)
-                for leaf, nic in zip((source, target), self.flows.nics, strict=True)
-            )
-        target = target if by_target is None else by_target
+            # Paths include the ports, so an end is a NIC. NICs are numbered after the leaves.
+            sender, receiver = self.flows.nics
+            source = np.where(sender < 0, source, self.fabric.leaves + sender)
+            target = np.where(receiver < 0, target, self.fabric.leaves + receiver)
+        if by_target is not None:
+            target = by_target
+
+        # Encode (source, target, pinned spine) as one integer.
         key = (source * (target.max() + 1) + target)[among]
-        if self._pinned is not None:
-            key = key * (self.fabric.spines + 1) + self._pinned[among] + 1
-        of_flow = np.full(len(self.flows), -1)
-        _, first, of_flow[among] = np.unique(key, return_index=True, return_inverse=True)
-        return among[first], of_flow
+        if self._pinned_spine is not None:
+            key = key * (self.fabric.spines + 1) + self._pinned_spine[among] + 1
+
+        _, first, group = np.unique(key, return_index=True, return_inverse=True)
+        group_of_flow = np.full(len(self.flows), -1)
+        group_of_flow[among] = group
+        return among[first], group_of_flow
 
     def distances(self, flow: IntArray, length: FloatArray) -> FloatArray:
-        """Return the length of the shortest path of each flow; infinite where it has none."""
+        """Return each flow's shortest distance by length[link]; infinite if it has no path."""
         length = np.where(self.rate > 0, length, np.inf)
         return np.concatenate([length[path].sum(axis=0).min(axis=1) for path in self.blocks(flow)])
 
     def cut_off(self) -> IntArray:
         """Return the flows without a path."""
         # Only flows whose route 0 is down need a search over all routes.
-        flow: IntArray = self.routed[self.width(self.routed, np.zeros(1, dtype=np.int64)) == 0]
-        return np.asarray(flow[np.isinf(self.distances(flow, np.zeros(len(self.rate))))])
+        first_route = np.zeros(1, dtype=np.int64)
+        suspects: IntArray = self.routed[self.width(self.routed, first_route) == 0]
+        distance = self.distances(suspects, np.zeros(len(self.rate)))
+        return np.asarray(suspects[np.isinf(distance)])
 
 
 def _crossing_ends(source: IntArray, target: IntArray) -> list[IntArray]:

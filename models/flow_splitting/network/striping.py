@@ -1,11 +1,16 @@
-"""Equal striping of each flow over the ports of its NICs, on a fabric with unfolded planes.
+"""Equal striping of each flow over the ports of its NICs, on a fabric with several planes.
 
-NCCL merges the ports of a NIC, opens the queue pairs of a connection on each, and sends equally on
-all of them (transport/net_ib/connect.cc). A stripe joins two ports of the same plane. Where one of
-these is down or cut off, the others share its bytes; joined planes then use all pairs of ports.
+Each NIC has one port in every plane. NCCL merges these ports, opens the queue pairs of a connection
+on each, and sends equally on all of them (transport/net_ib/connect.cc). A stripe is the share of a
+flow between two ports of the same plane. If a stripe has no path, the others share its bytes. Where
+the planes are joined at the spines, such a flow also uses the pairs of ports in different planes.
+
+The stripes are ordinary flows on the unfolded fabric, in which each plane's copy of a leaf is a
+leaf of its own, and port p of NIC n is the host p * NICs + n.
 """
 
 from dataclasses import replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -17,6 +22,14 @@ from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.planes import leaf_copies, unfold_planes
 
 
+class _Stripes(NamedTuple):
+    """Stripes as columns: the flow of each, and the planes of its sending and receiving port."""
+
+    flow: IntArray
+    source_plane: IntArray
+    target_plane: IntArray
+
+
 class Striping:
     """Divides flows between NICs into stripes, which are flows on the unfolded `fabric`."""
 
@@ -24,65 +37,75 @@ class Striping:
         folded = compile_fabric(topology)
         assert folded.port is not None
         self.fabric = unfold_planes(topology)
-        self._leaf = leaf_copies(topology)
+        self._leaf_copy = leaf_copies(topology)  # The unfolded leaf[plane, leaf].
         self._nics, self._planes = folded.port.shape
         self._is_joined = not folded.keeps_lane
-        # The last entry serves the host -1, an end without a NIC.
+        # Indexed by unfolded host. The last entry serves the host -1, an end without a NIC.
         self._port_works = np.append(folded.port.T.ravel() > 0, True)
 
     def of(self, step: Step) -> Step | None:
         """Return the step with a flow for each stripe; `None` if some flow has no path at all."""
         flows = step.flows
-        flow, source_plane, target_plane = self._choose_planes(flows)
-        count = np.bincount(flow, minlength=len(flows))
-        if not count.all():
+        stripes = self._choose_planes(flows)
+        flow = stripes.flow
+        stripes_per_flow = np.bincount(flow, minlength=len(flows))
+        if not stripes_per_flow.all():
             return None
-        names = None
-        if flows.names is not None:
-            rows = zip(flow.tolist(), source_plane.tolist(), target_plane.tolist(), strict=True)
-            names = tuple(f"{flows.names[at]}/{_planes_name(a, b)}" for at, a, b in rows)
-        stripes = replace(
-            self._between_ports(flows, flow, source_plane, target_plane),
-            size=(flows.size / count)[flow],
-            names=names,
+
+        striped_flows = replace(
+            self._between_ports(flows, stripes),
+            size=(flows.size / stripes_per_flow)[flow],
+            names=None if flows.names is None else _stripe_names(flows.names, stripes),
             job=None if flows.job is None else flows.job[flow],
             stripe_of=flow,
-            pins=flows.pins and _pins_of_stripes(flows.pins, flow),
+            pins=None if flows.pins is None else _pins_of_stripes(flows.pins, flow),
         )
-        return replace(step, traffic=stripes, connections=count_of(step.connections, flow))
+        return replace(step, traffic=striped_flows, connections=count_of(step.connections, flow))
 
-    def _choose_planes(self, flows: Flows) -> IntArray:
-        """Return the rows flow, source plane and target plane, with a column for each stripe."""
-        uses_network = (np.maximum(*flows.nics) >= 0) | (flows.source != flows.target)
+    def _choose_planes(self, flows: Flows) -> _Stripes:
+        """Return the stripes of all flows, leaving out those without a path."""
+        uses_nic = np.maximum(*flows.nics) >= 0
+        uses_network = uses_nic | (flows.source != flows.target)
         is_same_plane = np.eye(self._planes, dtype=bool)
-        stripes = self._working(flows, np.flatnonzero(uses_network), np.argwhere(is_same_plane))
+        within = self._working(flows, np.flatnonzero(uses_network), np.argwhere(is_same_plane))
+        groups = [within]
+
+        # On joined planes, a flow that has lost a stripe also uses ports of different planes.
         if self._is_joined:
-            has_lost_one = np.bincount(stripes[0], minlength=len(flows)) < self._planes
-            affected = np.flatnonzero(uses_network & has_lost_one)
-            across = self._working(flows, affected, np.argwhere(~is_same_plane))
-            stripes = np.hstack([stripes, across])
+            has_lost_stripe = np.bincount(within.flow, minlength=len(flows)) < self._planes
+            affected = np.flatnonzero(uses_network & has_lost_stripe)
+            groups.append(self._working(flows, affected, np.argwhere(~is_same_plane)))
+
+        # A flow within a server uses no port, and stays in one piece.
         within_servers = np.flatnonzero(~uses_network)
         first_plane = np.zeros_like(within_servers)
-        return np.hstack([stripes, np.stack([within_servers, first_plane, first_plane])])
+        groups.append(_Stripes(within_servers, first_plane, first_plane))
+        return _Stripes._make(np.concatenate(column) for column in zip(*groups, strict=True))
 
-    def _working(self, flows: Flows, among: IntArray, planes: IntArray) -> IntArray:
-        """Return those stripes of the flows `among` between planes[pair, 2] that have a path."""
-        stripes = np.vstack([np.tile(among, len(planes)), planes.T.repeat(len(among), axis=1)])
-        candidates = self._between_ports(flows, *stripes)
+    def _working(self, flows: Flows, among: IntArray, plane_pairs: IntArray) -> _Stripes:
+        """Return the stripes that have a path, of all flows `among` and all `plane_pairs`.
+
+        Each row of `plane_pairs` is a source plane and a target plane.
+        """
+        source_plane, target_plane = plane_pairs.T.repeat(len(among), axis=1)
+        flow = np.tile(among, len(plane_pairs))
+        candidates = self._between_ports(flows, _Stripes(flow, source_plane, target_plane))
+
         sender, receiver = candidates.nics
         works = self._port_works[sender] & self._port_works[receiver]
         works[Routes(self.fabric, candidates).cut_off()] = False
-        return stripes.compress(works, axis=1)
+        return _Stripes(flow[works], source_plane[works], target_plane[works])
 
-    def _between_ports(
-        self, flows: Flows, flow: IntArray, source_plane: IntArray, target_plane: IntArray
-    ) -> Flows:
+    def _between_ports(self, flows: Flows, stripes: _Stripes) -> Flows:
+        """Return the stripes as flows on the unfolded fabric, each with its flow's full size."""
+        flow, source_plane, target_plane = stripes
+
         def port(nic: IntArray, plane: IntArray) -> IntArray:
             return np.where(nic[flow] < 0, -1, plane * self._nics + nic[flow])
 
         return Flows(
-            source=self._leaf[source_plane, flows.source[flow]],
-            target=self._leaf[target_plane, flows.target[flow]],
+            source=self._leaf_copy[source_plane, flows.source[flow]],
+            target=self._leaf_copy[target_plane, flows.target[flow]],
             size=flows.size[flow],
             source_host=port(flows.source_host, source_plane),
             target_host=port(flows.target_host, target_plane),
@@ -90,11 +113,20 @@ class Striping:
         )
 
 
-def _pins_of_stripes(pins: Pins, flow: IntArray) -> Pins:
-    """Return pins that keep the stripes of flow[stripe] on its spine, each in its own plane."""
-    key = {stripe: pins.key[at] for stripe, at in enumerate(flow.tolist()) if at in pins.key}
-    return replace(pins, key=key, spine=pins.spine[flow])
+def _pins_of_stripes(pins: Pins, flow_of_stripe: IntArray) -> Pins:
+    """Return pins that keep every stripe on the spine of its flow, in the stripe's own plane."""
+    key = {
+        stripe: pins.key[flow]
+        for stripe, flow in enumerate(flow_of_stripe.tolist())
+        if flow in pins.key
+    }
+    return replace(pins, key=key, spine=pins.spine[flow_of_stripe])
 
 
-def _planes_name(source: int, target: int) -> str:
-    return f"plane{source}" if source == target else f"plane{source}-{target}"
+def _stripe_names(flow_names: tuple[str, ...], stripes: _Stripes) -> tuple[str, ...]:
+    """Return names such as `backup/plane1`, or `backup/plane0-1` for a change of planes."""
+    names = []
+    for flow, source, target in zip(*(column.tolist() for column in stripes), strict=True):
+        planes = f"plane{source}" if source == target else f"plane{source}-{target}"
+        names.append(f"{flow_names[flow]}/{planes}")
+    return tuple(names)

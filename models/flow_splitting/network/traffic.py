@@ -1,4 +1,12 @@
-"""Traffic as arrays: listed flows or an implicit all-to-all, and their demands and NIC loads."""
+"""Traffic as arrays: listed flows or an implicit all-to-all, and their demands and NIC loads.
+
+A workload is a sequence of steps. The traffic of a `Step` is either `Flows`, with one array entry
+per flow, or `AllPairs`, which describes an all-to-all without listing its quadratically many flows.
+
+A flow enters and leaves the network at leaf switches (on a graph, at nodes), and crosses the fabric
+if these differ. A host is one NIC. Before it is sent, a flow may be handed to another host of the
+same server, its relay, over the scale-up links (NVLink).
+"""
 
 import functools
 from collections.abc import Mapping
@@ -20,7 +28,7 @@ class Pins:
     """Flows that have to use a given spine or path."""
 
     key: Mapping[int, str]
-    """The entry of `pin`, by pinned flow."""
+    """For each pinned flow, the name or pattern in the instance's `pin` that selects it."""
     spine: IntArray
     """Spine[flow] on a fabric; -1 for any."""
     hops: Mapping[int, Hops]
@@ -64,14 +72,16 @@ class Flows:
         """Hosts whose NICs send and receive each flow; -1 for none."""
         if self.relay is None:
             return self.source_host, self.target_host
-        inside = self.relay == self.target_host
-        return np.where(inside, -1, self.relay), np.where(inside, -1, self.target_host)
+        within_server = self.relay == self.target_host
+        sender = np.where(within_server, -1, self.relay)
+        receiver = np.where(within_server, -1, self.target_host)
+        return sender, receiver
 
     def scale_up(self) -> tuple[IntArray, IntArray]:
         """Return the hosts between which each flow moves within a server; -1 for none."""
         relay = self.source_host if self.relay is None else self.relay
-        stays = relay == self.source_host
-        return np.where(stays, -1, self.source_host), np.where(stays, -1, relay)
+        is_direct = relay == self.source_host
+        return np.where(is_direct, -1, self.source_host), np.where(is_direct, -1, relay)
 
     def __len__(self) -> int:
         return len(self.size)
@@ -84,12 +94,13 @@ class Flows:
     @functools.cached_property
     def crossing(self) -> tuple[IntArray, IntArray, FloatArray]:
         """Source, target and size of the flows that leave their leaf."""
+        # If all flows cross, a slice avoids copying the arrays.
         selected = slice(None) if len(self.crosses) == len(self) else self.crosses
         return self.source[selected], self.target[selected], self.size[selected]
 
     @functools.cached_property
     def largest_first(self) -> list[int]:
-        """The flows that leave their leaf, by size and ends: the input's order breaks no tie."""
+        """The flows that leave their leaf, by descending size and then by source and target."""
         source, target, size = self.crossing
         order: list[int] = self.crosses[np.lexsort((target, source, -size))].tolist()
         return order
@@ -102,9 +113,11 @@ class Flows:
 
     @functools.cached_property
     def equal_size(self) -> float | None:
-        """The size of every flow that leaves its leaf, where they are all equal."""
+        """The common size of the flows that leave their leaf; `None` if they have none."""
         _, _, sizes = self.crossing
-        return float(sizes[0]) if len(sizes) and bool((sizes == sizes[0]).all()) else None
+        if len(sizes) and (sizes == sizes[0]).all():
+            return float(sizes[0])
+        return None
 
 
 @dataclass(frozen=True, eq=False)
@@ -126,7 +139,7 @@ class AllPairs:
         return len(self.host) * (len(self.host) - 1)
 
     def ranks_in_server(self) -> IntArray:
-        """Return for each rank the ranks that it reaches without its NIC, itself included."""
+        """Return for each rank the number of ranks in its server, itself included."""
         if self.server is None:
             return np.ones_like(self.host)
         return np.bincount(self.server)[self.server]
@@ -151,9 +164,11 @@ class AllPairs:
         source, target = np.divmod(np.arange(ranks * ranks), ranks)
         keep = source != target
         source, target = source[keep], target[keep]
+
         relay = None
         if self.server is not None:
-            relay = self.host[np.where(self.server[source] == self.server[target], target, source)]
+            within_server = self.server[source] == self.server[target]
+            relay = self.host[np.where(within_server, target, source)]
         return Flows(
             source=self.leaf[source],
             target=self.leaf[target],
@@ -191,7 +206,7 @@ class Step:
 
     @functools.cached_property
     def between_nodes(self) -> Flows:
-        """The traffic as a graph carries it: all pairs as one flow per pair of switches."""
+        """The traffic as listed flows, with an all-to-all merged into one per pair of switches."""
         if isinstance(self.traffic, Flows):
             return self.traffic
         demand = leaf_demand(self.traffic, int(self.traffic.leaf.max()) + 1)
@@ -219,7 +234,7 @@ def leaf_demand(traffic: Traffic, leaves: int) -> FloatArray:
 
 
 def nic_load(traffic: Traffic, hosts: int) -> float:
-    """Return the most bytes that one host sends or receives, below its own leaf included."""
+    """Return the most bytes that one NIC sends or receives, including flows within its leaf."""
     if isinstance(traffic, AllPairs):
         return float(traffic.nic_loads().max())
     return float(max(load.max(initial=0.0) for load in host_loads(traffic, hosts)))
