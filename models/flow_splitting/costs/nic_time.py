@@ -18,27 +18,29 @@ from planner.models.flow_splitting.view import View
 
 def nic_time(view: View, step: Step) -> float | None:
     """Return the time of a step's busiest NIC or intra-server link; `None` without their rates."""
-    if view.hosts is not None:
-        return (
-            max(step.scale_up_time, float(host_times(step.traffic, view.hosts.nic).max())) or None
-        )
-    if view.fabric is None or view.fabric.nic is None:
+    if view.hosts is not None:  # A graph with hosts, whose NIC rates may be infinite.
+        busiest_nic = float(host_times(step.traffic, view.hosts.nic).max())
+        return max(step.scale_up_time, busiest_nic) or None
+
+    fabric = view.fabric
+    if fabric is None or fabric.nic is None:
         return step.scale_up_time or None
-    if view.fabric.host_rate is not None:
-        return max(step.scale_up_time, float(host_times(step.traffic, view.fabric.host_rate).max()))
-    return max(
-        step.scale_up_time, nic_load(step.traffic, len(view.fabric.host_leaf)) / view.fabric.nic
-    )
+
+    if fabric.host_rate is not None:  # The NICs differ in their rates.
+        busiest_nic = float(host_times(step.traffic, fabric.host_rate).max())
+    else:
+        busiest_nic = nic_load(step.traffic, len(fabric.host_leaf)) / fabric.nic
+    return max(step.scale_up_time, busiest_nic)
 
 
 def host_limit(view: View, steps: Sequence[Step]) -> str:
-    """Return in words what sets the `nic_time` of these steps."""
-    kinds = {
-        "the links within servers" if step.scale_up_time == time else "the NICs"
-        for step in steps
-        if (time := nic_time(view, step))
-    }
-    return " and ".join(sorted(kinds))
+    """Return in words whether the NICs or the links within servers set the steps' `nic_time`."""
+    limits = set()
+    for step in steps:
+        time = nic_time(view, step)
+        if time:
+            limits.add("the links within servers" if step.scale_up_time == time else "the NICs")
+    return " and ".join(sorted(limits))
 
 
 def host_times(traffic: Traffic, nic: FloatArray) -> FloatArray:
