@@ -24,7 +24,7 @@ class Phase:
     size: float
     """Size of each message."""
     distance: int = 0
-    """Of an exchange: the partner of rank r is r xor `distance`."""
+    """In an exchange, the partner of rank r is r xor `distance`."""
 
     @property
     def label(self) -> str:
@@ -56,6 +56,7 @@ def phases(collective: Collective, ranks: int) -> tuple[Phase, ...]:
         return (Phase("trees", 1, collective.size / 2),)
     if collective.algorithm == "ring":
         return (Phase("ring", rounds * (ranks - 1), share),)
+
     halving = tuple(
         Phase("exchange", 1, collective.size / 2 ** (t + 1), 2**t)
         for t in range(ranks.bit_length() - 1)
@@ -69,28 +70,40 @@ def phases(collective: Collective, ranks: int) -> tuple[Phase, ...]:
 def distinct_phases(collective: Collective, ranks: int) -> tuple[Phase, ...]:
     """Return the phases to plan, in order of first appearance, with identical ones merged."""
     schedule = phases(collective, ranks)
+
+    # If the user asks for a single step, find the phase that contains it.
     if collective.step is not None:
         ends = np.cumsum([phase.times for phase in schedule])
         picked = schedule[int(np.searchsorted(ends, collective.step, side="right"))]
         return (replace(picked, times=1),)
-    times: dict[Phase, int] = {}
+
+    repeats: dict[Phase, int] = {}
     for phase in schedule:
-        shape = replace(phase, times=1)
-        times[shape] = times.get(shape, 0) + phase.times
-    return tuple(replace(shape, times=count) for shape, count in times.items())
+        single_step = replace(phase, times=1)
+        repeats[single_step] = repeats.get(single_step, 0) + phase.times
+    return tuple(replace(single_step, times=count) for single_step, count in repeats.items())
 
 
 def tree_messages(ranks: int) -> tuple[IntArray, IntArray]:
     """Return sender and receiver along both directions of each edge of a double binary tree.
 
-    The trees are NCCL's (after Sanders, Speck and Träff 2009): in the first the height of a rank
-    is its lowest set bit; the second is its mirror image, or for odd numbers its shift by one.
+    The trees are NCCL's (after Sanders, Speck and Träff 2009). In the first, rank 0 is the root,
+    and the height of any other rank is the position of its lowest set bit. The second tree is the
+    mirror image of the first or, for an odd number of ranks, the first shifted by one rank.
     """
+    # The parent is found by clearing the lowest set bit and setting the next higher one. If that
+    # rank does not exist, the bit is only cleared.
     child = np.arange(1, ranks)
-    bit = child & -child
-    parent = (child ^ bit) | (bit << 1)
-    first_tree = np.stack([child, np.where(parent < ranks, parent, child ^ bit)])
-    edges = np.hstack(
-        [first_tree, (first_tree + 1) % ranks if ranks % 2 else ranks - 1 - first_tree]
-    )
-    return edges.ravel(), edges[::-1].ravel()
+    lowest_bit = child & -child
+    cleared = child ^ lowest_bit
+    parent = cleared | (lowest_bit << 1)
+    parent = np.where(parent < ranks, parent, cleared)
+
+    first_tree = np.stack([child, parent])
+    if ranks % 2:
+        second_tree = (first_tree + 1) % ranks
+    else:
+        second_tree = ranks - 1 - first_tree
+
+    children, parents = np.hstack([first_tree, second_tree])
+    return np.concatenate([children, parents]), np.concatenate([parents, children])

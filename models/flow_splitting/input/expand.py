@@ -1,4 +1,14 @@
-"""Expands the shared `cluster` description into a topology and the hosts of the job's ranks."""
+"""Expands the shared `cluster` description into a topology and the hosts of the job's ranks.
+
+A user may describe GPU servers and their fabric as a `cluster` instead of writing `topology`. This
+module derives the fields that the user would otherwise write: the topology, its servers and NVLink
+domains, the `ranks` of a collective, and `gpus_per_nic`. Each NIC (port) of a node becomes a host.
+
+`given` is the user's file before validation, so its values may have any type. The user's values
+override `expansion.fields`, whereas `expansion.rewritten` replaces the user's. A fabric is cabled
+if it lists its own hosts, and may then include hosts outside the job. Files with
+`schema_version: 1` get fewer fields, because their stored results depend on the instance's digest.
+"""
 
 import itertools
 from collections.abc import Mapping
@@ -31,33 +41,38 @@ _RANK_FIELDS = ("ranks", "offset", "stride", "placement")
 def expand(
     cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
 ) -> Expansion:
-    """Return `topology`, and the hosts of a training job or the `ranks` of a collective."""
+    """Return the fields that follow from `cluster`, with notes for the user.
+
+    `model` and `job` belong to the signature that all problems share, and are not used here.
+    """
     expansion = Expansion()
     if cluster is None:
         return expansion
-    for nic in (nic for pool in cluster.selected for nic in pool.nics if nic.count):
-        if not nic.nccl_network:
-            message = f"the network chooses the paths of `{nic.protocol}` NICs on `{nic.fabric}`"
-            fix = "To plan for another fabric, give these NICs `count: 0`."
-            raise ExpansionError("cluster.pools", message, fix)
-    # The row `assumed` of an answer states the share of the line rate.
+    _require_routable_nics(cluster)
+
+    # No note on the payload rate is needed, as the answer's row `assumed` states it.
     fabric = topology_of(expansion, cluster, given, notes_rate=False)
     expansion.notes += [
         f"`{pool.name}` has `nodes: {pool.nodes}`; remove that to use all of its `hosts`."
         for pool in cluster.pools
         if 0 < pool.nodes < len(pool.hosts)
     ]
+
+    # The remaining fields name the cluster's NICs, so they do not fit hosts that the user wrote.
+    user_gave_hosts = any(given_at(given, f"topology.{key}") for key in ("hosts", "hosts_per_leaf"))
+    if user_gave_hosts or not fabric.servers:
+        return expansion
+
     collective = given_at(given, "workload.collective")
     has_ranks = isinstance(collective, Mapping) or given_at(given, "workload.jobs")
-    has_own_hosts = any(given_at(given, f"topology.{key}") for key in ("hosts", "hosts_per_leaf"))
-    if has_own_hosts or not fabric.servers:
-        return expansion
-    if domains := job_domains(cluster):
+    domains = job_domains(cluster)
+    if domains:
         expansion.fields["topology"].setdefault("domains", domains)
     if has_ranks or domains:
         _add_scale_up(expansion, cluster, fabric, given)
     if not has_ranks:
         return expansion
+
     if isinstance(collective, Mapping) and not any(key in collective for key in _RANK_FIELDS):
         _add_ranks(expansion, fabric)
     elif fabric.is_cabled:
@@ -71,79 +86,128 @@ def expand(
     return expansion
 
 
+def _require_routable_nics(cluster: Cluster) -> None:
+    """Raise `ExpansionError` if the job has NICs on a network that chooses its own paths."""
+    for pool in cluster.selected:
+        for nic in pool.nics:
+            if not nic.count or nic.nccl_network:
+                continue
+            message = f"the network chooses the paths of `{nic.protocol}` NICs on `{nic.fabric}`"
+            fix = "To plan for another fabric, give these NICs `count: 0`."
+            raise ExpansionError("cluster.pools", message, fix)
+
+
 def _add_gpus_per_nic(
     expansion: Expansion, cluster: Cluster, fabric: JobFabric, given: Mapping[str, Any]
 ) -> None:
     """Make every GPU a rank where nodes have more or fewer NICs than GPUs."""
     nics = usual_ports(fabric.servers)
-    share = max(pool.gpus_per_node for pool in working_pools(cluster)) / nics
-    if share == 1 or given_at(given, "workload.gpus_per_nic"):
+    gpus_per_nic = max(pool.gpus_per_node for pool in working_pools(cluster)) / nics
+    if gpus_per_nic == 1 or given_at(given, "workload.gpus_per_nic"):
         return
+
     if given.get("schema_version") == 1 or len(fabric.servers) == 1:
         expansion.notes.append(
             f"A host is a NIC, not a GPU: a node has {nics}, and each sends the `size` of one "
-            f"rank. To count every GPU between nodes, add `gpus_per_nic: {share:g}` to `workload`."
+            f"rank. To count every GPU between nodes, add `gpus_per_nic: {gpus_per_nic:g}` to "
+            "`workload`."
         )
         return
+
     fields = expansion.rewritten if "workload" in expansion.rewritten else expansion.fields
-    fields.setdefault("workload", {}).setdefault("gpus_per_nic", share)
+    fields.setdefault("workload", {}).setdefault("gpus_per_nic", gpus_per_nic)
 
 
 def _add_scale_up(
     expansion: Expansion, cluster: Cluster, fabric: JobFabric, given: Mapping[str, Any]
 ) -> None:
-    """Add the servers and the rate within them, unless rails imply both."""
+    """Add the servers and the scale-up rate within them, unless rails imply both."""
     topology = expansion.fields["topology"]
-    jobs = given_at(given, "workload.jobs")
-    owners = [given.get("workload", {}), *(jobs if isinstance(jobs, list | tuple) else ())]
-    collectives = (given_at(owner, "collective") for owner in owners)
-    own = given.get("topology")
-    if (own if isinstance(own, Mapping) and "rails" in own else topology).get("rails") is not None:
+    rails = topology.get("rails")
+    given_topology = given.get("topology")
+    if isinstance(given_topology, Mapping) and "rails" in given_topology:
+        rails = given_topology["rails"]
+    if rails is not None:
         return
-    trainings = filter(None, (given_at(owner, "training") for owner in owners))
-    # A training job may name single NICs, such as `gpu01/0`, as its servers.
-    names_nodes = any("/" not in str(given_at(each, "hosts")) for each in trainings)
+
     # Version 1 gets the servers only where they matter, so that its digests stay the same.
-    lacks_servers = "servers" not in topology and usual_ports(fabric.servers) > 1
-    is_needed = given.get("schema_version") != 1 or (names_nodes and lacks_servers)
-    is_needed |= "domains" in topology
-    if not (is_needed or any(_shares_servers(each, fabric) for each in collectives)):
+    if given.get("schema_version") == 1 and not _servers_matter(topology, fabric, given):
         return
+
     topology.setdefault("servers", {node: list(ports) for node, ports in fabric.servers.items()})
     pools = working_pools(cluster)
     topology |= scale_up_of(pools)
-    expansion.notes += [note for pool in pools for note in link_notes(pool)]
+    for pool in pools:
+        expansion.notes += link_notes(pool)
+
+
+def _servers_matter(
+    topology: Mapping[str, Any], fabric: JobFabric, given: Mapping[str, Any]
+) -> bool:
+    """Return whether the traffic depends on which NICs belong to one server."""
+    if "domains" in topology:
+        return True
+
+    workloads = [given.get("workload", {})]
+    jobs = given_at(given, "workload.jobs")
+    if isinstance(jobs, list | tuple):
+        workloads += jobs
+
+    # A training job that names whole nodes needs their ports, unlike one that names single NICs
+    # such as `gpu01/0`.
+    if "servers" not in topology and usual_ports(fabric.servers) > 1:
+        for workload in workloads:
+            training = given_at(workload, "training")
+            if training and "/" not in str(given_at(training, "hosts")):
+                return True
+
+    return any(_shares_servers(given_at(workload, "collective"), fabric) for workload in workloads)
 
 
 def _shares_servers(collective: object, fabric: JobFabric) -> bool:
-    """Return whether a collective, as written, may get `per_nic`; others need no new data."""
+    """Return whether a collective, as written, may get `per_nic`: NCCL's traffic between servers.
+
+    Unless the user has decided, this needs several ranks on one server. A ring or tree with a
+    `stride` never gets it.
+    """
     if not isinstance(collective, Mapping):
         return False
     if collective.get("per_nic") is not None:
         return bool(collective["per_nic"])
+
     nics = max(map(len, fabric.servers.values()))
-    if isinstance(stride := collective.get("stride"), int):
+    stride = collective.get("stride")
+    if isinstance(stride, int):
         return stride < nics and collective.get("algorithm") not in ONCE_PER_NIC
-    if isinstance(ranks := collective.get("ranks"), list | tuple):
-        listed = set(map(str, ranks))
-        return any(len(listed.intersection(ports)) > 1 for ports in fabric.servers.values())
+
+    ranks = collective.get("ranks")
+    if isinstance(ranks, list | tuple):
+        hosts = set(map(str, ranks))
+        return any(len(hosts.intersection(ports)) > 1 for ports in fabric.servers.values())
     return nics > 1
 
 
 def _add_ranks(expansion: Expansion, fabric: JobFabric) -> None:
-    """List the hosts of a collective, unless the topology implies them."""
+    """List the job's NICs as the `ranks` of the collective, unless the default is equivalent."""
     ranks = fabric.ports
-    nics = max(map(len, fabric.servers.values()))
     if not fabric.is_cabled:
-        first_nics = ranks[::nics]
-        in_leaf_order = itertools.chain(*expansion.fields["topology"]["hosts"].values())
-        if list(filter(set(first_nics).__contains__, in_leaf_order)) == first_nics:
+        # The default is all hosts, leaf by leaf. It serves if it meets the nodes in rank order,
+        # which is tested on the first NIC of each node.
+        nics_per_node = max(map(len, fabric.servers.values()))
+        first_nics = ranks[::nics_per_node]
+        first_nic_set = set(first_nics)
+        hosts_by_leaf = itertools.chain(*expansion.fields["topology"]["hosts"].values())
+        if [host for host in hosts_by_leaf if host in first_nic_set] == first_nics:
             return
+
     expansion.fields["workload"] = {"collective": {"ranks": ranks}}
 
 
 def _choose_ranks(expansion: Expansion, fabric: JobFabric, given: Mapping[str, Any]) -> None:
-    """Apply `ranks`, `offset` and `stride` to the job's ports, as the topology has others too."""
+    """Replace `ranks`, `offset` and `stride` by the list of the job's NICs that they select.
+
+    On a cabled fabric, these fields would otherwise count hosts outside the job too.
+    """
     workload = given["workload"]
     collective = workload.get("collective")
     if not isinstance(collective, Mapping) or "placement" in collective:
@@ -152,26 +216,38 @@ def _choose_ranks(expansion: Expansion, fabric: JobFabric, given: Mapping[str, A
             "outside the selected nodes. List its `ranks` to choose others."
         )
         return
+
     offset = collective.get("offset", 0)
     stride = collective.get("stride", 1)
     count = collective.get("ranks")
-    minima = ((offset, 0), (stride, 1), (1 if count is None else count, 1))
-    if not all(type(value) is int and value >= bound for value, bound in minima):
+    is_count = count is None or _is_integer_from(count, 1)
+    if not (is_count and _is_integer_from(offset, 0) and _is_integer_from(stride, 1)):
         return  # The ranks are named, or the validation of `workload` reports the error.
-    ranks = fabric.ports[offset::stride]
-    if len(ranks) < (count or 1):
-        message = f"`offset` and `stride` leave {len(ranks):,} of the job's NICs for the ranks"
+
+    candidates = fabric.ports[offset::stride]
+    if len(candidates) < (count or 1):
+        message = f"`offset` and `stride` leave {len(candidates):,} of the job's NICs for the ranks"
         fix = "Select more nodes, or lower `ranks`, `offset` or `stride`."
         raise ExpansionError("workload.collective", message, fix, code="out-of-range")
-    others = {key: value for key, value in collective.items() if key not in _RANK_FIELDS}
-    is_version_1 = given.get("schema_version") == 1
-    default = "direct" if is_version_1 else nccl_algorithm(collective.get("operation"))
-    if stride > 1:  # The listed ranks no longer show that each is a single GPU.
+    ranks = candidates[:count]
+    rewritten = {key: value for key, value in collective.items() if key not in _RANK_FIELDS}
+
+    # A stride has two further effects, which a list of ranks must state explicitly. Above 1, it
+    # makes each rank a single GPU. It also makes a ring or tree run once instead of once per NIC.
+    if stride > 1:
         workload = {"gpus_per_nic": 1, **workload}
-    is_single = "stride" in collective and (collective.get("algorithm") or default) in ONCE_PER_NIC
-    if is_single and _shares_servers({"ranks": ranks[:count]}, fabric):
-        others.setdefault("per_nic", False)
-    expansion.rewritten["workload"] = {**workload, "collective": others | {"ranks": ranks[:count]}}
+    is_version_1 = given.get("schema_version") == 1
+    default_algorithm = "direct" if is_version_1 else nccl_algorithm(collective.get("operation"))
+    algorithm = collective.get("algorithm") or default_algorithm
+    runs_once = "stride" in collective and algorithm in ONCE_PER_NIC
+    if runs_once and _shares_servers({"ranks": ranks}, fabric):
+        rewritten.setdefault("per_nic", False)
+
+    expansion.rewritten["workload"] = {**workload, "collective": rewritten | {"ranks": ranks}}
     expansion.notes.append(
         f"`ranks`, `offset` and `stride` count the job's {len(fabric.ports):,} NICs node by node."
     )
+
+
+def _is_integer_from(value: object, minimum: int) -> bool:
+    return type(value) is int and value >= minimum

@@ -14,16 +14,22 @@ def network_size(topology: LeafSpine | Graph, nic_rate: str = "") -> str:
         ]
         if isinstance(topology, FatTree):
             sizes[-1] += f" in each of {counted(topology.pods, 'pod')}"
-        for word, copies in (("plane", topology.planes), ("rail", topology.rails)):
-            sizes += [counted(copies.count, word)] if copies else []
+        if topology.planes:
+            sizes.append(counted(topology.planes.count, "plane"))
+        if topology.rails:
+            sizes.append(counted(topology.rails.count, "rail"))
         # Without hosts the workload is between leaves as a whole.
         if len(topology.host_names()):
             sizes.append(counted(len(topology.host_names()), "NIC") + nic_rate)
     else:
         sizes = [counted(len(topology.node_names()), "node")]
-        sizes += [counted(len(topology.links), "link")] if topology.links else []
-        sizes += [counted(len(topology.arcs), "arc")] if topology.arcs else []
-        sizes += [counted(len(topology.hosts), "NIC")] if topology.hosts else []
+        if topology.links:
+            sizes.append(counted(len(topology.links), "link"))
+        if topology.arcs:
+            sizes.append(counted(len(topology.arcs), "arc"))
+        if topology.hosts:
+            sizes.append(counted(len(topology.hosts), "NIC"))
+
     if topology.domains:
         sizes.append(counted(len(topology.domains), "NVLink domain"))
     if topology.failed_links:

@@ -1,4 +1,10 @@
-"""The hosts and servers of a collective's ranks, and NCCL's rings or trees over them."""
+"""The hosts and servers of a collective's ranks, and NCCL's rings or trees over them.
+
+A host is one NIC, also called a port of its server. An NVLink domain counts as a single server. On
+servers with k NICs, NCCL runs k copies (channels) of a ring or tree, each with 1/k of the bytes and
+its own NIC in every server, and it keeps traffic within a server off the fabric. A collective's
+field `per_nic` selects this behaviour. Rail k connects the k-th NIC of every server.
+"""
 
 from collections.abc import Iterator
 
@@ -33,32 +39,41 @@ def rank_hosts(collective: Collective, topology: LeafSpine | Graph) -> IntArray:
     if isinstance(collective.ranks, tuple):
         names = topology.host_names()
         return np.array([names.find(name) for name in collective.ranks], dtype=np.int64)
+
     leaf = host_switches(topology)
     hosts = np.arange(len(leaf))
     if collective.placement == "striped":
+        # Round-robin: the first host of every leaf, then the second of every leaf, and so on.
         hosts = np.lexsort((leaf, rank_by(leaf)))
     return hosts[collective.offset :: collective.stride][: collective.ranks]
 
 
 def rank_ports(collective: Collective, topology: LeafSpine | Graph) -> list[IntArray]:
-    """Return the hosts of the ranks by server or NVLink domain, which are in order of rank."""
+    """Return the collective's hosts in each server that has any, ordered by their lowest rank."""
     hosts = rank_hosts(collective, topology)
-    rank = np.full(len(topology.host_names()), -1)
-    rank[hosts] = np.arange(len(hosts))
-    used = (ports[rank[ports] >= 0] for ports in domain_ports(topology))
-    return sorted(filter(len, used), key=lambda ports: rank[ports].min())
+    rank_of_host = np.full(len(topology.host_names()), -1)
+    rank_of_host[hosts] = np.arange(len(hosts))
+
+    servers = []
+    for ports in domain_ports(topology):
+        used_ports = ports[rank_of_host[ports] >= 0]
+        if len(used_ports):
+            servers.append(used_ports)
+    return sorted(servers, key=lambda ports: rank_of_host[ports].min())
 
 
 def channel_ports(servers: list[IntArray], topology: LeafSpine | Graph) -> IntArray:
-    """Return host[server, channel].
+    """Return host[server, channel], given the hosts that each server uses.
 
     NCCL takes the least number of channels that any node has (`initTransportsRank`, init.cc).
     """
     if isinstance(topology, LeafSpine) and topology.spines == 0:
-        # No channel can change rails, so a rail on which one server has no port is lost to all.
+        # Without spines, a channel stays on one leaf, on which every server needs a port.
         leaf = host_leaves(topology)
-        if common := list(set.intersection(*(set(leaf[ports]) for ports in servers))):
-            servers = [ports[np.isin(leaf[ports], common)] for ports in servers]
+        common_leaves = list(set.intersection(*(set(leaf[ports]) for ports in servers)))
+        if common_leaves:
+            servers = [ports[np.isin(leaf[ports], common_leaves)] for ports in servers]
+
     channels = min(map(len, servers))
     return np.array([ports[:channels] for ports in servers])
 
@@ -67,43 +82,57 @@ def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Co
     """Return a valid collective with `per_nic` set, if it is unset and changes the traffic."""
     if collective.per_nic is not None:
         return collective
+
     servers = rank_ports(collective, topology)
-    has_channels = collective.algorithm in ONCE_PER_NIC
-    # Rails already keep the traffic within a server off the fabric.
-    has_rails = topology.rails is not None
-    if max(map(len, servers)) == 1 or (has_rails and (len(servers) == 1 or not has_channels)):
+    if max(map(len, servers)) == 1:
         return collective
+
+    # Rails already keep the traffic within a server off the fabric, so with them `per_nic` only
+    # adds the channels of a ring or tree between servers.
+    has_channels = collective.algorithm in ONCE_PER_NIC
+    if topology.rails is not None and (len(servers) == 1 or not has_channels):
+        return collective
+
+    # A written `stride` asks for a single ring or tree. Stored data omits the default `stride: 1`,
+    # so that request is recorded as `per_nic: false`.
     if has_channels and "stride" in collective.model_fields_set:
-        # Stored data omits `stride: 1`, so that choice has to be recorded in another way.
-        is_omitted = collective.stride == 1
-        return collective.model_copy(update={"per_nic": False}) if is_omitted else collective
+        if collective.stride == 1:
+            return collective.model_copy(update={"per_nic": False})
+        return collective
     return collective.model_copy(update={"per_nic": True})
 
 
 def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterator[str]:
-    """Yield which server limits the rings or trees, and where the traffic differs from NCCL's."""
-    if not collective.per_nic or len(servers := rank_ports(collective, topology)) == 1:
+    """Yield notes on the server that limits the channels, and on deviations from real NCCL."""
+    if not collective.per_nic:
         return
+    servers = rank_ports(collective, topology)
+    if len(servers) == 1:
+        return
+
     if topology.domains and len(servers) > 2:
         yield (
             "The time may be too short on many NVLink domains: a measured all-reduce took 1.15 "
             "times the prediction on 2 NVL72 racks, and 2.4 times on 20."
         )
-    fewest, most = min(servers, key=len), max(servers, key=len)
-    if runs_per_nic(collective) and len(fewest) < len(most):
-        copies = counted(
-            channel_ports(servers, topology).shape[1], collective.algorithm.replace("_", " ")
-        )
+
+    smallest = min(servers, key=len)
+    largest = max(servers, key=len)
+    if runs_per_nic(collective) and len(smallest) < len(largest):
+        channels = channel_ports(servers, topology).shape[1]
+        copies = counted(channels, collective.algorithm.replace("_", " "))
         yield (
             f"As in NCCL, the collective runs as {copies}, one per NIC. The "
             f"{'NVLink domain' if topology.domains else 'server'} of "
-            f"`{topology.host_names()[int(fewest[0])]}` has the fewest; `ranks` can leave it out."
+            f"`{topology.host_names()[int(smallest[0])]}` has the fewest; `ranks` can leave it out."
         )
+
+    # A fabric that is wired in rails, but not declared so, misses NCCL's relaying over NVLink.
     if collective.algorithm != "direct" or isinstance(topology, Graph) or topology.rails:
         return
-    has_leaf_per_port = len(set(host_leaves(topology)[most])) == len(most) > 1
-    if has_leaf_per_port:
+    leaves = set(host_leaves(topology)[largest])
+    if len(largest) > 1 and len(leaves) == len(largest):
         yield (
             "Messages change rails on the fabric. With NVLink, NCCL's PXN does that within the "
-            f"server: set `topology.rails: {{count: {len(most)}}}`."
+            f"server: set `topology.rails: {{count: {len(largest)}}}`."
         )

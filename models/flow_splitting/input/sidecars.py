@@ -1,4 +1,10 @@
-"""Reads and validates traffic from sidecar files (CSV or NPZ): flow lists and demand matrices."""
+"""Reads and validates traffic from sidecar files (CSV or NPZ): flow lists and demand matrices.
+
+A sidecar is a data file that the instance refers to. Its content is a set of named arrays: either
+the columns `from`, `to` and a size or rate, or a square `matrix`. `read_rows` converts both forms
+into node indices and amounts in base units. In a normalised instance, amounts have no unit.
+Throughout, `loc` is the path of the field that names the file, at which errors are reported.
+"""
 
 import re
 from collections.abc import Mapping
@@ -26,8 +32,11 @@ from planner.models.base.sidecar import Sidecar, no_number
 from planner.models.topologies.naming import Naming
 
 Loc = tuple[str | int, ...]
-_SIZE = re.compile(r"size[\s_-]*[(\[]?\s*([^\W\d_]+)\s*[)\]]?|([^\W\d_]{2,})", re.IGNORECASE)
-"""A column of sizes with its unit: `Size (GB)`, `size_mb`, `bytes`."""
+_SIZE = re.compile(
+    r"size[\s_-]*[(\[]?\s*(?P<after_size>[^\W\d_]+)\s*[)\]]?|(?P<alone>[^\W\d_]{2,})", re.IGNORECASE
+)
+"""A column of sizes, whose unit is the word after "size" (`Size (GB)`, `size_mb`) or the whole
+name (`bytes`)."""
 
 
 @dataclass(frozen=True, eq=False, slots=True)
@@ -68,26 +77,25 @@ def read_rows(
     dimension = SIZE if rates is None else LINK_RATE
     if "matrix" in arrays:
         return _matrix_rows(sidecar, loc, names, kind, dimension, normalised=normalised)
+
     if rates is None:
-        size, unit = _size_column(sidecar, loc)
+        amount_column, unit = _size_column(sidecar, loc)
     else:
-        size = rates
+        amount_column = rates
         unit = _resolve_unit(sidecar, loc, rates)
-    columns = ("from", "to", size)
+
+    columns = ("from", "to", amount_column)
     for column in columns:
         if column not in arrays:
-            raise _missing(
-                sidecar,
-                loc,
-                column,
-                "Give the columns `from`, `to` and `size` or `rate`",
-            )
-    lengths = {arrays[column].shape for column in columns}
-    if len(lengths) > 1 or len(next(iter(lengths))) != 1:
+            fix = "Give the columns `from`, `to` and `size` or `rate`"
+            raise _missing(sidecar, loc, column, fix)
+    shape = arrays["from"].shape
+    if len(shape) != 1 or any(arrays[column].shape != shape for column in columns):
         shapes = ", ".join(f"`{column}` {arrays[column].shape}" for column in columns)
         message = f"the columns of `{sidecar.file}` have different lengths: {shapes}"
         raise TableError(loc, "sidecar-shape", message, "Give one entry per message in each.")
-    sizes = _amounts(sidecar, loc, size, unit, dimension, normalised=normalised)
+
+    sizes = _amounts(sidecar, loc, amount_column, unit, dimension, normalised=normalised)
     return Rows(
         source=_positions(sidecar, loc, "from", names, kind),
         target=_positions(sidecar, loc, "to", names, kind),
@@ -100,16 +108,18 @@ def _matrix_rows(
 ) -> Rows:
     """Return the positive off-diagonal entries of the array `matrix`, amount[source, target].
 
-    `from` names its rows and columns; without it they are the nodes in order. The `corner` of a
-    table may hold the unit.
+    The array `from` names its rows and columns; without it they are the nodes in order. The top
+    left cell of a CSV table may hold the unit.
     """
     arrays = sidecar.content.arrays
-    shape, nodes = arrays["matrix"].shape, np.arange(len(names))
+    shape = arrays["matrix"].shape
+    nodes = np.arange(len(names))
     if "from" in arrays:
         nodes = _positions(sidecar, loc, "from", names, kind)
     if shape != (len(nodes), len(nodes)):
         message = f"`matrix` in `{sidecar.file}` has the shape {shape}, not {(len(nodes),) * 2}"
         raise TableError(loc, "sidecar-shape", message, "Give one row and column per node.")
+
     corner = sidecar.content.title("matrix")
     unit = sidecar.unit if normalised else _resolve_unit(sidecar, loc, corner)
     amounts = _amounts(sidecar, loc, "matrix", unit, dimension, normalised=normalised)
@@ -125,28 +135,32 @@ def _missing(sidecar: Sidecar, loc: Loc, wanted: str, fix: str) -> TableError:
 
 
 def _size_column(sidecar: Sidecar, loc: Loc) -> tuple[str, str | None]:
-    """Return the name of the column of sizes, and its unit: that in the name, or of the file."""
+    """Return the name of the column of sizes, and its unit if the name or the sidecar gives one."""
     arrays = sidecar.content.arrays
-    with_unit = [name for name in arrays if _unit_in(name) is not None]
+    with_unit = [name for name in arrays if _size_unit_in(name) is not None]
     if "size" in arrays or len(with_unit) != 1:
         return "size", sidecar.unit
     return with_unit[0], _resolve_unit(sidecar, loc, with_unit[0])
 
 
-def _unit_in(name: str) -> str | None:
-    """Return the unit of size that the name of a column holds."""
+def _size_unit_in(name: str) -> str | None:
+    """Return the unit in a column name such as `Size (GB)` or `bytes`; `None` for other names."""
     match = _SIZE.fullmatch(name.strip())
-    unit = match and (match[1] or match[2])
-    return unit if unit and SIZE.meaning(unit) is not None else None
+    if match is None:
+        return None
+    unit = match["after_size"] or match["alone"]
+    return None if SIZE.meaning(unit) is None else unit
 
 
 def _resolve_unit(sidecar: Sidecar, loc: Loc, name: str) -> str | None:
     """Return the unit in the name of a column, or that of the file; refuse two different ones."""
-    unit = _unit_in(name) or unit_in(name, SIZE) or unit_in(name, RATE)
+    unit = _size_unit_in(name) or unit_in(name, SIZE) or unit_in(name, RATE)
     if unit is None or sidecar.unit is None:
         return unit or sidecar.unit
-    in_name, beside = (SIZE.meaning(each) or RATE.meaning(each) for each in (unit, sidecar.unit))
-    if in_name != beside:
+
+    column_meaning = SIZE.meaning(unit) or RATE.meaning(unit)
+    file_meaning = SIZE.meaning(sidecar.unit) or RATE.meaning(sidecar.unit)
+    if column_meaning != file_meaning:
         message = (
             f"the unit is `{sidecar.unit}`, but `{name}` in `{sidecar.file}` has a different one"
         )
@@ -164,7 +178,8 @@ def _amounts(
     normalised: bool,
 ) -> FloatArray:
     """Return a column or a matrix in the base unit of `dimension`; bare numbers are in `unit`."""
-    if sidecar.content.arrays[name].dtype.kind == "U" and not normalised:
+    is_text = sidecar.content.arrays[name].dtype.kind == "U"
+    if is_text and not normalised:
         return _quantities(sidecar, loc, name, unit, dimension)
     factor = _unit_factor(sidecar, loc, unit, dimension, normalised=normalised)
     return _sizes(sidecar, loc, name) * factor
@@ -173,8 +188,10 @@ def _amounts(
 def _quantities(
     sidecar: Sidecar, loc: Loc, name: str, unit: str | None, dimension: Dimension
 ) -> FloatArray:
-    """Return what `_amounts` does for cells of text."""
+    """Parse cells of text such as `1.5 GB` into base units; a bare number is in `unit`."""
     column = sidecar.content.arrays[name]
+
+    # Each distinct text is parsed once, and an error cites the first row that has it.
     texts, first, text_of_row = np.unique(column.ravel(), return_index=True, return_inverse=True)
     sizes = []
     for text, row in zip(texts.tolist(), first.tolist(), strict=True):
@@ -186,6 +203,7 @@ def _quantities(
             message = f"{context.get('message', error)}: {sidecar.content.entry(name, row)}"
             message = f"`{name}` in `{sidecar.file}`: {message}"
             raise TableError(loc, error.type, message, str(context.get("fix", ""))) from None
+
     return _check_range(sidecar, loc, np.array(sizes)[text_of_row].reshape(column.shape))
 
 
@@ -198,20 +216,24 @@ def _unit_factor(
     if normalised:
         message = f"`{sidecar.file}` has the unit `{unit}` in an instance with `units: normalised`"
         raise TableError((*loc, "unit"), "quantity-unit-unexpected", message, "Remove the unit.")
+
     if unit is None:
         message = f"the {dimension.name}s in `{sidecar.file}` have no unit"
-        example = dimension.examples[0].split()[1]
-        fix = f"Give the unit next to the file name, for example `unit: {example}`."
+        example_unit = dimension.examples[0].split()[1]
+        fix = f"Give the unit next to the file name, for example `unit: {example_unit}`."
         raise TableError((*loc, "unit"), "quantity-unit-missing", message, fix)
+
     try:
         return factor_of(unit, dimension)
     except PydanticCustomError as error:
         context: Mapping[str, Any] = error.context or {}
-        message, fix = str(context.get("message", error)), str(context.get("fix", ""))
+        message = str(context.get("message", error))
+        fix = str(context.get("fix", ""))
         raise TableError((*loc, "unit"), error.type, message, fix) from None
 
 
 def _sizes(sidecar: Sidecar, loc: Loc, name: str) -> FloatArray:
+    """Return a numeric array as floats; raises `TableError` for text or values out of range."""
     column = sidecar.content.arrays[name]
     if column.dtype.kind not in "iuf":
         message = f"`{name}` in `{sidecar.file}` is not numeric: {no_number(sidecar.content, name)}"
@@ -221,20 +243,21 @@ def _sizes(sidecar: Sidecar, loc: Loc, name: str) -> FloatArray:
 
 def _check_range(sidecar: Sidecar, loc: Loc, sizes: FloatArray) -> FloatArray:
     """Return the sizes; raises `TableError` if one is negative, NaN or out of range."""
-    bad = np.argwhere(~(sizes >= 0) | (sizes > LARGEST) | ((sizes > 0) & (sizes < SMALLEST)))
-    if len(bad):
-        cell = tuple(int(index) for index in bad[0])
-        place = f"at {cell if len(cell) > 1 else cell[0]}"
-        if sidecar.content.lines:
-            place = f"in {sidecar.content.place(cell[0])}"
-        message = (
-            f"{len(bad)} of the amounts in `{sidecar.file}` are negative or out of range, the "
-            f"first is {sizes[cell]} {place}"
-        )
-        raise TableError(
-            loc, "sidecar-size", message, f"Give 0 or amounts from {SMALLEST:g} to {LARGEST:g}."
-        )
-    return sizes
+    is_valid = (sizes == 0) | ((sizes >= SMALLEST) & (sizes <= LARGEST))
+    invalid = np.argwhere(~is_valid)
+    if not len(invalid):
+        return sizes
+
+    cell = tuple(int(index) for index in invalid[0])
+    place = f"at {cell if len(cell) > 1 else cell[0]}"
+    if sidecar.content.lines:
+        place = f"in {sidecar.content.place(cell[0])}"
+    message = (
+        f"{len(invalid)} of the amounts in `{sidecar.file}` are negative or out of range, the "
+        f"first is {sizes[cell]} {place}"
+    )
+    fix = f"Give 0 or amounts from {SMALLEST:g} to {LARGEST:g}."
+    raise TableError(loc, "sidecar-size", message, fix)
 
 
 def _positions(sidecar: Sidecar, loc: Loc, name: str, names: Naming, kind: str) -> IntArray:
@@ -243,18 +266,19 @@ def _positions(sidecar: Sidecar, loc: Loc, name: str, names: Naming, kind: str) 
     if column.dtype.kind in "iu" and any(node.isdigit() for node in names):
         column = column.astype(str)  # Where nodes are named `1`, `2`, ... a number is a name.
     positions = names.positions(column)
-    bad = np.flatnonzero(positions < 0)
-    if len(bad):
-        row = int(bad[0])
-        message = (
-            f"{counted(len(bad), 'entry', 'entries')} of `{name}` in `{sidecar.file}` "
-            f"name{'s' if len(bad) == 1 else ''} no {kind}"
-            f"{', the first is' if len(bad) > 1 else ':'} {sidecar.content.entry(name, row)}"
-        )
+    unknown = np.flatnonzero(positions < 0)
+    if not len(unknown):
+        return positions
+
+    entries = f"{counted(len(unknown), 'entry', 'entries')} of `{name}` in `{sidecar.file}`"
+    first = sidecar.content.entry(name, int(unknown[0]))
+    if len(unknown) == 1:
+        message = f"{entries} names no {kind}: {first}"
+    else:
+        message = f"{entries} name no {kind}, the first is {first}"
+
+    if len(names):
         fix = f"Use positions from 0 to {len(names) - 1} or names: {names.describe()}."
-        raise TableError(loc, "sidecar-index", message, fix if len(names) else _no_nodes(kind))
-    return positions
-
-
-def _no_nodes(kind: str) -> str:
-    return f"The topology has no {kind}s; add them first."
+    else:
+        fix = f"The topology has no {kind}s; add them first."
+    raise TableError(loc, "sidecar-index", message, fix)
