@@ -1,4 +1,8 @@
-"""Conversions of plans on graphs: selecting a step, joining steps, and path form to arc form."""
+"""Conversions of plans on graphs: selecting a step, joining steps, and path form to arc form.
+
+A plan in path form lists subflows, whose paths are concatenated in `arcs` and delimited by
+`path_start`. A plan in arc form only gives the traffic of each source node on each arc.
+"""
 
 from collections.abc import Sequence
 
@@ -28,6 +32,7 @@ def plan_of_step(plan: GraphPlan, step: int) -> GraphPlan:
         return AggregatedArcsPlan(
             source=plan.source[in_step], arc=plan.arc[in_step], size=plan.size[in_step]
         )
+
     hops = np.diff(plan.path_start)
     return ExplicitPathsPlan(
         flow=plan.flow[in_step],
@@ -54,9 +59,12 @@ def join_steps(plans: Sequence[ExplicitPathsPlan]) -> ExplicitPathsPlan:
 def aggregate_by_source(flows: Flows, plan: ExplicitPathsPlan) -> AggregatedArcsPlan:
     """Return the traffic of each source on each arc, from the paths of `flows`."""
     hops = np.diff(plan.path_start)
-    arcs = int(plan.arcs.max(initial=0)) + 1
-    key = np.repeat(flows.source[plan.flow], hops) * arcs + plan.arcs
-    keys, entry = np.unique(key, return_inverse=True)
-    source, arc = np.divmod(keys, arcs)
-    size = np.bincount(entry, np.repeat(plan.size, hops), len(keys)).astype(np.float64)
+    hop_source = np.repeat(flows.source[plan.flow], hops)
+    hop_size = np.repeat(plan.size, hops)
+
+    # Sum the hops by (source, arc), encoded as one integer.
+    arc_count = int(plan.arcs.max(initial=0)) + 1
+    keys, entry = np.unique(hop_source * arc_count + plan.arcs, return_inverse=True)
+    source, arc = np.divmod(keys, arc_count)
+    size = np.bincount(entry, hop_size, len(keys)).astype(np.float64)
     return AggregatedArcsPlan(source=source, arc=arc, size=size)

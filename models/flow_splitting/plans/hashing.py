@@ -1,8 +1,13 @@
 """Monte Carlo model of ECMP beside pinned routes: paths, mean link loads and sampled times.
 
-A switch takes the next hop that is pinned for a target if it works, and otherwise hashes each queue
-pair uniformly over its working shortest paths. Stored results are verified with these samples, so
-the generator, the order of its counters and the numbers of samples must never change.
+On a two-tier fabric, a switch takes the next hop that is pinned for a target if that hop works.
+Otherwise it hashes each queue pair uniformly over its working shortest paths. A hashed flow is
+divided equally among its queue pairs, which are its subflows. One sample draws a path for every
+such subflow, and its time is the largest load / rate of a link.
+
+The random bits come from a counter-based generator, so any sample can be drawn by itself. Stored
+results are verified with these samples. The generator, the order of its counters and the numbers of
+samples must therefore never change.
 """
 
 from collections.abc import Iterator
@@ -11,7 +16,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.network.routes import Routed, Routes
@@ -22,7 +27,7 @@ from planner.models.flow_splitting.plans.next_hops import NextHops, next_hops, t
 from planner.models.flow_splitting.view import View
 
 SAMPLING_WORK, MIN_SAMPLES, MAX_SAMPLES = 2_000_000, 16, 1_000
-"""Subflows and links that all samples of a plan visit, and the limits of their number."""
+"""The budget of subflows plus links over all samples of a plan, and the range of their number."""
 MAX_SUBFLOWS, MAX_PATHS = 4_000_000, 10_000_000
 """Most hashed subflows of a plan, and most paths from leaves to their hashed targets."""
 BATCH_WORK = 30_000
@@ -41,48 +46,75 @@ def mixed(values: NDArray[Any]) -> NDArray[np.uint64]:
 
 
 def random_bits(first: int, count: int) -> IntArray:
-    """Return the top 62 bits of SplitMix64's outputs; NumPy's own streams may change."""
+    """Return the top 62 bits of `count` outputs of SplitMix64, after skipping the `first` ones.
+
+    NumPy's generators are not used, because their streams may change between releases.
+    """
     counter = np.arange(first + 1, first + count + 1, dtype=np.uint64)
     return (mixed(counter * np.uint64(0x9E3779B97F4A7C15)) >> np.uint64(2)).view(np.int64)
 
 
 class Forwarding:
-    """One step, in which flows without a working `pinned` route are hashed as equal `subflows`.
+    """The routing of one step, in which every flow without a working pinned route is hashed.
 
-    A group is the hashed traffic from one leaf (with planes: from one NIC) to one target, and a
-    path is the C-order index of (group, uplink, downlink).
+    Parameters
+    ----------
+    routes
+        The candidate paths of the step's flows.
+    pinned
+        The flows that the plan pins, with their routes.
+    hops
+        The pinned next hops of all steps, which hashed traffic follows too where it meets them.
+    subflows
+        The queue pairs of each flow if it is hashed.
+    stream
+        Selects the random numbers; each step has its own stream.
+
+    Notes
+    -----
+    A group is the hashed traffic from one leaf (with planes: from one NIC) to one target. The leaf
+    chooses an uplink, and the spine chooses one of its parallel downlinks. A path is the C-order
+    index of (group, uplink, downlink), so its remainder by `routes.count` is a route.
     """
 
     def __init__(
         self, routes: Routes, pinned: Routed, hops: NextHops, subflows: PerFlow, stream: int = 0
     ) -> None:
-        self.routes, target = routes, targets(routes)
+        self.routes = routes
         self._first_counter = stream * STREAM_LENGTH
-        self.pinned = pinned.take(np.flatnonzero(routes.width(pinned.flow, pinned.route) > 0))
+
+        is_working = routes.width(pinned.flow, pinned.route) > 0
+        self.pinned = pinned.take(np.flatnonzero(is_working))
         self.hashed = np.setdiff1d(routes.routed, self.pinned.flow, assume_unique=True)
+        """The flows that are hashed."""
         self.subflows = np.broadcast_to(count_of(subflows, self.hashed), self.hashed.shape)
         """Subflows[hashed flow]."""
-        first, group = routes.commodities(target, among=self.hashed)
-        self._group = group[self.hashed]
-        shape = (len(routes.tiers), len(first), routes.fabric.up[0].size, routes.shape[3])
-        links = routes.every(first).reshape(shape)
-        self._links = links.reshape(len(links), -1)
 
+        # One flow represents each group. Its paths are links[tier, group, uplink, downlink].
+        target = targets(routes)
+        representative, group_of_flow = routes.commodities(target, among=self.hashed)
+        self._group = group_of_flow[self.hashed]
+        *_, self._downlinks = routes.shape
+        uplinks = routes.fabric.up[0].size
+        shape = (len(routes.tiers), len(representative), uplinks, self._downlinks)
+        links = routes.every(representative).reshape(shape)
+        self._links = links.reshape(len(links), -1)  # [tier, path]
+
+        # A link is preferred if it is a pinned next hop for the group's target. Each pair
+        # (target, link) is encoded as one integer.
         link_count = len(routes.rate)
-        hop = target[first, None, None] * link_count + links
+        hop = target[representative, None, None] * link_count + links
         is_preferred = np.isin(hop, hops.target * link_count + hops.link)
         works = routes.rate[links].min(axis=0) > 0
-        # With planes the NIC's port, which is the third tier, decides before the leaf's uplink.
-        up_rank = np.where(works, 2 * is_preferred[2:3].sum(axis=0) + is_preferred[0], -1).max(2)
-        down_rank = np.where(works, is_preferred[1], -1)
-        self._takes_up = up_rank == up_rank.max(axis=1, keepdims=True)
-        self._takes_down = down_rank == down_rank.max(axis=2, keepdims=True)
+        self._takes_up, self._takes_down = _ecmp_members(is_preferred, works)
 
     def mean_loads(self) -> FloatArray:
         """Return the expected load[link]."""
-        up, down = (x / x.sum(axis=-1, keepdims=True) for x in (self._takes_up, self._takes_down))
-        size = sum_by(self._group, self.routes.flows.size[self.hashed], len(up))
-        path_load = (size[:, None, None] * up[:, :, None] * down).ravel()
+        up_share = self._takes_up / self._takes_up.sum(axis=-1, keepdims=True)
+        down_share = self._takes_down / self._takes_down.sum(axis=-1, keepdims=True)
+        group_size = sum_by(self._group, self.routes.flows.size[self.hashed], len(up_share))
+        path_load = (group_size[:, None, None] * up_share[:, :, None] * down_share).ravel()
+
         load = self.routes.loads(self.pinned)
         for links in self._links:
             load += sum_by(links, path_load, len(load))
@@ -91,58 +123,107 @@ class Forwarding:
     def times(self, samples: int, first: int = 0) -> FloatArray:
         """Return the busiest link's time[sample], from the sample `first` on."""
         rate = np.where(self.routes.rate > 0, self.routes.rate, np.inf)
-        pinned_load, size, times = self.routes.loads(self.pinned), self._subflow_sizes(), []
+        pinned_load = self.routes.loads(self.pinned)
+        size = self._subflow_sizes()
+
+        times = []
         for path in self._draw_paths(samples, first):
-            load, sizes = pinned_load, np.tile(size, len(path))
-            offset = len(rate) * np.arange(len(path))[:, None]
+            # Each sample of the batch has its own copy of the links: the load is [sample, link].
+            batch = len(path)
+            sizes = np.tile(size, batch)
+            offset = len(rate) * np.arange(batch)[:, None]
+            load = pinned_load
             for links in self._links:
-                load = load + sum_by((links[path] + offset).ravel(), sizes, len(path), len(rate))
+                load = load + sum_by((links[path] + offset).ravel(), sizes, batch, len(rate))
             times.append((load / rate).max(axis=1))
         return np.concatenate(times)
 
     def sample(self, number: int, *, merge: bool = False) -> Routed:
-        """Return the subflows of one sample; `merge` joins those of a flow that share a path."""
-        count = self.routes.count
-        route = next(self._draw_paths(1, number))[0] % count
-        hashed = Routed(self.hashed.repeat(self.subflows), route, self._subflow_sizes())
+        """Return the pinned and the hashed subflows of one sample.
+
+        With `merge`, the subflows of a flow that share a path become one.
+        """
+        route_count = self.routes.count
+        (path,) = next(self._draw_paths(1, number))
+        route = path % route_count
+        flow = self.hashed.repeat(self.subflows)
+        size = self._subflow_sizes()
+
         if merge:
-            keys, merged = np.unique(hashed.flow * count + route, return_inverse=True)
-            hashed = Routed(keys // count, keys % count, sum_by(merged, hashed.size, len(keys)))
-        return Routed._make(map(np.append, self.pinned, hashed))
+            keys, merged = np.unique(flow * route_count + route, return_inverse=True)
+            flow, route = np.divmod(keys, route_count)
+            size = sum_by(merged, size, len(keys))
+
+        return Routed(
+            flow=np.append(self.pinned.flow, flow),
+            route=np.append(self.pinned.route, route),
+            size=np.append(self.pinned.size, size),
+        )
 
     def _subflow_sizes(self) -> FloatArray:
         return np.repeat(self.routes.flows.size[self.hashed] / self.subflows, self.subflows)
 
     def _draw_paths(self, samples: int, first: int) -> Iterator[IntArray]:
-        """Yield path[sample, subflow] in batches."""
-        group, lanes = self._group.repeat(self.subflows), self.routes.shape[3]
-        # The next hops of all switches in one list, and each switch's slice of it.
-        uplinks, downlinks = np.flatnonzero(self._takes_up), np.flatnonzero(self._takes_down)
-        up_count, down_count = self._takes_up.sum(axis=1), self._takes_down.sum(axis=2).ravel()
-        up_start, down_start = (np.cumsum(count) - count for count in (up_count, down_count))
-        up_start, up_count = up_start[group], up_count[group]
+        """Yield path[sample, hashed subflow] in batches of samples, from the sample `first` on."""
+        group = self._group.repeat(self.subflows)
+
+        # `uplinks` lists the eligible (group, uplink) pairs. A subflow chooses among the `up_count`
+        # entries from `up_start` on.
+        uplinks = np.flatnonzero(self._takes_up)
+        uplinks_per_group = self._takes_up.sum(axis=1)
+        up_start = (np.cumsum(uplinks_per_group) - uplinks_per_group)[group]
+        up_count = uplinks_per_group[group]
+
+        # Likewise, `downlinks` lists the eligible paths, with one slice per (group, uplink).
+        downlinks = np.flatnonzero(self._takes_down)
+        down_count = self._takes_down.sum(axis=2).ravel()
+        down_start = np.cumsum(down_count) - down_count
+
         batch = 1 + BATCH_WORK // (len(group) + len(self.routes.rate))
         for start in range(first, first + samples, batch):
             count = min(batch, first + samples - start)
             counter = self._first_counter + start * len(group)
             bits = random_bits(counter, count * len(group)).reshape(count, -1)
-            path = uplinks[up_start + ((bits >> HOP_BITS) * up_count >> HOP_BITS)]
-            if lanes > 1:
-                spine_bits = bits & (2**HOP_BITS - 1)
-                path = downlinks[down_start[path] + (spine_bits * down_count[path] >> HOP_BITS)]
+
+            # The high half of the bits chooses the uplink, and the low half the downlink. For such
+            # a half x, the value (x * n) >> HOP_BITS is uniform on 0, ..., n - 1.
+            path = uplinks[up_start + (((bits >> HOP_BITS) * up_count) >> HOP_BITS)]
+            if self._downlinks > 1:
+                low_bits = bits & (2**HOP_BITS - 1)
+                path = downlinks[down_start[path] + ((low_bits * down_count[path]) >> HOP_BITS)]
             yield path
 
 
+def _ecmp_members(is_preferred: BoolArray, works: BoolArray) -> tuple[BoolArray, BoolArray]:
+    """Return the links over which a group is hashed: [group, uplink] and [group, uplink, downlink].
+
+    `is_preferred[tier, group, uplink, downlink]` marks the pinned next hops on each path, and
+    `works[group, uplink, downlink]` the paths without a failed link. A switch hashes over its
+    choices of the highest rank: pinned ranks above unpinned, and a failed path ranks last.
+    """
+    is_pinned_up, is_pinned_down = is_preferred[:2]
+    # With planes, the NIC's port (tier 2) is chosen before the leaf's uplink, and so outranks it.
+    # Without planes, the slice is empty and its sum is zero.
+    port_rank = 2 * is_preferred[2:3].sum(axis=0)
+    up_rank = np.where(works, port_rank + is_pinned_up, -1).max(axis=2)
+    down_rank = np.where(works, is_pinned_down, -1)
+
+    takes_up = up_rank == up_rank.max(axis=1, keepdims=True)
+    takes_down = down_rank == down_rank.max(axis=2, keepdims=True)
+    return takes_up, takes_down
+
+
 def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:
-    """Return plain ECMP as a plan."""
-    flows = [step.flows for step in view.steps]
-    step = np.repeat(np.arange(len(flows)), [len(each.crosses) for each in flows])
-    lane = np.zeros(len(step) if view.fabric and view.fabric.lanes > 1 else 0, dtype=np.int64)
+    """Return plain ECMP as a plan: every flow that leaves its leaf is hashed."""
+    steps = [step.flows for step in view.steps]
+    step = np.repeat(np.arange(len(steps)), [len(flows.crosses) for flows in steps])
+    has_parallel_links = view.fabric is not None and view.fabric.lanes > 1
+    lane = np.zeros(len(step) if has_parallel_links else 0, dtype=np.int64)
     return ExplicitPlan(
         step=step,
-        flow=np.concatenate([each.crosses for each in flows]),
+        flow=np.concatenate([flows.crosses for flows in steps]),
         spine=np.full(len(step), HASHED),
-        size=np.concatenate([each.size[each.crosses] for each in flows]),
+        size=np.concatenate([flows.size[flows.crosses] for flows in steps]),
         up_lane=lane,
         down_lane=lane,
         queue_pairs=queue_pairs,
@@ -150,22 +231,32 @@ def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:
 
 
 def sample_count(view: View, plan: ExplicitPlan) -> int:
-    """Return the number of samples that define the time of a plan; 0 if it hashes too much."""
+    """Return the number of samples that define the time of a plan; 0 if it is too large to draw."""
     assert view.fabric is not None
-    routes, leaves = Routes(view.fabric), view.fabric.leaves
-    flows = np.bincount(plan.step[plan.spine == HASHED], minlength=len(view.steps))
-    subflows = plan.queue_pairs * int(flows @ [np.max(step.connections) for step in view.steps])
-    groups = flows.clip(max=leaves * (len(view.fabric.host_leaf) + leaves)).sum()
+    routes = Routes(view.fabric)
+    leaves = view.fabric.leaves
+
+    # Estimate the hashed subflows, and the groups (pairs of a source leaf and a target).
+    hashed_flows = np.bincount(plan.step[plan.spine == HASHED], minlength=len(view.steps))
+    connections = [np.max(step.connections) for step in view.steps]
+    subflows = plan.queue_pairs * int(hashed_flows @ connections)
+    target_count = len(view.fabric.host_leaf) + leaves
+    groups = hashed_flows.clip(max=leaves * target_count).sum()
     if subflows > MAX_SUBFLOWS or groups * routes.count > MAX_PATHS:
         return 0
-    work = subflows + len(view.steps) * len(routes.rate)
-    return min(max(SAMPLING_WORK // work, MIN_SAMPLES), MAX_SAMPLES)
+
+    work_per_sample = subflows + len(view.steps) * len(routes.rate)
+    return min(max(SAMPLING_WORK // work_per_sample, MIN_SAMPLES), MAX_SAMPLES)
 
 
 def forwarding(view: View, plan: ExplicitPlan) -> Iterator[Forwarding]:
-    """Yield the steps of a plan with `queue_pairs`; raises `CapabilityError` if it does not fit."""
+    """Yield the routing of each step of a plan that leaves flows to ECMP.
+
+    Raises `CapabilityError` if the instance allows no hashing, or the plan is too large to sample.
+    """
     if view.fabric is None or not (view.may_hash and sample_count(view, plan)):
         raise CapabilityError("the hashed flows do not fit the instance; evaluate the plan first")
+
     hops = next_hops(view, plan)
     for step, pinned in enumerate(list_subflows(view, pinned_part(plan))):
         subflows = plan.queue_pairs * view.steps[step].connections

@@ -1,5 +1,9 @@
 """Expands explicit, aggregated and rule plans on a fabric into one list of subflows per step.
 
+An explicit plan lists its subflows already. An aggregated plan gives the traffic of each pair of
+leaves on each spine, and its subflows follow from McNaughton's wrap-around rule. A rule plan gives
+each flow one spine by a formula. A lane is one of the parallel links between a leaf and a spine.
+
 Exports, the fluid simulation and the checks of pins and budgets all work on this common form.
 """
 
@@ -50,7 +54,9 @@ class ListedSubflows:
     """The subflows of one step that cross the fabric, as columns sorted by flow."""
 
     flows: Flows
+    """All flows of the step."""
     flow: IntArray
+    """The index in `flows` of each subflow's flow."""
     spine: IntArray
     size: FloatArray
     up_lane: IntArray
@@ -85,18 +91,18 @@ def list_subflows(view: View, plan: FabricPlan) -> list[ListedSubflows]:
             "the plan leaves flows to ECMP, so they have no fixed path; "
             "to pin all of them, solve with `--set workload.routes=per_target`"
         )
+
     fabric = view.fabric
-    flows = [listed_flows(step) for step in view.steps]
+    steps = [listed_flows(step) for step in view.steps]
     if isinstance(plan, ExplicitPlan):
-        _check_indices(plan, flows, fabric)
-        return [_from_explicit(plan, number, listed) for number, listed in enumerate(flows)]
+        _check_indices(plan, steps, fabric)
+        return [_from_explicit(plan, step, flows) for step, flows in enumerate(steps)]
     if isinstance(plan, AggregatedPlan):
-        return [_from_aggregated(plan, n, listed, fabric) for n, listed in enumerate(flows)]
-    if len(plan.rules) != len(flows):
+        return [_from_aggregated(plan, step, flows, fabric) for step, flows in enumerate(steps)]
+
+    if len(plan.rules) != len(steps):
         raise CapabilityError("the plan and the workload have different numbers of steps")
-    return [
-        _from_rule(rule, listed, fabric) for rule, listed in zip(plan.rules, flows, strict=True)
-    ]
+    return [_from_rule(rule, flows, fabric) for rule, flows in zip(plan.rules, steps, strict=True)]
 
 
 def listed_flows(step: Step) -> Flows:
@@ -112,20 +118,29 @@ def listed_flows(step: Step) -> Flows:
     return traffic.list_flows() if isinstance(traffic, AllPairs) else traffic
 
 
-def _check_indices(plan: ExplicitPlan, flows: list[Flows], fabric: Fabric) -> None:
-    counts = np.array([len(listed) for listed in flows])
-    columns = [(plan.step, len(flows), "steps"), (plan.spine, fabric.spines, "spines")]
+def _check_indices(plan: ExplicitPlan, steps: list[Flows], fabric: Fabric) -> None:
+    """Raise `CapabilityError` if the plan names a step, switch, lane or flow that is not there."""
     lanes = (plan.up_lane, plan.down_lane)
+    columns = [(plan.step, len(steps), "steps"), (plan.spine, fabric.spines, "spines")]
     columns += [(lane, fabric.lanes, "parallel links") for lane in lanes]
     if isinstance(plan, TieredPlan):
-        columns.append((plan.core, 1 if fabric.core is None else fabric.core.shape[2], "cores"))
-    for column, count, what in columns:
-        if not ((column >= 0) & (column < count)).all():
-            raise CapabilityError(f"the plan names {what} that do not exist; evaluate it first")
-    if not ((plan.flow >= 0) & (plan.flow < counts[plan.step])).all():
+        cores = 1 if fabric.core is None else fabric.core.shape[2]
+        columns.append((plan.core, cores, "cores"))
+    for column, count, noun in columns:
+        if not _in_range(column, count):
+            raise CapabilityError(f"the plan names {noun} that do not exist; evaluate it first")
+
+    flows_per_step = np.array([len(flows) for flows in steps])
+    if not _in_range(plan.flow, flows_per_step[plan.step]):
         raise CapabilityError("the plan names flows that do not exist; evaluate it first")
-    if fabric.lanes > 1 and len(plan.flow) and not all(len(lane) for lane in lanes):
+
+    has_lanes = all(len(lane) for lane in lanes)
+    if fabric.lanes > 1 and len(plan.flow) and not has_lanes:
         raise CapabilityError("the plan does not choose among parallel links; evaluate it first")
+
+
+def _in_range(index: IntArray, count: int | IntArray) -> bool:
+    return bool(((index >= 0) & (index < count)).all())
 
 
 def _from_explicit(plan: ExplicitPlan, step: int, flows: Flows) -> ListedSubflows:
@@ -146,23 +161,32 @@ def _from_explicit(plan: ExplicitPlan, step: int, flows: Flows) -> ListedSubflow
 def _from_aggregated(
     plan: AggregatedPlan, step: int, flows: Flows, fabric: Fabric
 ) -> ListedSubflows:
-    """Split the flows by McNaughton's wrap-around rule, exactly as the evaluator does."""
+    """Split the flows by McNaughton's wrap-around rule, exactly as the evaluator does.
+
+    The flows of a pair of leaves are consecutive intervals of an axis, and the plan's entries for
+    that pair partition the same axis. A flow is cut wherever an entry ends inside it.
+    """
     entries = step_entries(plan, step, flows, fabric)
     cuts = cuts_of(flows, entries, fabric.leaves)
-    order, intervals = flow_intervals(flows, fabric.leaves)
-    cut_flow = np.searchsorted(intervals.pair, cuts.pair) + cuts.flow
-    # A subflow ends at every cut and at the end of every flow; ends are fractions of the flow.
-    piece_flow = np.concatenate([cut_flow, np.arange(len(order))])
-    end = np.concatenate([cuts.share, np.ones(len(order))])
-    by_position = np.lexsort((end, piece_flow))
-    piece_flow, end = piece_flow[by_position], end[by_position]
-    is_first = np.diff(piece_flow, prepend=-1) != 0
-    begin = np.where(is_first, 0.0, np.concatenate([[0.0], end[:-1]]))
-    length = (intervals.end - intervals.start)[piece_flow]
-    # Each subflow takes the path of the entry that contains its midpoint.
-    middle = intervals.start[piece_flow] + ((begin + end) / 2 * length).astype(np.int64)
-    entry = locate(lay_out(entries.pair, entries.size), intervals.pair[piece_flow], middle)
-    flow = order[piece_flow]
+    flow_of_interval, intervals = flow_intervals(flows, fabric.leaves)
+    interval_of_cut = np.searchsorted(intervals.pair, cuts.pair) + cuts.flow
+
+    # A subflow ends at every cut and at the end of every flow. The arrays below have one entry per
+    # subflow, and `begin` and `end` are fractions of its flow.
+    interval = np.concatenate([interval_of_cut, np.arange(len(flow_of_interval))])
+    end = np.concatenate([cuts.share, np.ones(len(flow_of_interval))])
+    by_position = np.lexsort((end, interval))
+    interval, end = interval[by_position], end[by_position]
+    starts_flow = np.diff(interval, prepend=-1) != 0
+    previous_end = np.concatenate([[0.0], end[:-1]])
+    begin = np.where(starts_flow, 0.0, previous_end)
+
+    # Each subflow takes the path of the entry that contains its midpoint on the axis.
+    length = (intervals.end - intervals.start)[interval]
+    midpoint = intervals.start[interval] + ((begin + end) / 2 * length).astype(np.int64)
+    entry = locate(lay_out(entries.pair, entries.size), intervals.pair[interval], midpoint)
+
+    flow = flow_of_interval[interval]
     by_flow = np.argsort(flow, kind="stable")
     return ListedSubflows(
         flows=flows,
@@ -181,17 +205,18 @@ def step_entries(plan: AggregatedPlan, step: int, traffic: Traffic, fabric: Fabr
     """
     rows = np.flatnonzero((plan.step == step) & (plan.size > 0))
     ends = np.concatenate([plan.source[rows], plan.target[rows]])
-    inside = bool(((ends >= 0) & (ends < fabric.leaves)).all())
-    inside &= bool(((plan.spine[rows] >= 0) & (plan.spine[rows] < fabric.spines)).all())
-    if not inside:
+    if not (_in_range(ends, fabric.leaves) and _in_range(plan.spine[rows], fabric.spines)):
         raise CapabilityError(
             "the plan names leaves or spines that do not exist; evaluate it first"
         )
+
     pair = plan.source[rows] * fabric.leaves + plan.target[rows]
     demand = leaf_demand(traffic, fabric.leaves).ravel()
-    if not np.allclose(np.bincount(pair, plan.size[rows], len(demand)), demand, rtol=MAX_MISMATCH):
+    served = np.bincount(pair, plan.size[rows], len(demand))
+    if not np.allclose(served, demand, rtol=MAX_MISMATCH):
         message = "the plan does not send what the workload asks for; evaluate it first"
         raise CapabilityError(message)
+
     order = np.argsort(pair, kind="stable")
     lane = np.zeros(len(rows), dtype=np.int64)
     spine, size = plan.spine[rows][order], plan.size[rows][order]
@@ -202,8 +227,8 @@ def _from_rule(rule: Rule, flows: Flows, fabric: Fabric) -> ListedSubflows:
     reason = why_inapplicable(rule, fabric, flows)
     if reason is not None:
         raise CapabilityError(f"the rule `{rule.rule}` does not fit the workload: {reason}")
+
     flow = flows.crosses
+    spine = rule_spines(rule, fabric, flows)
     lane = np.zeros(len(flow), dtype=np.int64)
-    return ListedSubflows(
-        flows, flow, rule_spines(rule, fabric, flows), flows.size[flow], lane, lane
-    )
+    return ListedSubflows(flows, flow, spine, flows.size[flow], up_lane=lane, down_lane=lane)

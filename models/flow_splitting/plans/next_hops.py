@@ -1,4 +1,9 @@
-"""Destination-based forwarding: the next hop of each switch for each target NIC under a plan."""
+"""Destination-based forwarding: the next hop of each switch for each target NIC under a plan.
+
+A plan can be loaded into the switches as routes only if each switch sends all traffic for a target
+over one link. `next_hops` collects the pairs (target, link) that a plan uses on a two-tier fabric,
+and finds the conflicts. A lane is one of the parallel links between two switches, or a plane.
+"""
 
 from dataclasses import dataclass
 
@@ -22,7 +27,7 @@ class NextHops:
     link: IntArray
     """The next hop, numbered by `Routes`; `Labels.link` names its two ends and its lane."""
     conflicts: IntArray
-    """The rows whose switch sends the same target over the link of the following row too."""
+    """Each index i at which the entries i and i + 1 have the same target and the same switch."""
 
 
 def targets(routes: Routes) -> IntArray:
@@ -38,20 +43,29 @@ def link_tails(routes: Routes) -> IntArray:
     several ports counts as a switch, because it needs a route to choose its port.
     """
     fabric = routes.fabric
+    has_planes = fabric.port is not None
+
+    # Leaves are numbered first, then spines, then NICs. Each switch has one number per lane.
     leaf, spine, lane = np.indices(fabric.up.shape)
-    leaf_copy = leaf * fabric.lanes + (lane if fabric.port is not None else 0)
+    leaf_copy = leaf * fabric.lanes + (lane if has_planes else 0)
     spine_copy = (fabric.leaves + spine) * fabric.lanes + (lane if fabric.keeps_lane else 0)
+
+    # In the order of `Routes`: placeholders, uplinks, downlinks, and the ports up and down.
     tails: list[ArrayLike] = [np.full(NO_PATH + 1, -1), leaf_copy, spine_copy]
     if fabric.port is not None:
         host, plane = np.indices(fabric.port.shape)
-        tails += [spine_copy.max() + 1 + host, fabric.host_leaf[host] * fabric.lanes + plane]
+        nic = spine_copy.max() + 1 + host
+        leaf_of_port = fabric.host_leaf[host] * fabric.lanes + plane
+        tails += [nic, leaf_of_port]
     return np.concatenate([np.ravel(tail) for tail in tails])
 
 
 def is_mod_k(plan: FabricPlan) -> bool:
-    """Return whether one `target_index` rule routes all steps, which rules out conflicts."""
-    rules = {r for r in plan.rules if r.rule != "local"} if isinstance(plan, RulePlan) else ()
-    return [rule.rule for rule in rules] == ["target_index"]
+    """Return whether one destination-mod-k rule routes all steps, which rules out conflicts."""
+    if not isinstance(plan, RulePlan):
+        return False
+    distinct_rules = {rule for rule in plan.rules if rule.rule != "local"}
+    return [rule.rule for rule in distinct_rules] == ["target_index"]
 
 
 def next_hops(view: View, plan: FabricPlan) -> NextHops:
@@ -61,12 +75,20 @@ def next_hops(view: View, plan: FabricPlan) -> NextHops:
     """
     if view.fabric is None or view.fabric.core is not None:
         raise CapabilityError("routes per target need a leaf-spine fabric with two tiers")
-    tail, pairs = link_tails(Routes(view.fabric)), []
+    tail = link_tails(Routes(view.fabric))
+    link_count = len(tail)
+
+    # Collect the distinct pairs (target, link), each encoded as one integer.
+    pairs = []
     for subflows in list_subflows(view, pinned_part(plan) if uses_ecmp(plan) else plan):
         routes = Routes(view.fabric, subflows.flows)
         links = routes.links(subflows.flow, subflows.routed(routes).route)
-        pairs.append((targets(routes)[subflows.flow] * len(tail) + links)[links > NO_PATH])
-    target, link = np.divmod(np.unique(np.concatenate(pairs)), len(tail))
+        pair = targets(routes)[subflows.flow] * link_count + links  # [tier, subflow]
+        is_real_link = links > NO_PATH
+        pairs.append(pair[is_real_link])
+    target, link = np.divmod(np.unique(np.concatenate(pairs)), link_count)
+
+    # Sorted by target and then by switch, conflicting next hops are neighbours.
     order = np.lexsort((tail[link], target))
     target, link = target[order], link[order]
     is_repeated = (np.diff(target) == 0) & (np.diff(tail[link]) == 0)

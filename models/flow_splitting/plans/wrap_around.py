@@ -59,14 +59,20 @@ def lay_out(pair: IntArray, size: FloatArray) -> Intervals:
     if not len(pair):
         empty = np.zeros(0, dtype=np.int64)
         return Intervals(empty, empty, empty)
+
+    # Each pair is a run of `counts` items from the index `first` on. Scale each run to the axis.
     first = np.flatnonzero(np.diff(pair, prepend=pair[0] - 1))
     counts = np.diff(first, append=len(pair))
-    total = np.repeat(np.add.reduceat(size, first), counts)
-    length = (size / total * AXIS_LENGTH).astype(np.int64)
-    # The sum over all pairs may overflow; differences of wrapped sums are still exact.
-    end = np.cumsum(length)
-    offset = np.repeat(end[first] - length[first], counts)
-    end = np.minimum(end - offset, AXIS_LENGTH)
+    pair_total = np.repeat(np.add.reduceat(size, first), counts)
+    length = (size / pair_total * AXIS_LENGTH).astype(np.int64)
+
+    # A running sum that restarts at each pair. The sum over all pairs may overflow, but differences
+    # of wrapped sums are still exact.
+    running_sum = np.cumsum(length)
+    sum_before_pair = np.repeat(running_sum[first] - length[first], counts)
+    end = np.minimum(running_sum - sum_before_pair, AXIS_LENGTH)
+
+    # Despite rounding, the intervals of a pair cover its axis exactly.
     last = first + counts - 1
     end[last] = AXIS_LENGTH
     start = np.concatenate([[0], end[:-1]])
@@ -77,22 +83,27 @@ def lay_out(pair: IntArray, size: FloatArray) -> Intervals:
 def with_lanes(fabric: Fabric, entries: Entries) -> Entries:
     """Return the entries subdivided by parallel link.
 
-    In each direction, the lanes take consecutive intervals of an entry in proportion to their
-    rates.
+    The uplink lanes take consecutive fractions of an entry in proportion to their rates, and so do
+    the downlink lanes. The entry is divided into pieces wherever either lane changes.
     """
     if fabric.lanes == 1 or not len(entries.pair):
         return entries
+
     source, target = np.divmod(entries.pair, fabric.leaves)
-    ends = []
-    for rate in (fabric.up[source, entries.spine], fabric.down[target, entries.spine]):
-        total = rate.sum(axis=1, keepdims=True)
-        ends.append(np.cumsum(rate, axis=1) / np.where(total > 0, total, 1.0))
-    cuts = np.clip(np.concatenate(ends, axis=1), 0.0, 1.0)
-    cuts[:, -1] = 1.0
-    cuts.sort(axis=1)
-    share = np.diff(cuts, axis=1, prepend=0.0)
-    middle = cuts - share / 2
-    up_lane, down_lane = ((middle[:, :, None] > end[:, None, :-1]).sum(axis=2) for end in ends)
+    up_ends = _lane_ends(fabric.up[source, entries.spine])
+    down_ends = _lane_ends(fabric.down[target, entries.spine])
+
+    # Merge both partitions into pieces; these arrays are [entry, piece].
+    piece_end = np.clip(np.concatenate([up_ends, down_ends], axis=1), 0.0, 1.0)
+    piece_end[:, -1] = 1.0
+    piece_end.sort(axis=1)
+    share = np.diff(piece_end, axis=1, prepend=0.0)
+
+    # The lane of a piece is the number of lanes that end before the piece's midpoint.
+    midpoint = (piece_end - share / 2)[:, :, None]
+    up_lane = (midpoint > up_ends[:, None, :-1]).sum(axis=2)
+    down_lane = (midpoint > down_ends[:, None, :-1]).sum(axis=2)
+
     entry, piece = np.nonzero(share > AXIS_TOLERANCE)
     return Entries(
         pair=entries.pair[entry],
@@ -103,26 +114,39 @@ def with_lanes(fabric: Fabric, entries: Entries) -> Entries:
     )
 
 
+def _lane_ends(rate: FloatArray) -> FloatArray:
+    """Return the fraction[entry, lane] at which each lane's share ends, given rate[entry, lane]."""
+    total = rate.sum(axis=1, keepdims=True)
+    return np.asarray(np.cumsum(rate, axis=1) / np.where(total > 0, total, 1.0))
+
+
 def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
-    """Return where the flows of a step are cut; flows of all-pairs traffic are never listed."""
-    of_entries = lay_out(entries.pair, entries.size)
-    inner = np.flatnonzero(of_entries.end < AXIS_LENGTH)
-    pair, cut = of_entries.pair[inner], of_entries.end[inner]
+    """Return the points at which the `entries` of a step cut its flows."""
+    # Every end of an entry is a candidate, except for the end of the axis.
+    entry_intervals = lay_out(entries.pair, entries.size)
+    inner = np.flatnonzero(entry_intervals.end < AXIS_LENGTH)
+    pair, position = entry_intervals.pair[inner], entry_intervals.end[inner]
+
+    # Find the flow that contains each candidate, and the share of that flow before it.
     if isinstance(traffic, AllPairs):
+        # The flows are equal, so a division finds the flow without listing any.
         ranks = traffic.ranks_per_leaf(leaves)
         flows = (ranks[pair // leaves] * ranks[pair % leaves]).astype(np.float64)
-        position = cut / AXIS_LENGTH * flows
-        flow = np.floor(position).astype(np.int64)
-        share, tolerance = position - flow, np.maximum(FLOW_TOLERANCE, AXIS_TOLERANCE * flows)
+        flows_before = position / AXIS_LENGTH * flows
+        flow = np.floor(flows_before).astype(np.int64)
+        share = flows_before - flow
+        tolerance = np.maximum(FLOW_TOLERANCE, AXIS_TOLERANCE * flows)
     else:
-        _, of_flows = flow_intervals(traffic, leaves)
-        interval = locate(of_flows, pair, cut)
-        flow = interval - np.searchsorted(of_flows.pair, pair)
-        length = np.maximum(of_flows.end[interval] - of_flows.start[interval], 1).astype(np.float64)
-        share = (cut - of_flows.start[interval]) / length
+        _, intervals = flow_intervals(traffic, leaves)
+        index = locate(intervals, pair, position)
+        flow = index - np.searchsorted(intervals.pair, pair)
+        length = np.maximum(intervals.end[index] - intervals.start[index], 1).astype(np.float64)
+        share = (position - intervals.start[index]) / length
         tolerance = np.maximum(FLOW_TOLERANCE, AXIS_TOLERANCE * AXIS_LENGTH / length)
-    inside = (share > tolerance) & (share < 1 - tolerance)
-    return Cuts(pair[inside], flow[inside], share[inside])
+
+    # A candidate on the boundary between two flows cuts neither.
+    is_cut = (share > tolerance) & (share < 1 - tolerance)
+    return Cuts(pair[is_cut], flow[is_cut], share[is_cut])
 
 
 def flow_intervals(flows: Flows, leaves: int) -> tuple[IntArray, Intervals]:
@@ -133,15 +157,16 @@ def flow_intervals(flows: Flows, leaves: int) -> tuple[IntArray, Intervals]:
 
 
 def locate(intervals: Intervals, pair: IntArray, position: IntArray) -> IntArray:
-    """Return the first interval of each `pair` that ends at or after `position`.
+    """Return the index of the interval that contains each `position` on the axis of its `pair`.
 
-    This is a vectorised binary search; every pair has an interval that ends at `AXIS_LENGTH`.
+    A vectorised binary search finds the first interval that ends at or after the position. One
+    exists, because the last interval of every pair ends at `AXIS_LENGTH`.
     """
     low = np.searchsorted(intervals.pair, pair)
     high = np.searchsorted(intervals.pair, pair, side="right") - 1
     while (low < high).any():
         middle = (low + high) // 2
-        before = intervals.end[middle] < position
-        low = np.where(before & (low < high), middle + 1, low)
-        high = np.where(before, high, middle)
+        ends_too_early = intervals.end[middle] < position
+        low = np.where(ends_too_early & (low < high), middle + 1, low)
+        high = np.where(ends_too_early, high, middle)
     return low
