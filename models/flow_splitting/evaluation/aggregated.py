@@ -1,8 +1,12 @@
-"""Link loads, subflow counts and violations of aggregated plans.
+"""Link loads, subflow counts and violations of aggregated plans on a leaf-spine fabric.
 
-Such a plan gives the traffic of each pair of leaves on each spine. Its subflows follow from
-McNaughton's wrap-around rule (`plans/wrap_around.py`). A pair is numbered
-source * leaves + target.
+Each entry of such a plan gives the traffic of one pair of leaves on one spine. A pair is numbered
+source * leaves + target. The link loads are sums of entries, and the entries of a pair must sum to
+its demand.
+
+The subflows follow from McNaughton's wrap-around rule (`plans/wrap_around.py`): the flows of a pair
+are laid end to end and fill its entries in order. A cut is a point inside a flow at which an entry
+ends, so a flow with k cuts has k + 1 subflows. In violation codes, a subflow is called a part.
 """
 
 from collections.abc import Iterator
@@ -61,44 +65,50 @@ def evaluate_aggregated(
     demand = leaf_demand(context.steps[step].traffic, fabric.leaves).ravel()
     entries, violations = _sorted_entries(context, plan, step, rows, demand)
     violations += _service_violations(context, step, entries, demand)
+
+    # Load[leaf, spine] of the uplinks and the downlinks.
     source, target = np.divmod(entries.pair, fabric.leaves)
-    up, down = (
-        sum_by(leaf * fabric.spines + entries.spine, entries.size, fabric.leaves, fabric.spines)
-        for leaf in (source, target)
-    )
+    shape = (fabric.leaves, fabric.spines)
+    up = sum_by(source * fabric.spines + entries.spine, entries.size, *shape)
+    down = sum_by(target * fabric.spines + entries.spine, entries.size, *shape)
     violations += context.absent_violations(up, down)
-    parts, split_violations = _count_subflows(context, step, entries)
+
+    subflows, split_violations = _count_subflows(context, step, entries)
     busiest = busiest_link(fabric, shared_loads(fabric, up, down), context.labels)
-    return StepOutcome(busiest, parts, (*violations, *split_violations))
+    return StepOutcome(busiest, subflows, (*violations, *split_violations))
 
 
 def _sorted_entries(
     context: EvaluationContext, plan: AggregatedPlan, step: int, rows: IntArray, demand: FloatArray
 ) -> tuple[Entries, list[Violation]]:
     """Return the valid entries of a step, sorted by pair, and the violations of the others."""
-    fabric, leaves = context.fabric, context.fabric.leaves
+    leaves, spines = context.fabric.leaves, context.fabric.spines
     source, target = plan.source[rows], plan.target[rows]
     spine, size = plan.spine[rows], plan.size[rows]
-    inside = (source >= 0) & (source < leaves) & (target >= 0) & (target < leaves)
-    pair = np.where(inside, source * leaves + target, 0)
-    has_demand = inside & (demand[pair] > 0)
-    known = (spine >= 0) & (spine < fabric.spines)
-    positive = size > 0
+
+    leaves_exist = (source >= 0) & (source < leaves) & (target >= 0) & (target < leaves)
+    pair = np.where(leaves_exist, source * leaves + target, 0)
+    has_demand = leaves_exist & (demand[pair] > 0)
+    spine_exists = (spine >= 0) & (spine < spines)
+    is_positive = size > 0
+
     violations: list[Violation] = []
-    for is_valid, code, column in (
-        (has_demand, "unknown-flow", "source"),
-        (known, "unknown-spine", "spine"),
-        (positive, "part-not-positive", "size"),
-    ):
-        violations += _bad_entries(context, step, rows[~is_valid], code, column)
-    keep = np.flatnonzero(has_demand & known & positive)
-    keep = keep[np.argsort(pair[keep], kind="stable")]
-    path = pair[keep] * fabric.spines + spine[keep]
+    violations += _bad_entries(context, step, rows[~has_demand], "unknown-flow", "source")
+    violations += _bad_entries(context, step, rows[~spine_exists], "unknown-spine", "spine")
+    violations += _bad_entries(context, step, rows[~is_positive], "part-not-positive", "size")
+
+    # The sort is stable, because the wrap-around rule depends on the order within a pair.
+    valid = np.flatnonzero(has_demand & spine_exists & is_positive)
+    valid = valid[np.argsort(pair[valid], kind="stable")]
+
+    # Sorted by (pair, spine), an entry is a repetition if it equals its predecessor.
+    path = pair[valid] * spines + spine[valid]
     order = np.argsort(path, kind="stable")
     repeated = order[1:][path[order[1:]] == path[order[:-1]]]
-    violations += _bad_entries(context, step, rows[keep[repeated]], "part-repeated", "spine")
-    lane = np.zeros(len(keep), dtype=np.int64)
-    return Entries(pair[keep], spine[keep], size[keep], lane, lane), violations
+    violations += _bad_entries(context, step, rows[valid[repeated]], "part-repeated", "spine")
+
+    lane = np.zeros(len(valid), dtype=np.int64)  # `with_lanes` chooses parallel links later.
+    return Entries(pair[valid], spine[valid], size[valid], lane, lane), violations
 
 
 def _bad_entries(
@@ -112,14 +122,18 @@ def _service_violations(
     context: EvaluationContext, step: int, entries: Entries, demand: FloatArray
 ) -> Iterator[Violation]:
     """Yield the pairs whose planned traffic differs from their demand."""
-    leaves, pairs = context.fabric.leaves, len(demand)
+    leaves = context.fabric.leaves
+    pairs = len(demand)
     served = sum_by(entries.pair, entries.size, pairs)
-    terms, smallest = _flows_by_pair(context.steps[step].traffic, leaves)
+
+    # The tolerance follows the smallest flow, so that large flows cannot hide its loss. It also
+    # allows for the rounding of both sums, that of the flows and that of the entries.
+    terms, smallest_flow = _flows_by_pair(context.steps[step].traffic, leaves)
     terms += np.bincount(entries.pair, minlength=pairs)
-    # The tolerance follows the smallest flow, so that large flows cannot hide its loss.
     allowed = np.minimum(
-        DEMAND_TOLERANCE * smallest + rounding_error(demand, terms), DEMAND_TOLERANCE * demand
+        DEMAND_TOLERANCE * smallest_flow + rounding_error(demand, terms), DEMAND_TOLERANCE * demand
     )
+
     for code, excess in (("flow-unserved", demand - served), ("flow-overserved", served - demand)):
         offending = np.flatnonzero(excess > allowed)
         yield from name_each(
@@ -145,46 +159,58 @@ def _count_subflows(
     context: EvaluationContext, step: int, entries: Entries
 ) -> tuple[SubflowCounts, list[Violation]]:
     """Return the subflow counts under the wrap-around rule, and any forbidden splits."""
-    traffic, leaves = context.steps[step].traffic, context.fabric.leaves
-    cuts = cuts_of(traffic, with_lanes(context.fabric, entries), leaves)
-    first = np.flatnonzero(_starts(cuts.pair, cuts.flow))
-    counts = np.diff(first, append=len(cuts.pair))
+    traffic = context.steps[step].traffic
+    cuts = cuts_of(traffic, with_lanes(context.fabric, entries), context.fabric.leaves)
+
+    # Both arrays have one entry per split flow.
+    first_cut = np.flatnonzero(_is_first_of_flow(cuts))
+    cut_count = np.diff(first_cut, append=len(cuts.pair))
+
     flows = len(traffic)
-    most = 1 + int(counts.max(initial=0)) if flows else 0
-    subflows = SubflowCounts(total=flows + len(cuts.pair), split=len(first), most=most)
-    if context.splitting == "free" or not len(first):
+    most = 1 + int(cut_count.max(initial=0)) if flows else 0
+    subflows = SubflowCounts(total=flows + len(cuts.pair), split=len(first_cut), most=most)
+    if context.splitting == "free" or not len(first_cut):
         return subflows, []
-    return subflows, _split_violations(context, step, cuts, first, counts)
+    return subflows, _split_violations(context, step, cuts, first_cut, cut_count)
 
 
-def _starts(pair: IntArray, flow: IntArray) -> NDArray[np.bool_]:
-    """Return where a new flow begins in cuts that are sorted by flow."""
-    if not len(pair):
+def _is_first_of_flow(cuts: Cuts) -> NDArray[np.bool_]:
+    """Return whether each cut is the first of its flow."""
+    if not len(cuts.pair):
         return np.zeros(0, dtype=np.bool_)
-    changes = (pair[1:] != pair[:-1]) | (flow[1:] != flow[:-1])
-    return np.concatenate([[True], changes])
+    changes_flow = (cuts.pair[1:] != cuts.pair[:-1]) | (cuts.flow[1:] != cuts.flow[:-1])
+    return np.concatenate([[True], changes_flow])
 
 
 def _split_violations(
-    context: EvaluationContext, step: int, cuts: Cuts, first: IntArray, counts: IntArray
+    context: EvaluationContext, step: int, cuts: Cuts, first_cut: IntArray, cut_count: IntArray
 ) -> list[Violation]:
-    """Return forbidden splits; each split flow has `counts` cuts, from index `first` on."""
-    traffic, leaves = context.steps[step].traffic, context.fabric.leaves
-    group = np.repeat(np.arange(len(first)), counts)
-    rank = np.arange(len(cuts.pair)) - first[group] + 1
-    pieces = counts[group] + 1
-    # With p equal subflows, cut k lies at the fraction k / p of the flow.
-    uneven = np.unique(group[np.abs(cuts.share * pieces - rank) > EQUAL_SIZE_TOLERANCE * pieces])
-    if not isinstance(traffic, AllPairs):
-        order, intervals = flow_intervals(traffic, leaves)
-        flow = order[np.searchsorted(intervals.pair, cuts.pair[first]) + cuts.flow[first]]
-        return context.split_violations(step, flow, flow[uneven])
-    code, offending = (
-        ("flow-split", first) if context.splitting == "whole" else ("parts-unequal", first[uneven])
-    )
+    """Return the splits that `splitting: whole` or `equal` forbids.
 
+    The cuts of the i-th split flow are the `cut_count[i]` entries of `cuts` from `first_cut[i]` on.
+    """
+    traffic = context.steps[step].traffic
+    leaves = context.fabric.leaves
+
+    # With p equal subflows, cut k = 1, ..., p - 1 lies at the fraction k / p of the flow.
+    split_flow = np.repeat(np.arange(len(first_cut)), cut_count)  # By cut.
+    k = np.arange(len(cuts.pair)) - first_cut[split_flow] + 1
+    p = cut_count[split_flow] + 1
+    is_misplaced = np.abs(cuts.share * p - k) > EQUAL_SIZE_TOLERANCE * p
+    uneven = np.unique(split_flow[is_misplaced])
+
+    # A cut gives its flow's position within the pair, which is converted to the flow's number.
+    if not isinstance(traffic, AllPairs):
+        flows_by_pair, intervals = flow_intervals(traffic, leaves)
+        pair_start = np.searchsorted(intervals.pair, cuts.pair[first_cut])
+        flow = flows_by_pair[pair_start + cuts.flow[first_cut]]
+        return context.split_violations(step, flow, flow[uneven])
+
+    # The flows of an all-to-all are not listed, so they are named by that position.
     def where(cut: int) -> str:
         pair = context.labels.pair(step, *divmod(int(cuts.pair[cut]), leaves))
         return f"{pair}, flow {cuts.flow[cut]} of the pair"
 
-    return list(name_each(code, "workload.splitting", offending, where))
+    if context.splitting == "whole":
+        return list(name_each("flow-split", "workload.splitting", first_cut, where))
+    return list(name_each("parts-unequal", "workload.splitting", first_cut[uneven], where))

@@ -22,8 +22,9 @@ def changes(old: FlowPlan, new: FlowPlan) -> int | None:
     """
     if not isinstance(old, ExplicitPlan) or not isinstance(new, ExplicitPlan):
         return None
-    if any(True for plan in (old, new) for _ in shape_violations(plan)):
+    if list(shape_violations(old)) or list(shape_violations(new)):
         return None
+
     keys = np.concatenate([_keys(old), _keys(new)])
     sizes = np.concatenate([old.size, new.size])
     is_new = np.repeat([False, True], [len(old.size), len(new.size)])
@@ -38,6 +39,7 @@ def listed(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
         steps = list_subflows(instance.view, plan)
     except CapabilityError:
         return plan
+
     names = ("flow", "spine", "size", "up_lane", "down_lane")
     columns = {
         name: np.concatenate([getattr(subflows, name) for subflows in steps]) for name in names
@@ -57,13 +59,17 @@ def _keys(plan: ExplicitPlan) -> IntArray:
 
 def _has_match(keys: IntArray, sizes: FloatArray, is_new: NDArray[np.bool_]) -> NDArray[np.bool_]:
     """Return whether the other plan has a subflow with the same key and size, for each subflow."""
+    # Sorting by key, and old before new, makes matching subflows neighbours. The primary key of
+    # `lexsort` is its last, hence the reversed columns.
     order = np.lexsort((is_new, *keys.T[::-1]))
     first, second = order[:-1], order[1:]
-    pairs = (
+    is_twin = (
         (keys[first] == keys[second]).all(axis=1)
         & (is_new[first] != is_new[second])
         & np.isclose(sizes[first], sizes[second], rtol=SIZE_TOLERANCE, atol=0.0)
     )
+
     is_matched = np.zeros(len(sizes), dtype=bool)
-    is_matched[first[pairs]] = is_matched[second[pairs]] = True
+    is_matched[first[is_twin]] = True
+    is_matched[second[is_twin]] = True
     return is_matched

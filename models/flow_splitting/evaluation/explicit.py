@@ -1,7 +1,13 @@
 """Link loads, subflow counts and violations of explicit plans on Clos fabrics.
 
-Such a plan lists the flow, size, spine and lanes (parallel links) of every subflow. Invalid entries
-are reported and dropped, and the remaining ones are evaluated.
+Such a plan lists the flow, size, spine and lanes of every subflow. A lane is one of the parallel
+links between a leaf and a spine, or a plane. On fat-trees and multi-plane fabrics the plan is
+tiered, and also lists a core switch.
+
+A step is evaluated in three stages. Subflows that name an unknown flow, switch or lane are reported
+and dropped. The others are summed into link loads, whose largest load / rate is theta. Lastly, each
+flow must be sent in full, on distinct paths, and split only as `workload.splitting` allows. In
+violation codes, a subflow is called a part.
 """
 
 from collections.abc import Callable
@@ -38,96 +44,96 @@ def evaluate_explicit(
     """Evaluate one step on a leaf-spine fabric; its subflows are the given `rows` of the plan."""
     fabric, labels = context.fabric, context.labels
     subflows = _valid_subflows(context, plan, step, rows, flows, flows.crosses)
-    flow, spine, size = subflows.flow, subflows.spine, subflows.size
+    spine, size = subflows.spine, subflows.size
     up_lane, down_lane = subflows.up_lane, subflows.down_lane
-    source, target = flows.source[flow], flows.target[flow]
-    violations = subflows.violations
+    source, target = flows.source[subflows.flow], flows.target[subflows.flow]
     loads = subflow_loads(fabric, (source, target), spine, (up_lane, down_lane), size)
-    for leaf, rate, load, lane, name in (
-        (source, fabric.up, loads.up, up_lane, labels.uplink),
-        (target, fabric.down, loads.down, down_lane, labels.downlink),
-    ):
-        # Sizes are positive, so that every subflow shows in the load of its link.
-        if load[rate == 0].any():
-            on_absent = np.flatnonzero(rate[leaf, spine, lane] == 0)
-            violations += _absent_links(
-                leaf[on_absent],
-                spine[on_absent],
-                lane[on_absent],
-                name,
-                size[on_absent],
-                context.unit,
-            )
-    path = (
-        (spine * fabric.lanes + up_lane) * fabric.lanes + down_lane if fabric.lanes > 1 else spine
-    )
-    totals = _count_and_check(subflows, flows, flows.crosses, path)
-    return StepOutcome(busiest_link(fabric, loads, labels), totals, tuple(violations))
+
+    # Sizes are positive, so the subflows need only be searched if a failed link has a load.
+    if loads.up[fabric.up == 0].any():
+        subflows.violations += _absent_links(subflows, source, up_lane, fabric.up, labels.uplink)
+    if loads.down[fabric.down == 0].any():
+        subflows.violations += _absent_links(
+            subflows, target, down_lane, fabric.down, labels.downlink
+        )
+
+    # Number the paths, to detect two subflows of a flow on the same one.
+    path = spine
+    if fabric.lanes > 1:
+        path = (spine * fabric.lanes + up_lane) * fabric.lanes + down_lane
+    counts = _count_and_check(subflows, flows, flows.crosses, path)
+    return StepOutcome(busiest_link(fabric, loads, labels), counts, tuple(subflows.violations))
 
 
 def evaluate_tiered(
     context: EvaluationContext, plan: TieredPlan, step: int, rows: IntArray
 ) -> StepOutcome:
-    """Evaluate one step on a fat-tree or a multi-plane fabric."""
+    """Evaluate one step on a fat-tree or a multi-plane fabric, from the given `rows` of a plan."""
     routes = Routes(context.fabric, context.steps[step].flows)
     subflows = _valid_subflows(context, plan, step, rows, routes.flows, routes.routed)
 
-    def route() -> IntArray:
-        return routes.number(
-            subflows.up_lane, subflows.spine, plan.core[subflows.row], subflows.down_lane
-        )
+    def remaining_routes() -> IntArray:
+        """Return the route number of each subflow that has not been dropped so far."""
+        core = plan.core[subflows.row]
+        return routes.number(subflows.up_lane, subflows.spine, core, subflows.down_lane)
 
-    def name(link: int) -> str:
-        return " -> ".join(context.labels.link(routes, link)[:2])
+    def link_name(link: int) -> str:
+        return context.labels.link(routes, link).text
 
+    # Drop the subflows whose choices do not form a path.
     subflows.drop(_outside(plan.core[subflows.row], routes.cores), "path-broken", "flow")
-    if context.fabric.keeps_lane:
+    if context.fabric.keeps_lane:  # The planes are separate, so no path changes between them.
         subflows.drop(subflows.up_lane != subflows.down_lane, "path-broken", "down_lane")
-    subflows.drop(routes.links(subflows.flow, route())[0] == NO_PATH, "path-broken", "flow")
-    totals = _count_and_check(subflows, routes.flows, routes.routed, route())
-    load = routes.loads(Routed(subflows.flow, route(), subflows.size))
+    uplink = routes.links(subflows.flow, remaining_routes())[0]
+    subflows.drop(uplink == NO_PATH, "path-broken", "flow")
+
+    route = remaining_routes()
+    counts = _count_and_check(subflows, routes.flows, routes.routed, route)
+
+    load = routes.loads(Routed(subflows.flow, route, subflows.size))
     times = routes.times(load)
-    down = np.flatnonzero(np.isinf(times))
+    absent = np.flatnonzero(np.isinf(times))
     subflows.violations += name_each(
-        "link-absent", "topology", down, name, load[down], context.unit
+        "link-absent", "topology", absent, link_name, load[absent], context.unit
     )
-    theta = None if len(down) else float(times.max())
-    busiest = BusiestLink(
-        theta,
-        name(int(times.argmax())) if theta else None,
-        float(load.max()),
-        load if theta else None,
-    )
-    return StepOutcome(busiest, totals, tuple(subflows.violations))
+
+    theta = None if len(absent) else float(times.max())
+    if theta:
+        busiest = BusiestLink(theta, link_name(int(times.argmax())), float(load.max()), load)
+    else:
+        busiest = BusiestLink(theta, link=None, load=float(load.max()))
+    return StepOutcome(busiest, counts, tuple(subflows.violations))
 
 
 def _count_and_check(
     subflows: "_ValidSubflows", flows: Flows, routed: IntArray, path: IntArray
 ) -> SubflowCounts:
-    """Count the subflows, and record unmet demand, repeated paths and forbidden splits."""
-    context, step, flow, violations = (
-        subflows.context,
-        subflows.step,
-        subflows.flow,
-        subflows.violations,
-    )
+    """Count the subflows, and add to their violations any wrong totals, repeats and splits.
+
+    `routed` lists the flows that need a path, and `path` numbers the path of each subflow.
+    """
+    context, step, flow = subflows.context, subflows.step, subflows.flow
+
     served = sum_by(flow, subflows.size, len(flows))
     selected = _selection(routed, len(flows))
-    violations += context.service_violations(step, served[selected], flows.size[selected], routed)
-    totals, per_flow = count_subflows(flow, len(flows), len(flows) - len(routed))
-    of_split_flow = np.flatnonzero((per_flow > 1)[flow])
-    repeated = of_split_flow[
-        repeated_paths(
-            flow[of_split_flow], path[of_split_flow], int(path[of_split_flow].max(initial=0)) + 1
-        )
-    ]
-    violations += context.flow_violations(
+    subflows.violations += context.service_violations(
+        step, served[selected], flows.size[selected], routed
+    )
+
+    # Only the subflows of split flows can repeat a path.
+    counts, per_flow = count_subflows(flow, len(flows), len(flows) - len(routed))
+    is_split = per_flow > 1
+    suspects = np.flatnonzero(is_split[flow])
+    path_count = int(path[suspects].max(initial=0)) + 1
+    repeated = suspects[repeated_paths(flow[suspects], path[suspects], path_count)]
+    subflows.violations += context.flow_violations(
         "part-repeated", "plan.spine", step, np.unique(flow[repeated])
     )
+
     if context.splitting != "free":
         unequal = unequal_flows(flow, subflows.size, len(flows))
-        violations += context.split_violations(step, np.flatnonzero(per_flow > 1), unequal)
-    return totals
+        subflows.violations += context.split_violations(step, np.flatnonzero(is_split), unequal)
+    return counts
 
 
 @dataclass
@@ -149,7 +155,10 @@ class _ValidSubflows:
         """Remove the subflows marked `bad`, recording for each a violation that cites `column`."""
         if not bad.any():
             return
-        step, row, values = self.context.labels.step(self.step), self.row, getattr(self, column)
+
+        step = self.context.labels.step(self.step)
+        row = self.row
+        values = getattr(self, column)
 
         def where(subflow: int) -> str:
             return f"{step}, entry {row[subflow]} of the plan: {column} {values[subflow]}"
@@ -167,13 +176,17 @@ def _valid_subflows(
     flows: Flows,
     routed: IntArray,
 ) -> _ValidSubflows:
-    """Return the subflows whose flow, spine and lanes exist and whose size is positive."""
-    zeros, selected = np.zeros(len(rows), dtype=np.int64), _selection(rows, len(plan.flow))
-    up_lane, down_lane = (
-        column[selected] if len(column) else zeros for column in (plan.up_lane, plan.down_lane)
-    )
+    """Return the subflows in `rows` whose flow, spine and lanes exist and whose size is positive.
+
+    `routed` lists the flows that need a path; the plan must not name the others.
+    """
+    selected = _selection(rows, len(plan.flow))
+    first_lane = np.zeros(len(rows), dtype=np.int64)
+    up_lane = plan.up_lane[selected] if len(plan.up_lane) else first_lane
+    down_lane = plan.down_lane[selected] if len(plan.down_lane) else first_lane
     flow, spine, size = plan.flow[selected], plan.spine[selected], plan.size[selected]
     subflows = _ValidSubflows(context, step, rows, flow, spine, size, up_lane, down_lane)
+
     fabric = context.fabric
     subflows.drop(_outside(subflows.flow, len(flows)), "unknown-flow", "flow")
     if len(routed) < len(flows):
@@ -196,22 +209,26 @@ def _outside(index: IntArray, count: int) -> NDArray[np.bool_]:
 
 
 def _absent_links(
+    subflows: _ValidSubflows,
     leaf: IntArray,
-    spine: IntArray,
     lane: IntArray,
-    name: Callable[[int, int, int], str],
-    size: FloatArray,
-    unit: str,
+    rate: FloatArray,
+    link_name: Callable[[int, int, int], str],
 ) -> list[Violation]:
-    """Return a violation for each link that is not there, with the traffic put on it."""
-    if not len(leaf):
-        return []
-    links, link_of = np.unique(np.stack([leaf, spine, lane]), axis=1, return_inverse=True)
-    loads = sum_by(link_of, size, links.shape[1])
+    """Return a violation for each failed link of one direction that subflows use, with its load.
+
+    `leaf` and `lane` have one entry per subflow, and `rate` is rate[leaf, spine, lane].
+    """
+    on_absent = np.flatnonzero(rate[leaf, subflows.spine, lane] == 0)
+
+    # Each column of `links` is a distinct (leaf, spine, lane).
+    used = np.stack([leaf[on_absent], subflows.spine[on_absent], lane[on_absent]])
+    links, link_of_subflow = np.unique(used, axis=1, return_inverse=True)
+    loads = sum_by(link_of_subflow, subflows.size[on_absent], links.shape[1])
 
     def where(link: int) -> str:
-        leaf, spine, lane = (int(index) for index in links[:, link])
-        return name(leaf, spine, lane)
+        return link_name(*links[:, link].tolist())
 
     all_links = np.arange(links.shape[1])
+    unit = subflows.context.unit
     return list(name_each("link-absent", "topology.failed_links", all_links, where, loads, unit))

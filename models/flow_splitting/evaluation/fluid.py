@@ -1,11 +1,16 @@
 """Flow completion times by event-driven fluid simulation under max-min fair sharing.
 
-All subflows of a step start together and share links and NICs. Their rates come from progressive
+All subflows of a step start together and share links and NICs. Their speeds come from progressive
 filling (Bertsekas and Gallager, Data Networks, 6.5.2), and are recomputed whenever a subflow
-completes. Large steps approximate this by processing completions in batches.
+completes. In this module, `rate` is the capacity of a link, and `speed` the sending rate of a
+subflow. A link's fair share is its unassigned capacity divided by its subflows without a speed.
+
+Large steps use two approximations, which `Precision` controls. Batching lets several subflows
+complete before the speeds are recomputed. Banding saturates links with nearly equal fair shares in
+the same round. A plan that leaves flows to ECMP is simulated for several samples of the hash, and
+its times are averaged.
 """
 
-from functools import partial
 from typing import NamedTuple
 
 import numpy as np
@@ -13,9 +18,9 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Metric
-from planner.models.base.grouping import rank_by
+from planner.models.base.grouping import rank_by, sum_by
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     ExplicitPathsPlan,
@@ -30,7 +35,7 @@ from planner.models.topologies.fabrics.servers import scale_up_rate
 
 
 class Precision(NamedTuple):
-    """How far a simulation batches completions."""
+    """How far a simulation may approximate; `FINE` and `COARSE` hold tuning values."""
 
     exact_subflows: int
     """Subflows up to which rates are recomputed at every completion."""
@@ -44,27 +49,38 @@ class Precision(NamedTuple):
 
 FINE = Precision(exact_subflows=1_000, batch_share=0.03, max_delay=0.05, band=1.02)
 COARSE = Precision(exact_subflows=100, batch_share=0.9, max_delay=0.1, band=1.1)
-"""For samples of a hash, which differ from each other by more than its error."""
+"""For samples of ECMP, which differ from each other by more than this approximation's error."""
 MAX_STRETCH = 1.5
 """A batch ends by this multiple of the time of its first completion of any kind."""
 SIGNIFICANCE = 6
-"""Among many subflows, completions are significant if they free over 1 / this of a link."""
+"""Completions are significant if together they free more than 1 / SIGNIFICANCE of a link."""
 MIN_BANDED_SUBFLOWS = 4_000
 """Active subflows from which `_banded_rates` and `SIGNIFICANCE` apply."""
 MAX_SIMULATED_FLOWS = 300_000
 """Flows of the largest step that is simulated."""
 MAX_HASH_SAMPLES, HASH_SAMPLE_WORK = 8, 100_000
-"""Most samples of ECMP that are simulated, and the subflows of all of them together."""
+"""Limits on the simulated samples of ECMP, and on their subflows in total."""
 MAX_SMALL_SAMPLES, SMALL_SAMPLE_WORK = 32, 4_000
-"""The same for few subflows, and for all without `workload.counts_connections`."""
+"""A second pair of such limits, which allows more samples of small workloads."""
 TIE = 1 + 1e-9
+"""Completion times within this factor count as simultaneous."""
 SHARE_TIE = 1 + 1e-12
+"""Fair shares within this factor count as equal."""
 
 
 class FluidSimulation:
-    """One step: flow[subflow], size[subflow], links[hop, subflow] and rate[link].
+    """The fluid simulation of one step.
 
-    Link 0 has infinite rate and pads short paths. NICs and intra-server links count as links.
+    Parameters
+    ----------
+    flow, size
+        The flow and the size of each subflow.
+    links
+        Link[hop, subflow]. NICs and intra-server links count as links, and link 0 pads short paths.
+    rate
+        Capacity[link], which is infinite for link 0.
+    precision
+        How far completions are batched if there are many subflows.
     """
 
     def __init__(
@@ -84,139 +100,265 @@ class FluidSimulation:
         """Whether rates have been recomputed at every completion so far."""
 
     def ends(self, active: IntArray) -> FloatArray:
-        """Return completion time[flow] if only the `active` subflows are sent; 0 without links."""
+        """Return completion time[flow] if only the subflows with the indices `active` are sent.
+
+        The time is 0 for a flow that is not sent or that uses no link.
+        """
+        # Keep the subflows that use a link, and renumber the links that they use.
         active = active[self.links[:, active].any(axis=0)]
-        used, links = np.unique(self.links[:, active], return_inverse=True)
+        used_links, links = np.unique(self.links[:, active], return_inverse=True)
         links = links.reshape(len(self.links), -1)
-        remaining, rate = self.size[active], self.rate[used]
-        end, now = np.zeros(self.flow.max() + 1), 0.0
-        precision = self.precision
-        batch = precision.batch_share if len(active) > precision.exact_subflows else 0.0
+        rate = self.rate[used_links]
+
+        is_batched = len(active) > self.precision.exact_subflows
+        batch_share = self.precision.batch_share if is_batched else 0.0
+        remaining = self.size[active]
+        flow_end = np.zeros(self.flow.max() + 1)
+        now = 0.0
+
         while len(active):
             # Regular traffic has few different shares, and is simulated exactly at any size.
             is_banded = not self.is_exact and len(active) >= MIN_BANDED_SUBFLOWS
-            fill = partial(_banded_rates, band=precision.band) if is_banded else fair_rates
-            speed = fill(links, rate)
+            speed = self._speeds(links, rate, is_banded=is_banded)
             due = now + remaining / speed
-            first, count = float(due.min()), int(batch * len(active))
-            batch_end = float(np.partition(due, count)[count])
-            soon = np.flatnonzero(due < batch_end)
-            freed = np.bincount(links[:, soon].ravel(), np.tile(speed[soon], len(links)), len(rate))
-            frees_much = (SIGNIFICANCE * freed > rate)[links[:, soon]].any(axis=0)
-            significant = soon[frees_much | (len(active) < MIN_BANDED_SUBFLOWS)]
-            first_significant = float(due[significant].min(initial=batch_end))
-            batch_end = min(
-                batch_end, MAX_STRETCH * first, first_significant * (1 + precision.max_delay)
-            )
+            first_due = float(due.min())
+            batch_end = self._batch_end(links, rate, speed, due, batch_share)
             done = due <= batch_end * TIE
-            if batch_end > first * TIE:
+
+            if batch_end > first_due * TIE:
+                # The batch has completions at different times. The other subflows share the
+                # capacity that the completing ones leave on average.
                 self.is_exact = False
-                # The other subflows share the capacity that this batch leaves on average.
-                mean = np.tile(remaining[done] / (batch_end - now), len(links))
-                residual = rate - np.bincount(links[:, done].ravel(), mean, len(rate))
-                speed[~done] = fill(links.compress(~done, axis=1), residual)
+                mean_speed = remaining[done] / (batch_end - now)
+                residual = rate - _link_sums(links[:, done], mean_speed, len(rate))
+                ongoing_links = links.compress(~done, axis=1)
+                speed[~done] = self._speeds(ongoing_links, residual, is_banded=is_banded)
                 due = now + remaining / speed
                 done = due <= batch_end * TIE
-            np.maximum.at(end, self.flow[active[done]], due[done])
-            active, links = active[~done], links.compress(~done, axis=1)
-            remaining, now = (remaining - speed * (batch_end - now))[~done], batch_end
-        return end
+
+            # A flow ends with its last subflow. The others advance to the end of the batch.
+            np.maximum.at(flow_end, self.flow[active[done]], due[done])
+            remaining = (remaining - speed * (batch_end - now))[~done]
+            active = active[~done]
+            links = links.compress(~done, axis=1)
+            now = batch_end
+        return flow_end
+
+    def _speeds(self, links: IntArray, rate: FloatArray, *, is_banded: bool) -> FloatArray:
+        if is_banded:
+            return _banded_rates(links, rate, self.precision.band)
+        return fair_rates(links, rate)
+
+    def _batch_end(
+        self,
+        links: IntArray,
+        rate: FloatArray,
+        speed: FloatArray,
+        due: FloatArray,
+        batch_share: float,
+    ) -> float:
+        """Return the time at which the speeds are next recomputed.
+
+        `due` is the completion time of each subflow at its current `speed`. With a `batch_share`
+        of 0, the result is the earliest of these times.
+        """
+        batch_size = int(batch_share * len(due))
+        full_batch_end = float(np.partition(due, batch_size)[batch_size])
+
+        # A completion is significant if it noticeably speeds up other subflows, so the batch must
+        # end soon afterwards. Among few subflows, every completion counts as significant.
+        significant = np.flatnonzero(due < full_batch_end)
+        if len(due) >= MIN_BANDED_SUBFLOWS:
+            batch_links = links[:, significant]
+            freed = _link_sums(batch_links, speed[significant], len(rate))
+            is_relieved = SIGNIFICANCE * freed > rate
+            significant = significant[is_relieved[batch_links].any(axis=0)]
+        first_significant = float(due[significant].min(initial=full_batch_end))
+
+        return min(
+            full_batch_end,
+            MAX_STRETCH * float(due.min()),
+            first_significant * (1 + self.precision.max_delay),
+        )
+
+
+def _link_sums(links: IntArray, speed: FloatArray, link_count: int) -> FloatArray:
+    """Return the total speed[link] of subflows with the given links[hop, subflow]."""
+    return sum_by(links.ravel(), np.tile(speed, len(links)), link_count)
 
 
 def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:
-    """Return the max-min fair rate of each subflow, given links[hop, subflow] and rate[link].
+    """Return the max-min fair speed of each subflow, given links[hop, subflow] and rate[link].
 
     A link is a bottleneck if none of its subflows has a smaller fair share elsewhere. Each round
-    saturates all bottlenecks and fixes the rates of their subflows.
+    saturates all bottlenecks and fixes the speeds of their subflows.
     """
-    speed, active, residual = np.empty(links.shape[1]), np.arange(links.shape[1]), rate.copy()
-    users = np.bincount(links.ravel(), minlength=len(rate))
+    speed = np.empty(links.shape[1])
+    active = np.arange(links.shape[1])  # The subflows without a speed.
+    residual = rate.copy()
+    users = np.bincount(links.ravel(), minlength=len(rate))  # Active subflows on each link.
+
     while len(active):
-        fair_shares = (residual / np.maximum(users, 1)).take(links)
-        least = fair_shares.min(axis=0)
-        limiting = np.flatnonzero(fair_shares <= least * SHARE_TIE)
-        link = links.take(limiting)
-        is_full = np.bincount(link, minlength=len(rate)) == users
-        done = np.zeros(len(active), dtype=bool)
-        done[limiting[is_full[link]] % len(active)] = True
-        speed[active[done]] = least = least[done]
-        taken = links.compress(done, axis=1).ravel()
-        residual -= np.bincount(taken, np.tile(least, len(links)), len(rate))
-        users -= np.bincount(taken, minlength=len(rate))
-        active, links = active[~done], links.compress(~done, axis=1)
+        fair_shares = (residual / np.maximum(users, 1)).take(links)  # [hop, subflow]
+        min_share = fair_shares.min(axis=0)
+
+        # The hops at which a subflow has its smallest share, as flat indices into [hop, subflow].
+        limiting_hops = np.flatnonzero(fair_shares <= min_share * SHARE_TIE)
+        limiting_links = links.take(limiting_hops)
+        is_bottleneck = np.bincount(limiting_links, minlength=len(rate)) == users
+
+        # The remainder of a flat index is its subflow.
+        is_fixed = np.zeros(len(active), dtype=bool)
+        is_fixed[limiting_hops[is_bottleneck[limiting_links]] % len(active)] = True
+        fixed_speed = min_share[is_fixed]
+        speed[active[is_fixed]] = fixed_speed
+
+        fixed_links = links.compress(is_fixed, axis=1).ravel()
+        residual -= np.bincount(fixed_links, np.tile(fixed_speed, len(links)), len(rate))
+        users -= np.bincount(fixed_links, minlength=len(rate))
+        active = active[~is_fixed]
+        links = links.compress(~is_fixed, axis=1)
     return speed
 
 
 def _banded_rates(links: IntArray, rate: FloatArray, band: float) -> FloatArray:
     """Approximate `fair_rates`: each round saturates all links within `band` of the least share."""
-    speed, residual = np.zeros(links.shape[1]), rate.copy()
+    speed = np.zeros(links.shape[1])  # 0 until a subflow's speed is fixed.
+    residual = rate.copy()
     users = np.bincount(links.ravel(), minlength=len(rate))
+
+    # The subflows of a link are the `count[link]` entries of `members` before `end[link]`. A
+    # narrow integer type lets numpy use radix sort.
     by_link = np.argsort(links.ravel().astype(np.min_scalar_type(len(rate))), kind="stable")
-    member = by_link % len(speed)
-    count, end, seen = users.copy(), np.cumsum(users), np.empty(len(speed), dtype=np.int64)
+    members = by_link % len(speed)
+    count = users.copy()
+    end = np.cumsum(users)
+    last_position = np.empty(len(speed), dtype=np.int64)
+
     while True:
         fair_share = np.where(users, residual, np.inf) / users.clip(1)
-        least = fair_share.min()
-        if not np.isfinite(least):
+        min_share = fair_share.min()
+        if not np.isfinite(min_share):
             break
-        full = np.flatnonzero(fair_share <= least * band)
-        offset = np.repeat(end[full] - np.cumsum(count[full]), count[full])
-        subflow = member[offset + np.arange(len(offset))]
-        subflow = subflow[speed[subflow] == 0]
+
+        # Concatenate the members of the saturated links, and keep those without a speed.
+        saturated = np.flatnonzero(fair_share <= min_share * band)
+        offset = np.repeat(end[saturated] - np.cumsum(count[saturated]), count[saturated])
+        subflows = members[offset + np.arange(len(offset))]
+        subflows = subflows[speed[subflows] == 0]
+
         # Remove duplicates without sorting: only one write per subflow survives.
-        seen[subflow] = np.arange(len(subflow))
-        subflow = subflow[seen[subflow] == np.arange(len(subflow))]
-        taken = links.take(subflow, axis=1)
-        speed[subflow] = fair_share[taken].min(axis=0)
-        np.subtract.at(residual, taken.ravel(), np.tile(speed[subflow], len(links)))
-        np.subtract.at(users, taken.ravel(), 1)
+        position = np.arange(len(subflows))
+        last_position[subflows] = position
+        subflows = subflows[last_position[subflows] == position]
+
+        fixed_links = links.take(subflows, axis=1)
+        speed[subflows] = fair_share[fixed_links].min(axis=0)
+        np.subtract.at(residual, fixed_links.ravel(), np.tile(speed[subflows], len(links)))
+        np.subtract.at(users, fixed_links.ravel(), 1)
     return speed
 
 
 def step_simulations(
     instance: FlowSplitting, plan: FlowPlan, sample: int = 0
 ) -> list[FluidSimulation]:
-    """Return a simulation for each step of a valid plan; `CapabilityError` if unsupported."""
-    view, topology = instance.view, instance.topology
+    """Return a simulation for each step of a valid plan; `CapabilityError` if unsupported.
+
+    `sample` selects the sample of the hash, if the plan leaves flows to ECMP.
+    """
+    view = instance.view
     if isinstance(plan, AggregatedArcsPlan) or instance.workload.is_steady:
         raise CapabilityError("the fluid simulation needs subflows with sizes and paths")
     if max(len(step.traffic) for step in view.steps) > MAX_SIMULATED_FLOWS:
         raise CapabilityError(
             f"the fluid simulation supports at most {MAX_SIMULATED_FLOWS:,} flows per step"
         )
+
     is_sample = uses_ecmp(plan) or getattr(plan, "hashed", False)
     precision = COARSE if is_sample and instance.workload.counts_connections else FINE
     if isinstance(plan, ExplicitPathsPlan):
         return [_on_graph(view, plan, step, precision) for step in range(len(view.steps))]
+
     assert view.fabric is not None
-    if uses_ecmp(plan):
-        merge = not instance.workload.counts_connections
-        steps = [(each.routes, each.sample(sample, merge=merge)) for each in forwarding(view, plan)]
-    else:
-        listed = [(Routes(view.fabric, each.flows), each) for each in list_subflows(view, plan)]
-        steps = [(routes, each.routed(routes)) for routes, each in listed]
-    server_rate = scale_up if np.isfinite(scale_up := scale_up_rate(topology)) else None
-    nics = len(topology.host_names()) or 1
     simulations = []
-    for routes, subflows in steps:
-        flows = routes.flows
-        local = np.setdiff1d(np.arange(len(flows)), routes.routed)
-        flow, rate = np.append(subflows.flow, local), routes.rate
-        links = routes.links(flow, np.append(subflows.route, np.zeros_like(local)))
-        # The ports of a striped NIC belong to one GPU.
-        gpus = [np.where(host < 0, -1, host % nics) for host in flows.scale_up()]
-        for hosts, limit in ((flows.nics, view.fabric.nic_rates), (gpus, server_rate)):
-            if limit is None:
-                continue
-            for host in hosts:
-                links = np.vstack([links, np.where(host < 0, 0, len(rate) + host)[flow]])
-                rate = np.append(rate, np.full(len(view.fabric.host_leaf), limit))
-        simulations.append(
-            FluidSimulation(
-                flow, np.append(subflows.size, flows.size[local]), links, rate, precision
-            )
-        )
+    if uses_ecmp(plan):
+        # Unless connections are counted, a flow's queue pairs on one path share as one subflow.
+        merge = not instance.workload.counts_connections
+        for forwarded in forwarding(view, plan):
+            subflows = forwarded.sample(sample, merge=merge)
+            simulations.append(_on_fabric(instance, forwarded.routes, subflows, precision))
+    else:
+        for listed in list_subflows(view, plan):
+            routes = Routes(view.fabric, listed.flows)
+            simulations.append(_on_fabric(instance, routes, listed.routed(routes), precision))
     return simulations
+
+
+def _on_fabric(
+    instance: FlowSplitting, routes: Routes, subflows: Routed, precision: Precision
+) -> FluidSimulation:
+    """Return the simulation of one step on a Clos fabric."""
+    fabric, flows = routes.fabric, routes.flows
+
+    # Flows that use no fabric link are not in the plan, but they still load their hosts.
+    local = np.setdiff1d(np.arange(len(flows)), routes.routed)
+    flow = np.append(subflows.flow, local)
+    size = np.append(subflows.size, flows.size[local])
+    links = routes.links(flow, np.append(subflows.route, np.zeros_like(local)))
+    rate = routes.rate
+
+    host_count = len(fabric.host_leaf)
+    if fabric.nic_rates is not None:
+        nic_rates = np.full(host_count, fabric.nic_rates)
+        for host in flows.nics:
+            links, rate = _with_host_hop(links, rate, host[flow], nic_rates)
+
+    server_rate = scale_up_rate(instance.topology)
+    if np.isfinite(server_rate):
+        nic_count = len(instance.topology.host_names()) or 1
+        for host in flows.scale_up():
+            # The ports of a striped NIC are separate hosts, but they belong to one GPU.
+            gpu = np.where(host < 0, -1, host % nic_count)
+            links, rate = _with_host_hop(links, rate, gpu[flow], np.full(host_count, server_rate))
+    return FluidSimulation(flow, size, links, rate, precision)
+
+
+def _on_graph(
+    view: View, plan: ExplicitPathsPlan, step: int, precision: Precision
+) -> FluidSimulation:
+    """Return the simulation of one step on a graph."""
+    step_plan = plan_of_step(plan, step)
+    flows = view.steps[step].flows
+    assert view.network is not None
+    assert isinstance(step_plan, ExplicitPathsPlan)
+
+    # Flows within one switch are not in the plan, but they still load their NICs.
+    local = np.flatnonzero(flows.source == flows.target)
+    flow = np.append(step_plan.flow, local)
+    size = np.append(step_plan.size, flows.size[local])
+
+    # Spread the concatenated paths over links[hop, subflow]. Arc a is link a + 1, as 0 is padding.
+    hops = np.diff(step_plan.path_start)
+    subflow = np.repeat(np.arange(len(hops)), hops)
+    links = np.zeros((hops.max(initial=0), len(flow)), dtype=np.int64)
+    links[rank_by(subflow), subflow] = step_plan.arcs + 1
+    rate = np.append(np.inf, view.network.rate)
+
+    if view.hosts is not None:
+        for host in flows.nics:
+            links, rate = _with_host_hop(links, rate, host[flow], view.hosts.nic)
+    return FluidSimulation(flow, size, links, rate, precision)
+
+
+def _with_host_hop(
+    links: IntArray, rate: FloatArray, host: IntArray, host_rate: FloatArray
+) -> tuple[IntArray, FloatArray]:
+    """Return `links` and `rate` with one more hop, over a new link for every host.
+
+    Each subflow uses the link of host[subflow], or none where that is -1.
+    """
+    hop = np.where(host < 0, 0, len(rate) + host)
+    return np.vstack([links, hop]), np.append(rate, host_rate)
 
 
 def simulated_samples(instance: FlowSplitting, plan: FlowPlan) -> range:
@@ -231,14 +373,17 @@ def simulated_samples(instance: FlowSplitting, plan: FlowPlan) -> range:
 
 
 def samples_for(subflows: int, *, merge: bool = False) -> range:
-    """Return as many samples of the hash as the limits on simulated subflows allow."""
+    """Return the numbers of the ECMP samples to simulate, given the `subflows` of one sample.
+
+    With `merge` (no `workload.counts_connections`), only the limits for small workloads apply.
+    """
     small = min(1 + SMALL_SAMPLE_WORK // (1 + subflows), MAX_SMALL_SAMPLES)
     large = min(1 + HASH_SAMPLE_WORK // (1 + subflows), MAX_HASH_SAMPLES)
     return range(small if merge else max(small, large))
 
 
 def job_times(instance: FlowSplitting, plan: FlowPlan) -> FloatArray:
-    """Return the metric `job_times` of a valid plan, without simulating each job alone too."""
+    """Return the completion time of each job under a valid plan, averaged over ECMP samples."""
     times = []
     for sample in simulated_samples(instance, plan):
         (simulation,) = step_simulations(instance, plan, sample)
@@ -248,34 +393,12 @@ def job_times(instance: FlowSplitting, plan: FlowPlan) -> FloatArray:
 
 
 def _last_ends(group: IntArray | None, ends: FloatArray) -> FloatArray:
-    """Return the latest of ends[flow] in each group[flow]; without groups, all of them."""
+    """Return the maximum of ends[flow] for each group[flow]; without groups, `ends` itself."""
     if group is None:
         return ends
     last = np.zeros(group.max() + 1)
     np.maximum.at(last, group, ends)
     return last
-
-
-def _on_graph(
-    view: View, plan: ExplicitPathsPlan, step: int, precision: Precision
-) -> FluidSimulation:
-    step_plan, flows = plan_of_step(plan, step), view.steps[step].flows
-    assert view.network is not None
-    assert isinstance(step_plan, ExplicitPathsPlan)
-    local = np.flatnonzero(flows.source == flows.target)
-    flow = np.append(step_plan.flow, local)
-    hops = np.diff(step_plan.path_start)
-    subflow = np.repeat(np.arange(len(hops)), hops)
-    links = np.zeros((hops.max(initial=0), len(flow)), dtype=np.int64)
-    links[rank_by(subflow), subflow] = step_plan.arcs + 1
-    rate = np.append(np.inf, view.network.rate)
-    if view.hosts is not None:
-        for host in flows.nics:
-            links = np.vstack([links, np.where(host < 0, 0, len(rate) + host)[flow]])
-            rate = np.append(rate, view.hosts.nic)
-    return FluidSimulation(
-        flow, np.append(step_plan.size, flows.size[local]), links, rate, precision
-    )
 
 
 def fluid_metrics(instance: FlowSplitting, plan: FlowPlan) -> dict[str, Metric]:
@@ -284,37 +407,47 @@ def fluid_metrics(instance: FlowSplitting, plan: FlowPlan) -> dict[str, Metric]:
         _sample_metrics(instance, step_simulations(instance, plan, sample))
         for sample in simulated_samples(instance, plan)
     ]
-    rates = {str(each.pop("fluid_rates")) for each in samples}
-    means = {
-        name: np.array([x[name] for x in samples]).mean(axis=0).tolist() for name in samples[0]
-    }
-    return means | {"fluid_rates": "batched" if "batched" in rates else "exact"}
+
+    # All metrics but `fluid_rates` are numbers or lists of numbers, and are averaged.
+    modes = {str(sample.pop("fluid_rates")) for sample in samples}
+    means: dict[str, Metric] = {}
+    for name in samples[0]:
+        values = np.array([sample[name] for sample in samples])
+        means[name] = values.mean(axis=0).tolist()
+    means["fluid_rates"] = "batched" if "batched" in modes else "exact"
+    return means
 
 
 def _sample_metrics(
     instance: FlowSplitting, simulations: list[FluidSimulation]
 ) -> dict[str, Metric]:
+    """Run the simulation of each step, and return the metrics of this one sample."""
     steps = instance.view.steps
-    ends = [each.ends(np.arange(len(each.flow))) for each in simulations]
+    ends = [simulation.ends(np.arange(len(simulation.flow))) for simulation in simulations]
     total = sum(
         step.repeat * max(float(end.max()), step.scale_up_time)
         for step, end in zip(steps, ends, strict=True)
     )
     metrics: dict[str, Metric] = {"fluid_time": total}
+
+    # A flow that is striped over planes ends with its last stripe.
     flow_times = _last_ends(steps[0].flows.stripe_of, ends[0])
-    if instance.workload.fluid and len(ends) == 1 and len(flow_times) <= FINE.exact_subflows:
+    if instance.workload.fluid and len(steps) == 1 and len(flow_times) <= FINE.exact_subflows:
         metrics["flow_times"] = flow_times.tolist()
-    if (job := steps[0].flows.job) is not None:
-        jobs, simulation = range(len(instance.workload.jobs)), simulations[0]
-        times = _last_ends(job, ends[0]).tolist()
-        alone = [
-            float(simulation.ends(np.flatnonzero(job[simulation.flow] == each)).max())
-            for each in jobs
-        ]
-        metrics["job_times"] = times
-        metrics["job_slowdowns"] = [
-            shared / isolated if isolated else 1.0
-            for shared, isolated in zip(times, alone, strict=True)
-        ]
-    metrics["fluid_rates"] = "exact" if all(each.is_exact for each in simulations) else "batched"
+
+    # Concurrent jobs form a single step. A job's slowdown is relative to running alone.
+    job_of_flow = steps[0].flows.job
+    if job_of_flow is not None:
+        simulation = simulations[0]
+        shared_times = _last_ends(job_of_flow, ends[0]).tolist()
+        job_of_subflow = job_of_flow[simulation.flow]
+        slowdowns = []
+        for job, shared_time in zip(range(len(instance.workload.jobs)), shared_times, strict=True):
+            time_alone = float(simulation.ends(np.flatnonzero(job_of_subflow == job)).max())
+            slowdowns.append(shared_time / time_alone if time_alone else 1.0)
+        metrics["job_times"] = shared_times
+        metrics["job_slowdowns"] = slowdowns
+
+    is_exact = all(simulation.is_exact for simulation in simulations)
+    metrics["fluid_rates"] = "exact" if is_exact else "batched"
     return metrics

@@ -1,10 +1,16 @@
-"""Expected time, subflow counts and violations of a plan that leaves flows to ECMP."""
+"""Expected time, subflow counts and violations of a plan that leaves flows to ECMP.
+
+Such a plan has one row per flow, which either pins the flow to a spine or has the spine `HASHED`.
+The switches hash each queue pair of a hashed flow onto a path, and do the same for a flow that is
+pinned to a failed link. Times are therefore means over samples of the hash (`plans/hashing.py`).
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit
@@ -19,49 +25,79 @@ from planner.models.flow_splitting.plans.next_hops import targets
 
 
 def hashed_violations(context: EvaluationContext, plan: ExplicitPlan) -> list[Violation]:
-    """Return what keeps a plan from being sampled. A pin on a failed link falls back to ECMP."""
+    """Return the violations of a plan with hashed flows; only a plan without any is sampled."""
     if not context.view.may_hash:
         where = "hashed flows need `per_target_or_ecmp` on Ethernet, without bonds or `pin`"
         return [Violation(code="plan-kind", constraint="workload.routes", where=where)]
+
     violations, rows = rows_by_step(context, plan)
-    is_hashed = plan.spine == HASHED
-    # With any spine in place of the hash, the rows must be a plan of unsplit flows.
-    unsplit = plan.model_copy(update={"spine": np.where(is_hashed, 0, plan.spine)})
     steps = [Routes(context.fabric, step.flows) for step in context.steps]
+
+    # With any spine in place of the hash, the rows must be a valid plan of unsplit flows. ECMP
+    # avoids failed links, so these matter only to flows that have no path at all.
+    unsplit = plan.model_copy(update={"spine": np.where(plan.spine == HASHED, 0, plan.spine)})
     for step, routes in enumerate(steps):
         outcome = evaluate_explicit(context, unsplit, step, rows[step], routes.flows)
-        violations += [each for each in outcome.violations if each.code != "link-absent"]
+        violations += [
+            violation for violation in outcome.violations if violation.code != "link-absent"
+        ]
         violations += context.flow_violations("link-absent", "topology", step, routes.cut_off())
     if violations:
         return violations
-    # A route that a leaf has for a target applies to all its flows to that target.
-    table_entry = np.zeros_like(plan.flow)
-    for own, routes in zip(rows, steps, strict=True):
-        entries = targets(routes) * context.fabric.leaves + routes.flows.source
-        table_entry[own] = entries[plan.flow[own]]
-    is_captured = is_hashed & np.isin(table_entry, table_entry[~is_hashed])
-    for step, own in enumerate(rows):
-        captured = plan.flow[own[is_captured[own]]]
-        violations += context.flow_violations("next-hop-conflict", "plan.spine", step, captured)
+
+    violations = _captured_flows(context, plan, steps, rows)
     if not sample_count(context.view, plan):
         where = "the plan hashes too many subflows to sample; use fewer queue pairs"
         violations.append(Violation(code="plan-kind", constraint="plan.queue_pairs", where=where))
     return violations
 
 
+def _captured_flows(
+    context: EvaluationContext, plan: ExplicitPlan, steps: list[Routes], rows: list[IntArray]
+) -> list[Violation]:
+    """Return a violation for each hashed flow whose leaf has a pinned route to the same target.
+
+    That route would capture the flow, because a forwarding table entry applies to all traffic from
+    the leaf to the target, in all steps. `rows` holds the plan's rows for each of the `steps`.
+    """
+    # Number the table entry (target, source leaf) of every row of the plan.
+    entry_of_row = np.zeros_like(plan.flow)
+    for step_rows, routes in zip(rows, steps, strict=True):
+        entry_of_flow = targets(routes) * context.fabric.leaves + routes.flows.source
+        entry_of_row[step_rows] = entry_of_flow[plan.flow[step_rows]]
+
+    is_hashed = plan.spine == HASHED
+    is_captured = is_hashed & np.isin(entry_of_row, entry_of_row[~is_hashed])
+
+    violations: list[Violation] = []
+    for step, step_rows in enumerate(rows):
+        captured = plan.flow[step_rows[is_captured[step_rows]]]
+        violations += context.flow_violations("next-hop-conflict", "plan.spine", step, captured)
+    return violations
+
+
 def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[StepOutcome]:
-    """Yield the steps of a valid plan, with mean loads and with times averaged over the samples."""
-    view, samples = context.view, sample_count(context.view, plan)
+    """Yield the outcome of each step of a valid plan, with mean loads and mean times."""
+    view = context.view
+    samples = sample_count(view, plan)
     for step, forwarded in zip(view.steps, forwarding(view, plan), strict=True):
-        times = forwarded.times(samples)
+        # The busiest link differs between samples, so theta does not follow from the mean loads.
+        link_times = forwarded.times(samples)
         busiest = busiest_link(context.fabric, expected_loads(forwarded), context.labels)
-        flows, hashed = len(step.traffic), forwarded.hashed
-        counts, _ = count_subflows(hashed.repeat(forwarded.subflows), flows, flows - len(hashed))
-        mean_time = float(times.clip(nic_time(view, step) or 0.0).mean())
-        yield StepOutcome(replace(busiest, theta=float(times.mean())), counts, mean_time=mean_time)
+        busiest = replace(busiest, theta=float(link_times.mean()))
+
+        # Each queue pair of a hashed flow is a subflow, and every other flow counts as one.
+        flows = len(step.traffic)
+        flow_of_subflow = forwarded.hashed.repeat(forwarded.subflows)
+        counts, _ = count_subflows(flow_of_subflow, flows, flows - len(forwarded.hashed))
+
+        step_times = link_times.clip(min=nic_time(view, step) or 0.0)
+        yield StepOutcome(busiest, counts, mean_time=float(step_times.mean()))
 
 
 def expected_loads(step: Forwarding) -> Loads:
     """Return the mean loads of the uplinks and downlinks."""
     routes = step.routes
-    return Loads(*step.mean_loads()[routes.first[0] :].reshape(2, *routes.fabric.up.shape))
+    # `Routes` numbers its placeholder links first, then the uplinks, and then the downlinks.
+    up, down = step.mean_loads()[routes.first[0] :].reshape(2, *routes.fabric.up.shape)
+    return Loads(up, down)

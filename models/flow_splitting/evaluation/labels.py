@@ -1,14 +1,21 @@
-"""Display names of flows, links and steps, and truncated lists of violations."""
+"""Display names of flows, links and steps, and truncated lists of violations.
+
+A lane is one of the parallel links between a leaf and a spine, or a plane of a multi-plane fabric.
+Switches of planes and pods get a prefix, as in `plane1/pod0/spine3`. Where flows are striped, the
+planes are unfolded: each plane's copy of a leaf and each port of a NIC has an index of its own.
+Links and routes are numbered by `Routes`, in tiers that alternate between up and down.
+"""
 
 import functools
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.routes import NO_LINK, Routes
 from planner.models.flow_splitting.network.traffic import AllPairs, Traffic
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.planes import leaf_copies
@@ -18,34 +25,61 @@ MAX_NAMED = 10
 """Violations of one kind and step that are named one by one."""
 
 
+class LinkLabel(NamedTuple):
+    """The names of the nodes that a directed link leaves and enters, and its lane or plane."""
+
+    tail: str
+    head: str
+    lane: int
+
+    @property
+    def text(self) -> str:
+        """The link as `tail -> head`."""
+        return " -> ".join((self.tail, self.head))
+
+
 class Labels:
-    """Maps an instance's indices to names; `ends` are its leaves, or the nodes of a graph."""
+    """Maps an instance's indices to names.
+
+    Attributes
+    ----------
+    ends
+        Names of the switches at which flows start and end: leaves, or the nodes of a graph.
+    hosts, spines
+        Names of the hosts (NICs) and the spines. Where a graph has none, these are its nodes.
+    """
 
     def __init__(self, instance: FlowSplitting) -> None:
-        topology = instance.topology
-        self._steps = instance.view.steps
-        self._lanes = 1 if instance.view.fabric is None else instance.view.fabric.lanes
+        topology, view = instance.topology, instance.view
+        self._steps = view.steps
+        self._lanes = 1 if view.fabric is None else view.fabric.lanes
+        self._pods_per_plane = getattr(topology, "pods", 1)
+        self._leaves_per_plane: int | None = None
+        """Set only where planes are unfolded and each has its own spines."""
+
         if isinstance(topology, LeafSpine):
-            self.ends, self.hosts = topology.leaf_names(), topology.host_names()
+            self.ends = topology.leaf_names()
+            self.hosts = topology.host_names()
             self.spines = topology.spine_names() or Naming(["no spine"], "")
         else:
             self.ends = self.hosts = self.spines = topology.node_names()
-        if (hosts := instance.view.hosts) is not None:
-            self.ends = Naming([self.ends[node] for node in hosts.origin.tolist()], "node")
+
+        # The network of a graph with hosts renumbers the nodes.
+        if view.hosts is not None:
+            self.ends = Naming([self.ends[node] for node in view.hosts.origin.tolist()], "node")
             self.hosts = topology.host_names()
-        self._leaves_per_plane: int | None = None
-        """Known only where planes are unfolded and each has its own spines."""
-        self._pods_per_plane = getattr(topology, "pods", 1)
-        if isinstance(topology, LeafSpine) and topology.planes and instance.view.is_striped:
+
+        if isinstance(topology, LeafSpine) and topology.planes and view.is_striped:
             if not topology.planes.joined:
                 self._leaves_per_plane = len(self.ends)
-            copies = leaf_copies(topology)
-            leaves = _in_each_plane(self.ends, len(copies))
-            self.ends = Naming([leaves[at] for at in np.argsort(copies, axis=None)], "leaf")
+            copies = leaf_copies(topology)  # The unfolded leaf[plane, leaf].
+            names_by_plane = _in_each_plane(self.ends, len(copies))
+            unfolded_order = np.argsort(copies, axis=None)
+            self.ends = Naming([names_by_plane[index] for index in unfolded_order], "leaf")
             self.hosts = Naming(_in_each_plane(self.hosts, len(copies)), "host")
 
     def spine_above(self, leaf: int, spine: int) -> str:
-        """Return a spine of a leaf, with its plane if that has its own."""
+        """Return the name of a spine, with the leaf's plane if each plane has its own spines."""
         return self._plane_above(leaf) + self.spines[spine]
 
     def _plane_above(self, leaf: int) -> str:
@@ -69,6 +103,7 @@ class Labels:
             return " -> ".join(
                 self.hosts[int(traffic.host[rank])] for rank in traffic.ranks_of(flow)
             )
+
         ends = []
         for host, end in (
             (traffic.source_host[flow], traffic.source[flow]),
@@ -89,50 +124,69 @@ class Labels:
         """Return the link from a spine to a leaf."""
         return f"{self.spine_above(leaf, spine)} -> {self.ends[leaf]}{self._lane(lane)}"
 
-    def link(self, routes: Routes, link: int) -> tuple[str, str, int]:
-        """Return the nodes that a numbered link leaves and enters, and its lane or plane."""
-        fabric, tier = routes.fabric, int(np.searchsorted(routes.first, link, side="right")) - 1
+    def link(self, routes: Routes, link: int) -> LinkLabel:
+        """Return the ends and the lane of a link that `routes` has numbered."""
+        fabric = routes.fabric
+        tier = int(np.searchsorted(routes.first, link, side="right")) - 1
+
+        # A link's index in its tier is (host, plane), (leaf, spine, lane) or
+        # (pod, spine, core, plane).
         index = np.unravel_index(link - routes.first[tier], routes.tiers[tier].shape)
-        end, *above, lane = map(int, index)
+        *position, lane = map(int, index)
         plane = "" if fabric.port is None else f"plane{lane}/"
-        spine_plane = plane if fabric.keeps_lane else ""
-        # `above` is empty for a host's port, (spine) for a leaf's link, else (spine, core).
-        if not above:
-            ends = self.hosts[end], plane + self.ends[int(fabric.host_leaf[end])]
-        elif len(above) == 1:
-            spine_plane += self._plane_above(end)
-            pod = "" if fabric.core is None else self._pod(int(fabric.pod(np.array(end))))
-            ends = plane + self.ends[end], spine_plane + pod + self.spines[above[0]]
+        spine_plane = plane if fabric.keeps_lane else ""  # Joined planes share their spines.
+
+        if len(position) == 1:
+            (host,) = position
+            lower = self.hosts[host]
+            upper = plane + self.ends[int(fabric.host_leaf[host])]
+        elif len(position) == 2:
+            leaf, spine = position
+            spine_plane += self._plane_above(leaf)
+            pod_prefix = "" if fabric.core is None else self._pod(int(fabric.pod(np.array(leaf))))
+            lower = plane + self.ends[leaf]
+            upper = spine_plane + pod_prefix + self.spines[spine]
         else:
-            first_leaf = end * fabric.leaves // len(routes.tiers[tier])
+            pod, spine, core = position
+            first_leaf = pod * fabric.leaves // len(routes.tiers[tier])
             spine_plane += self._plane_above(first_leaf)
-            spine = self.spines[above[0]]
-            ends = spine_plane + self._pod(end) + spine, f"{spine_plane}{spine}/core{above[1]}"
-        lower, upper = ends
+            lower = spine_plane + self._pod(pod) + self.spines[spine]
+            upper = f"{spine_plane}{self.spines[spine]}/core{core}"
+
         is_upward = tier % 2 == 0
-        return (lower, upper, lane) if is_upward else (upper, lower, lane)
+        return LinkLabel(lower, upper, lane) if is_upward else LinkLabel(upper, lower, lane)
 
     def routes(self, routes: Routes) -> list[str]:
         """Return each route's spine, with its core and its lanes up and down if there are any."""
-        return [
-            self.spines[spine]
-            + (f"/core{core}" if routes.cores > 1 else "")
-            + (f" lanes {up}, {down}" if self._lanes > 1 else "")
-            for up, spine, core, down in zip(*routes.choices(np.arange(routes.count)), strict=True)
-        ]
+        names = []
+        for up, spine, core, down in zip(*routes.choices(np.arange(routes.count)), strict=True):
+            name = self.spines[spine]
+            if routes.cores > 1:
+                name += f"/core{core}"
+            if self._lanes > 1:
+                name += f" lanes {up}, {down}"
+            names.append(name)
+        return names
 
     def paths(self, routes: Routes, flow: IntArray, route: IntArray) -> Iterator[tuple[str, ...]]:
-        """Yield the switches on each path."""
-        ends = functools.cache(functools.partial(self.link, routes))
+        """Yield the names of the switches that each `flow` passes on its `route`."""
+        label = functools.cache(functools.partial(self.link, routes))
         # Tiers in path order: leaf to spine, up to and down from the core, spine to leaf.
-        order = [0, 1] if routes.fabric.core is None else [0, 2, 3, 1]
+        tiers = [0, 1] if routes.fabric.core is None else [0, 2, 3, 1]
+
         for links in routes.links(flow, route).T.tolist():
-            hops = [ends(links[tier]) for tier in order if links[tier] >= routes.first[0]]
+            # Numbers below `routes.first[0]` are placeholders for tiers that the path skips.
+            hops = [label(links[tier]) for tier in tiers if links[tier] >= routes.first[0]]
             if hops:
-                yield hops[0][0], *(hop[1] for hop in hops)
+                yield hops[0].tail, *(hop.head for hop in hops)
+                continue
+
+            # The flow stays within its leaf, which is the switch at the end of a host's port.
+            *_, sending_port, receiving_port = links
+            if receiving_port != NO_LINK:
+                yield (label(receiving_port).tail,)
             else:
-                # The flow stays within its leaf, which is the switch at the end of a host's port.
-                yield (ends(links[-1])[0] if links[-1] else ends(links[-2])[1],)
+                yield (label(sending_port).head,)
 
     def _pod(self, pod: int) -> str:
         return f"pod{pod % self._pods_per_plane}/"
@@ -155,7 +209,8 @@ def name_each(
 ) -> Iterator[Violation]:
     """Yield a violation for each of the first few `offenders`, and one that sums up the rest.
 
-    `amounts` has one entry per entry of `offenders`.
+    `offenders` are indices, such as flows or links, and `where` describes one of them in words.
+    `amounts` holds the size of each offence in `unit`.
     """
     for number, position in enumerate(offenders[:MAX_NAMED]):
         yield Violation(

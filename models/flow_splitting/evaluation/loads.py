@@ -1,4 +1,8 @@
-"""Link loads, and the bottleneck link: the one with the largest load / rate (theta)."""
+"""Link loads, and the bottleneck link: the one with the largest load / rate (theta).
+
+The links of a leaf-spine fabric are indexed [leaf, spine, lane] in each direction, where a lane is
+one of the parallel links between a leaf and a spine. A link that is down has the rate 0.
+"""
 
 from dataclasses import dataclass
 
@@ -43,18 +47,19 @@ def subflow_loads(
     """Sum subflows into link loads; `leaves` is (source, target) and `lanes` is (up, down)."""
     sums = []
     for leaf, lane in zip(leaves, lanes, strict=True):
-        link = leaf * fabric.spines
+        link = leaf * fabric.spines  # Becomes the flat index of [leaf, spine, lane].
         link += spine
         if fabric.lanes > 1:
             link = link * fabric.lanes + lane
         sums.append(sum_by(link, size, *fabric.up.shape))
-    return Loads(up=sums[0], down=sums[1])
+    up, down = sums
+    return Loads(up, down)
 
 
 def shared_loads(fabric: Fabric, up: FloatArray, down: FloatArray) -> Loads:
     """Return the loads where parallel links share load[leaf, spine] by their rates.
 
-    Traffic on a bundle that is down is put on its first lane, so that `busiest_link` detects it.
+    If all of them are down, the traffic is put on the first, so that `busiest_link` detects it.
     """
     return Loads(
         up=up[:, :, None] * _shares(fabric.up, fabric.up_total),
@@ -63,6 +68,7 @@ def shared_loads(fabric: Fabric, up: FloatArray, down: FloatArray) -> Loads:
 
 
 def _shares(rate: FloatArray, total: FloatArray) -> FloatArray:
+    """Return each lane's share[leaf, spine, lane] of the `total` rate[leaf, spine]."""
     shares = rate / np.where(total > 0, total, 1.0)[:, :, None]
     shares[total <= 0, 0] = 1.0
     return shares
@@ -70,17 +76,27 @@ def _shares(rate: FloatArray, total: FloatArray) -> FloatArray:
 
 def busiest_link(fabric: Fabric, loads: Loads, labels: Labels) -> BusiestLink:
     """Return the fabric link with the highest load over rate, the first of equal ones."""
-    up, down = _times(fabric.up, loads.up), _times(fabric.down, loads.down)
-    load = float(max(loads.up.max(initial=0.0), loads.down.max(initial=0.0)))
-    absent = loads.up[fabric.up == 0].any() or loads.down[fabric.down == 0].any()
-    theta = float(max(up.max(initial=0.0), down.max(initial=0.0)))
-    if absent or theta == 0:
-        return BusiestLink(theta=None if absent else 0.0, link=None, load=load)
-    times, name = (up, labels.uplink) if up.max() == theta else (down, labels.downlink)
+    max_load = float(max(loads.up.max(initial=0.0), loads.down.max(initial=0.0)))
+    uses_failed_link = loads.up[fabric.up == 0].any() or loads.down[fabric.down == 0].any()
+    if uses_failed_link:
+        return BusiestLink(theta=None, link=None, load=max_load)
+
+    up_times = _times(fabric.up, loads.up)
+    down_times = _times(fabric.down, loads.down)
+    theta = float(max(up_times.max(initial=0.0), down_times.max(initial=0.0)))
+    if theta == 0:
+        return BusiestLink(theta=0.0, link=None, load=max_load)
+
+    if up_times.max() == theta:
+        name = labels.uplink(*_argmax_link(up_times))
+    else:
+        name = labels.downlink(*_argmax_link(down_times))
+    return BusiestLink(theta=theta, link=name, load=max_load, all_loads=loads)
+
+
+def _argmax_link(times: FloatArray) -> tuple[int, int, int]:
     leaf, spine, lane = np.unravel_index(int(times.argmax()), times.shape)
-    return BusiestLink(
-        theta=theta, link=name(int(leaf), int(spine), int(lane)), load=load, all_loads=loads
-    )
+    return int(leaf), int(spine), int(lane)
 
 
 def busiest_arc(network: ArcNetwork, load: FloatArray, labels: Labels) -> BusiestLink:
@@ -89,6 +105,7 @@ def busiest_arc(network: ArcNetwork, load: FloatArray, labels: Labels) -> Busies
     theta = float(times.max(initial=0.0))
     if theta == 0:
         return BusiestLink(theta=0.0, link=None, load=0.0)
+
     arc = int(times.argmax())
     ends = labels.ends[int(network.tail[arc])], labels.ends[int(network.head[arc])]
     return BusiestLink(theta=theta, link=" -> ".join(ends), load=float(load.max()), all_loads=load)

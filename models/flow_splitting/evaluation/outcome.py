@@ -36,6 +36,7 @@ class StepOutcome:
 
     busiest: BusiestLink
     parts: SubflowCounts
+    """The counts of its subflows."""
     violations: tuple[Violation, ...] = ()
     mean_time: float | None = None
     """With hashed flows, the mean of the larger of link time and NIC time."""
@@ -49,8 +50,13 @@ class EvaluationContext:
         self.steps = self.view.steps
         self.splitting = "whole" if self.view.per_target else self.view.splitting
         self.labels = Labels(instance)
-        steady = instance.workload.is_steady
-        self.unit = "1" if instance.is_normalised else "B/s" if steady else "B"
+
+        if instance.is_normalised:
+            self.unit = "1"
+        elif instance.workload.is_steady:
+            self.unit = "B/s"
+        else:
+            self.unit = "B"
 
     @functools.cached_property
     def fabric(self) -> Fabric:
@@ -74,19 +80,20 @@ class EvaluationContext:
         flows: IntArray,
         amounts: FloatArray | None = None,
     ) -> list[Violation]:
-        """Return a violation for each of the flows of a step."""
+        """Return a violation for each of `flows`; `amounts` is the offending traffic of each."""
         unit = "1" if amounts is None else self.unit
-        return list(
-            name_each(code, constraint, flows, lambda f: self.labels.flow(step, f), amounts, unit)
-        )
+        where = functools.partial(self.labels.flow, step)
+        return list(name_each(code, constraint, flows, where, amounts, unit))
 
     def service_violations(
         self, step: int, served: FloatArray, demand: FloatArray, flows: IntArray
     ) -> list[Violation]:
         """Return a violation for each of `flows` whose `served` traffic differs from its demand."""
-        violations: list[Violation] = []
+        # Most flows are served exactly, and need no further check.
         inexact = np.flatnonzero(served != demand)
         served, demand, flows = served[inexact], demand[inexact], flows[inexact]
+
+        violations: list[Violation] = []
         for code, excess in (
             ("flow-unserved", demand - served),
             ("flow-overserved", served - demand),
@@ -98,8 +105,12 @@ class EvaluationContext:
         return violations
 
     def absent_violations(self, up: FloatArray, down: FloatArray) -> list[Violation]:
-        """Return violations for load[leaf, spine] where all parallel links are down."""
-        fabric, violations = self.fabric, list[Violation]()
+        """Return a violation for each leaf and spine that exchange traffic without a working link.
+
+        `up` and `down` are load[leaf, spine], summed over parallel links.
+        """
+        fabric = self.fabric
+        violations: list[Violation] = []
         for load, rate, name in (
             (up, fabric.up_total, self.labels.uplink),
             (down, fabric.down_total, self.labels.downlink),
@@ -113,7 +124,10 @@ class EvaluationContext:
         return violations
 
     def split_violations(self, step: int, split: IntArray, unequal: IntArray) -> list[Violation]:
-        """Return the flows that are split although `workload.splitting` does not allow it."""
+        """Return a violation for each flow that is split as `workload.splitting` does not allow.
+
+        `split` lists the flows with several subflows, and `unequal` those whose subflows differ.
+        """
         constraint = "workload.splitting"
         if self.splitting == "whole":
             return self.flow_violations("flow-split", constraint, step, split)
@@ -123,4 +137,5 @@ class EvaluationContext:
 
 
 def _bundle_name(name: Callable[[int, int], str], spines: int, link: int) -> str:
+    """Return the name of the parallel links with the flat index leaf * spines + spine."""
     return name(*divmod(link, spines))

@@ -1,7 +1,9 @@
 """Link loads and violations of multi-commodity flows on graphs, in path or arc form.
 
-In path form, each subflow must follow consecutive arcs from its source to its target. In arc form,
-the traffic of each source is a commodity, which must satisfy flow conservation at every node.
+In path form, each subflow must follow consecutive arcs from its source to its target. The paths are
+concatenated in `plan.arcs`, and that of subflow i is the slice from `path_start[i]` to
+`path_start[i + 1]`. In arc form, the traffic of each source is a commodity, which must satisfy flow
+conservation at every node. In violation codes, a subflow is called a part.
 """
 
 import numpy as np
@@ -21,6 +23,7 @@ from planner.models.flow_splitting.evaluation.outcome import (
 from planner.models.flow_splitting.evaluation.subflows import UNKNOWN, count_subflows, unequal_flows
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 VIOLATIONS = {
     "path-broken": (
@@ -37,55 +40,74 @@ VIOLATIONS = {
 def evaluate_paths(
     context: EvaluationContext, plan: ExplicitPathsPlan, flows: Flows, step: int = 0
 ) -> StepOutcome:
-    """Evaluate one step in path form; flows within a switch take no path."""
-    usable, violations = _usable_paths(context, plan, flows)
-    subflow = np.repeat(np.arange(len(plan.flow)), np.diff(plan.path_start))
-    on_path = usable[subflow]
-    arcs, size = plan.arcs[on_path], plan.size[subflow[on_path]]
-    load = sum_by(arcs, size, len(context.network.rate))
-    flow, all_flows = plan.flow[usable], np.arange(len(flows))
-    served = sum_by(flow, plan.size[usable], len(flows))
+    """Evaluate one step in path form. Invalid subflows are reported and carry no traffic."""
+    is_usable, violations = _usable_paths(context, plan, flows)
+
+    # A hop is one entry of `plan.arcs`.
+    subflow_of_hop = np.repeat(np.arange(len(plan.flow)), np.diff(plan.path_start))
+    is_usable_hop = is_usable[subflow_of_hop]
+    hop_size = plan.size[subflow_of_hop[is_usable_hop]]
+    load = sum_by(plan.arcs[is_usable_hop], hop_size, len(context.network.rate))
+
+    # Flows within one switch take no path, so the plan must send nothing for them.
+    flow, size = plan.flow[is_usable], plan.size[is_usable]
+    served = sum_by(flow, size, len(flows))
     demand = np.where(flows.source != flows.target, flows.size, 0.0)
-    violations += context.service_violations(step, served, demand, all_flows)
-    totals, per_flow = count_subflows(flow, len(flows), len(flows) - len(flows.crosses))
+    violations += context.service_violations(step, served, demand, np.arange(len(flows)))
+
+    counts, per_flow = count_subflows(flow, len(flows), len(flows) - len(flows.crosses))
     if context.splitting != "free":
-        unequal = unequal_flows(flow, plan.size[usable], len(flows))
+        unequal = unequal_flows(flow, size, len(flows))
         violations += context.split_violations(step, np.flatnonzero(per_flow > 1), unequal)
-    violations += context.flow_violations(
-        "part-repeated", "plan.arcs", step, _repeated(plan, usable)
-    )
-    return StepOutcome(
-        busiest_arc(context.network, load, context.labels), totals, tuple(violations)
-    )
+    repeated = _flows_with_repeated_path(plan, is_usable)
+    violations += context.flow_violations("part-repeated", "plan.arcs", step, repeated)
+
+    busiest = busiest_arc(context.network, load, context.labels)
+    return StepOutcome(busiest, counts, tuple(violations))
 
 
 def _usable_paths(
     context: EvaluationContext, plan: ExplicitPathsPlan, flows: Flows
 ) -> tuple[NDArray[np.bool_], list[Violation]]:
     """Return which subflows have a known flow, a positive size and an unbroken path."""
-    subflows, network = len(plan.flow), context.network
-    known = (plan.flow >= 0) & (plan.flow < len(flows))
-    positive = plan.size > 0
-    flow = np.where(known, plan.flow, 0)
-    length = np.diff(plan.path_start)
-    subflow = np.repeat(np.arange(subflows), length)
-    arc_exists = (plan.arcs >= 0) & (plan.arcs < len(network.rate))
-    is_connected = (length > 0) & (np.bincount(subflow[~arc_exists], minlength=subflows) == 0)
-    if len(network.rate) and len(flows):
-        arcs = np.where(arc_exists, plan.arcs, 0)
-        joined = network.head[arcs[:-1]] == network.tail[arcs[1:]]
-        gaps = (subflow[1:] == subflow[:-1]) & ~joined
-        is_connected &= np.bincount(subflow[1:][gaps], minlength=subflows) == 0
-        first, last = plan.path_start[:-1][is_connected], plan.path_start[1:][is_connected] - 1
-        ends_right = (network.tail[arcs[first]] == flows.source[flow[is_connected]]) & (
-            network.head[arcs[last]] == flows.target[flow[is_connected]]
-        )
-        is_connected[is_connected] = ends_right
+    flow_exists = (plan.flow >= 0) & (plan.flow < len(flows))
+    flow = np.where(flow_exists, plan.flow, 0)
     return _check_entries(
-        (known, "unknown-flow", "plan.flow"),
-        (positive, "part-not-positive", "plan.size"),
-        (is_connected, "path-broken", "plan.arcs"),
+        (flow_exists, "unknown-flow", "plan.flow"),
+        (plan.size > 0, "part-not-positive", "plan.size"),
+        (_is_connected(context.network, plan, flows, flow), "path-broken", "plan.arcs"),
     )
+
+
+def _is_connected(
+    network: ArcNetwork, plan: ExplicitPathsPlan, flows: Flows, flow: IntArray
+) -> NDArray[np.bool_]:
+    """Return whether each subflow's path leads from the source to the target of flow[subflow]."""
+    subflows = len(flow)
+    hops = np.diff(plan.path_start)
+    subflow_of_hop = np.repeat(np.arange(subflows), hops)
+
+    # The path has at least one arc, and all its arcs exist.
+    arc_exists = (plan.arcs >= 0) & (plan.arcs < len(network.rate))
+    unknown_arcs = np.bincount(subflow_of_hop[~arc_exists], minlength=subflows)
+    is_connected: NDArray[np.bool_] = (hops > 0) & (unknown_arcs == 0)
+    if not len(network.rate) or not len(flows):
+        return is_connected
+
+    # Each arc begins where the previous arc of the same path ends.
+    arcs = np.where(arc_exists, plan.arcs, 0)
+    is_joined = network.head[arcs[:-1]] == network.tail[arcs[1:]]
+    is_gap = (subflow_of_hop[1:] == subflow_of_hop[:-1]) & ~is_joined
+    is_connected &= np.bincount(subflow_of_hop[1:][is_gap], minlength=subflows) == 0
+
+    # The path begins at the flow's source and ends at its target.
+    unbroken = np.flatnonzero(is_connected)
+    first_arc = arcs[plan.path_start[unbroken]]
+    last_arc = arcs[plan.path_start[unbroken + 1] - 1]
+    starts_at_source = network.tail[first_arc] == flows.source[flow[unbroken]]
+    ends_at_target = network.head[last_arc] == flows.target[flow[unbroken]]
+    is_connected[unbroken] = starts_at_source & ends_at_target
+    return is_connected
 
 
 def _check_entries(
@@ -93,23 +115,23 @@ def _check_entries(
 ) -> tuple[NDArray[np.bool_], list[Violation]]:
     """Apply (mask, code, constraint) tests; return the mask of valid entries and the violations."""
     violations: list[Violation] = []
-    for good, code, constraint in tests:
-        offending = np.flatnonzero(~good)
+    for passes, code, constraint in tests:
+        offending = np.flatnonzero(~passes)
         violations += name_each(code, constraint, offending, lambda row: f"entry {row} of the plan")
-    return np.logical_and.reduce([good for good, _, _ in tests]), violations
+    return np.logical_and.reduce([passes for passes, _, _ in tests]), violations
 
 
-def _repeated(plan: ExplicitPathsPlan, usable: NDArray[np.bool_]) -> IntArray:
-    """Return the flows with two subflows on the same path."""
-    length = np.diff(plan.path_start)
+def _flows_with_repeated_path(plan: ExplicitPathsPlan, is_usable: NDArray[np.bool_]) -> IntArray:
+    """Return the flows with two usable subflows on the same path."""
+    hops = np.diff(plan.path_start)
     flows = []
-    for hops in np.unique(length[usable]):
-        subflows = np.flatnonzero(usable & (length == hops))
-        arcs = plan.arcs[plan.path_start[subflows][:, None] + np.arange(hops)]
-        rows, counts = np.unique(
-            np.column_stack([plan.flow[subflows], arcs]), axis=0, return_counts=True
-        )
-        flows.append(rows[counts > 1, 0])
+    # Paths of one length form a matrix, whose rows (flow, arc, arc, ...) can be compared at once.
+    for length in np.unique(hops[is_usable]):
+        subflows = np.flatnonzero(is_usable & (hops == length))
+        arcs = plan.arcs[plan.path_start[subflows][:, None] + np.arange(length)]
+        flow_and_arcs = np.column_stack([plan.flow[subflows], arcs])
+        distinct, counts = np.unique(flow_and_arcs, axis=0, return_counts=True)
+        flows.append(distinct[counts > 1, 0])
     return np.unique(np.concatenate(flows)) if flows else np.zeros(0, dtype=np.int64)
 
 
@@ -118,15 +140,15 @@ def evaluate_arcs(
 ) -> StepOutcome:
     """Evaluate one step in arc form, which leaves the subflow counts unknown."""
     network, labels = context.network, context.labels
-    known = (plan.source >= 0) & (plan.source < network.nodes)
+    source_exists = (plan.source >= 0) & (plan.source < network.nodes)
     arc_exists = (plan.arc >= 0) & (plan.arc < len(network.rate))
-    positive = plan.size > 0
-    keep, violations = _check_entries(
-        (known, "unknown-flow", "plan.source"),
+    is_valid, violations = _check_entries(
+        (source_exists, "unknown-flow", "plan.source"),
         (arc_exists, "path-broken", "plan.arc"),
-        (positive, "part-not-positive", "plan.size"),
+        (plan.size > 0, "part-not-positive", "plan.size"),
     )
-    source, arc, size = plan.source[keep], plan.arc[keep], plan.size[keep]
+
+    source, arc, size = plan.source[is_valid], plan.arc[is_valid], plan.size[is_valid]
     violations += conservation_violations(context, flows, source, arc, size)
     if context.splitting != "free":
         violations.append(
@@ -136,6 +158,7 @@ def evaluate_arcs(
                 where="a plan of kind aggregated_arcs does not tell how flows are split",
             )
         )
+
     load = sum_by(arc, size, len(network.rate))
     return StepOutcome(busiest_arc(network, load, labels), UNKNOWN, tuple(violations))
 
@@ -146,32 +169,43 @@ def conservation_violations(
     """Return a violation wherever a commodity's inflow minus outflow differs from its demand.
 
     `source`, `arc` and `size` are the entries of the plan. Each commodity has its own copy of the
-    graph, whose vertices are numbered source * nodes + node. The tolerance is a fraction of the
-    smallest demand concerned, plus rounding. A target that its commodity does not reach is a
-    violation however small its demand is.
+    graph, whose vertices are numbered source * nodes + node. A target that its commodity does not
+    reach is a violation however small its demand is.
     """
     network, labels = context.network, context.labels
     nodes = network.nodes
-    vertices, origin = nodes * nodes, np.arange(nodes) * (nodes + 1)
-    tail, head = source * nodes + network.tail[arc], source * nodes + network.head[arc]
+    vertices = nodes * nodes
+    origin = np.arange(nodes) * (nodes + 1)  # The vertex at which each commodity starts.
+    tail = source * nodes + network.tail[arc]
+    head = source * nodes + network.head[arc]
     target = flows.source * nodes + flows.target
-    arriving, leaving = sum_by(head, size, vertices), sum_by(tail, size, vertices)
-    demand, sent = sum_by(target, flows.size, vertices), sum_by(flows.source, flows.size, nodes)
+
+    # The demand of an origin is negative: it supplies all targets of its commodity.
+    inflow = sum_by(head, size, vertices)
+    outflow = sum_by(tail, size, vertices)
+    sent = sum_by(flows.source, flows.size, nodes)
+    demand = sum_by(target, flows.size, vertices)
     demand[origin] -= sent
-    excess = arriving - leaving - demand
-    smallest = least_by(target, flows.size, vertices)
-    of_source = np.repeat(least_by(flows.source, flows.size, nodes), nodes)
-    scale = np.where(smallest > 0, smallest, of_source)
-    # What is missing at a source is what is missing at all of its targets together.
+    excess = inflow - outflow - demand
+
+    # The tolerance is relative to the smallest flow that ends at the vertex, or else to the
+    # smallest flow of the commodity. An origin accumulates the errors of all its targets.
+    smallest_to_vertex = least_by(target, flows.size, vertices)
+    smallest_of_commodity = np.repeat(least_by(flows.source, flows.size, nodes), nodes)
+    is_target = smallest_to_vertex > 0
+    scale = np.where(is_target, smallest_to_vertex, smallest_of_commodity)
     scale[origin] = sent
+
+    # It also allows for rounding, which grows with the terms in the balance of a vertex.
     terms = np.bincount(np.concatenate([head, tail, target]), minlength=vertices)
     terms[origin] += np.bincount(flows.source, minlength=nodes)
-    rounding = rounding_error(arriving + leaving + np.abs(demand), terms)
+    rounding = rounding_error(inflow + outflow + np.abs(demand), terms)
     allowed = np.minimum(
         DEMAND_TOLERANCE * scale + rounding, DEMAND_TOLERANCE * np.repeat(sent, nodes)
     )
-    cut_off = (smallest > 0) & ~_reached(tail, head, origin)
-    offending = np.flatnonzero((np.abs(excess) > allowed) | cut_off)
+
+    is_cut_off = is_target & ~_reached(tail, head, origin)
+    offending = np.flatnonzero((np.abs(excess) > allowed) | is_cut_off)
 
     def where(vertex: int) -> str:
         start, node = divmod(vertex, nodes)
@@ -188,16 +222,21 @@ def _reached(tail: IntArray, head: IntArray, start: IntArray) -> NDArray[np.bool
     There is one start per commodity, and no arc joins the vertices of two commodities.
     """
     vertices = len(start) ** 2
+
+    # Adjacency lists in CSR form: the successors of vertex v are head[first[v] : first[v + 1]].
     order = np.argsort(tail, kind="stable")
     first = np.searchsorted(tail[order], np.arange(vertices + 1))
     head = head[order]
+
     reached = np.zeros(vertices, dtype=np.bool_)
     reached[start] = True
     frontier = start
     while len(frontier):
-        count = first[frontier + 1] - first[frontier]
-        begin = np.repeat(first[frontier] - np.cumsum(count) + count, count)
-        ends = np.unique(head[begin + np.arange(len(begin))])
-        frontier = ends[~reached[ends]]
+        # Concatenate the adjacency lists of the whole frontier, without a Python loop.
+        degree = first[frontier + 1] - first[frontier]
+        offset = np.repeat(first[frontier] - np.cumsum(degree) + degree, degree)
+        successors = np.unique(head[offset + np.arange(len(offset))])
+
+        frontier = successors[~reached[successors]]
         reached[frontier] = True
     return reached

@@ -1,4 +1,13 @@
-"""Start-up time and bus bandwidth: the alpha of the alpha-beta model, from latencies or NCCL."""
+"""Start-up time and bus bandwidth: the alpha of the alpha-beta model, from latencies or NCCL.
+
+The total time of a workload is its transfer time (bytes over rates) plus a start-up time, which no
+routing changes. There are two estimates of the start-up time, and a collective takes the larger:
+
+- `latency_time` charges each step the software overhead and the latencies of its longest path.
+- `nccl_startup` models NCCL's algorithms from the time of a ring step and of a network step.
+
+All times are in seconds. A normalised instance, which has no units, has no start-up time.
+"""
 
 import math
 from collections.abc import Mapping
@@ -27,13 +36,13 @@ CORE_HOPS = 2
 INTRA_LEAF_HOPS = 2
 """Links between two hosts of one leaf."""
 STATED_STARTUP = 0.25
-"""Start-up time, as a share of the NICs' time, above which headlines state it.
+"""Start-up time, as a share of the NICs' time, above which an answer mentions it.
 
 The NICs' time does not depend on the routing, so all plans of a workload are treated alike."""
 
 
 def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
-    """Return the start-up time of a workload whose NICs need `transfer`, in seconds, if known."""
+    """Return the start-up time, or `None` if unknown; `transfer` is the time that the NICs need."""
     workload = instance.workload
     if workload.startup and workload.collective and not instance.is_normalised:
         # NCCL's costs include the latency of a usual fabric.
@@ -42,16 +51,18 @@ def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
 
 
 def job_startups(instance: FlowSplitting) -> FloatArray:
-    """Return NCCL's start-up time[job] in seconds, as each collective has it alone; else 0."""
+    """Return NCCL's start-up time of each job if it ran alone; 0 for a job without a collective."""
     workload = instance.workload
     times = np.zeros(len(workload.jobs))
-    for at, job in enumerate(workload.jobs):
-        if job.collective and not instance.is_normalised:
-            alone = {"workload": job.alone(workload.gpus_per_nic), "pin": {}}
-            own = instance.model_copy(update=alone)
-            steps = own.view.steps
-            transfer = weighted_sum(steps, [nic_time(own.view, step) for step in steps])
-            times[at] = nccl_startup(own, workload.startup or Startup(), transfer or 0.0)
+    for number, job in enumerate(workload.jobs):
+        if not job.collective or instance.is_normalised:
+            continue
+
+        update = {"workload": job.alone(workload.gpus_per_nic), "pin": {}}
+        alone = instance.model_copy(update=update)
+        steps = alone.view.steps
+        transfer = weighted_sum(steps, [nic_time(alone.view, step) for step in steps])
+        times[number] = nccl_startup(alone, workload.startup or Startup(), transfer or 0.0)
     return times
 
 
@@ -64,9 +75,10 @@ def latency_time(instance: FlowSplitting) -> float | None:
 
 
 def stated_startup(instance: FlowSplitting, metrics: Mapping[str, Any]) -> float:
-    """Return the start-up time that answers add to a plan's transfer time, or zero.
+    """Return the start-up time that an answer adds to the transfer time in a plan's `metrics`.
 
-    Beside a bus bandwidth it is always added, so that one converts into the other.
+    It is 0 if the start-up time is negligible. An answer that gives a bus bandwidth always includes
+    it, so that nccl-tests' formula converts the time into that bandwidth.
     """
     time: float = metrics.get("completion_time") or 0.0
     startup: float = (metrics.get("alpha_beta_time") or time) - time
@@ -75,39 +87,52 @@ def stated_startup(instance: FlowSplitting, metrics: Mapping[str, Any]) -> float
 
 
 def bus_bytes(instance: FlowSplitting) -> float | None:
-    """Return what nccl-tests divides by the time for `busbw`, if there is one whole collective."""
+    """Return the bytes that nccl-tests divides by the time to get the bus bandwidth (`busbw`).
+
+    Returns `None` unless the workload is one complete collective with a size in bytes.
+    """
     workload = instance.workload
     collective = workload.collective
     if collective is None or collective.step is not None or instance.is_normalised:
         return None
+
     ranks = len(rank_hosts(collective, instance.topology)) * workload.ranks_per_host(collective)
     passes = 2 if collective.operation == "all_reduce" else 1
     return passes * collective.size * (ranks - 1) / ranks
 
 
 def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> float:
-    """Return what NCCL needs for a collective beyond its transfer time."""
+    """Return the time that NCCL needs for a collective in addition to its `transfer` time.
+
+    The formulas are those under "Start-up time" in docs/problems/flow_splitting.md.
+    """
     collective, topology = instance.workload.collective, instance.topology
     assert collective is not None
     hosts = rank_hosts(collective, topology)
-    members = set(hosts.tolist())
-    servers = sum(not members.isdisjoint(x.tolist()) for x in server_ports(topology).values())
+    used_hosts = set(hosts.tolist())
+    all_servers = server_ports(topology).values()
+    servers = sum(1 for ports in all_servers if used_hosts.intersection(ports.tolist()))
     ranks_per_server = max(1, len(hosts) * instance.workload.ranks_per_host(collective) / servers)
     steps = sum(step.repeat for step in instance.view.steps)
+
     exchange = costs.network_step if servers > 1 else costs.ring_step
     if collective.algorithm == "direct":
         return steps * (2 * exchange + servers * costs.ring_step)
     if collective.algorithm == "halving_doubling":
         return steps * exchange
+
     # A tree goes up and down a chain within each server, and a binary tree between them.
     tree = 2 * ((ranks_per_server - 1) * costs.ring_step + math.log2(servers) * costs.network_step)
     if collective.algorithm == "double_binary_tree":
         return tree
+
     ring = steps * costs.ring_step
     if collective.operation != "all_reduce":
         return ring
+
     # NCCL replaces the ring by a tree where that is faster, despite its lower bandwidth.
-    return min(ring, tree + transfer * (1 / costs.tree_efficiency - 1))
+    extra_transfer = transfer * (1 / costs.tree_efficiency - 1)
+    return min(ring, tree + extra_transfer)
 
 
 def _step_latency(instance: FlowSplitting, step: Step) -> float:

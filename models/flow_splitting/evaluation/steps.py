@@ -38,6 +38,7 @@ def rows_by_step(
         violations.append(
             Violation(code="unknown-step", constraint="plan.step", where=where, amount=count)
         )
+
     if isinstance(plan, ExplicitPlan) and context.fabric.lanes > 1:
         for column in ("up_lane", "down_lane"):
             if not len(getattr(plan, column)) and len(plan.step):
@@ -45,8 +46,11 @@ def rows_by_step(
                 violations.append(
                     Violation(code="lane-unknown", constraint=f"plan.{column}", where=where)
                 )
+
     if len(context.steps) == 1:
         return violations, [np.flatnonzero(plan.step == 0)]
+
+    # Sorted by step, the rows of each step are one slice.
     order = np.argsort(plan.step, kind="stable")
     bounds = np.searchsorted(plan.step[order], np.arange(len(context.steps) + 1))
-    return violations, [order[a:b] for a, b in itertools.pairwise(bounds)]
+    return violations, [order[start:stop] for start, stop in itertools.pairwise(bounds)]

@@ -45,10 +45,12 @@ def count_subflows(flow: IntArray, flows: int, local: int) -> tuple[SubflowCount
     Of the `flows` flows, `local` stay within their leaf; each counts as one unlisted subflow.
     """
     per_flow = np.bincount(flow, minlength=flows)
-    most = max(int(per_flow.max(initial=0)), min(local, 1))
-    return SubflowCounts(
-        total=len(flow) + local, split=int((per_flow > 1).sum()), most=most
-    ), per_flow
+    counts = SubflowCounts(
+        total=len(flow) + local,
+        split=int((per_flow > 1).sum()),
+        most=max(int(per_flow.max(initial=0)), min(local, 1)),
+    )
+    return counts, per_flow
 
 
 def repeated_paths(flow: IntArray, path: IntArray, paths: int) -> IntArray:
@@ -56,6 +58,7 @@ def repeated_paths(flow: IntArray, path: IntArray, paths: int) -> IntArray:
 
     `path` numbers the path of each subflow, below `paths`.
     """
+    # Sorted by (flow, path), a subflow is a repetition if it equals its predecessor.
     key = flow * paths + path
     order = np.argsort(key, kind="stable")
     repeated = order[1:][key[order[1:]] == key[order[:-1]]]
@@ -63,11 +66,12 @@ def repeated_paths(flow: IntArray, path: IntArray, paths: int) -> IntArray:
 
 
 def unequal_flows(flow: IntArray, size: FloatArray, flows: int) -> IntArray:
-    """Return the flows whose subflows differ in size."""
+    """Return those of the `flows` flows whose subflows differ in size; arrays are by subflow."""
     largest = np.zeros(flows)
     smallest = np.full(flows, np.inf)
     np.maximum.at(largest, flow, size)
     np.minimum.at(smallest, flow, size)
-    return np.flatnonzero(
-        largest - np.where(largest > 0, smallest, 0.0) > EQUAL_SIZE_TOLERANCE * largest
-    )
+
+    # A flow without subflows has the spread 0.
+    spread = largest - np.where(largest > 0, smallest, 0.0)
+    return np.flatnonzero(spread > EQUAL_SIZE_TOLERANCE * largest)

@@ -1,4 +1,10 @@
-"""Warnings: demand that the links cannot carry, and time that the objective does not count."""
+"""Warnings about a valid plan, each with the input field that the user should change.
+
+- `overload_warnings`: steady demands (rates on a graph) exceed the rate of a link.
+- `naming_warnings`: a list such as `spines: [2, 4, 8]` gives names, not counts to compare.
+- `omission_warnings`: the completion time omits a delay, because NICs or links within servers have
+  no rate, or because the start-up time (latency and software overhead) is significant.
+"""
 
 import math
 from collections.abc import Iterator
@@ -68,9 +74,12 @@ def overloads(instance: FlowSplitting, load: FloatArray) -> list[Overload]:
 
     utilisation = load / network.rate
     count = int((utilisation > FULL_UTILISATION).sum())
+    overloaded_arcs = (-utilisation).argsort(kind="stable")[:count]
+
+    # Both arcs of a link have the same field, so only the more utilised one is kept.
     fields = _rate_fields(topology)
     links: dict[str, Overload] = {}
-    for arc in (-utilisation).argsort(kind="stable")[:count].tolist():
+    for arc in overloaded_arcs.tolist():
         overload = Overload(fields[arc], arc, float(network.rate[arc]), float(load[arc]))
         links.setdefault(overload.field, overload)
     return list(links.values())
@@ -90,14 +99,15 @@ def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator
         changes.append(
             f"a higher rate for {counted(len(links) - MAX_NAMED_LINKS, 'more overloaded link')}"
         )
-    if len(changes) > 2:
-        changes = [", ".join(changes[:-1]), changes[-1]]
+    listed_changes = changes[-1]
+    if len(changes) > 1:
+        listed_changes = " and ".join((", ".join(changes[:-1]), changes[-1]))
 
-    # The factor is that of this plan's paths, so it is also true of a plan that is not optimal.
+    # Scaling all demands by 1 / peak makes this very routing fit, even if it is not optimal.
     peak = links[0].load / links[0].rate
     message = (
         f"{busiest.link} is at {format_percentage(peak)}, overloaded. "
-        f"Set {' and '.join(changes)}, "
+        f"Set {listed_changes}, "
         f"or scale all demands to about {format_percentage(1 / peak)}."
     )
     yield PlanWarning(code="link-overloaded", field=links[0].field, message=message)
@@ -115,25 +125,34 @@ def format_percentage(share: float) -> str:
     if share >= 2:
         return f"{100 * share:,.0f} %"
 
+    distance_to_full = abs(share - 1)
     digits = 3
-    if abs(share - 1) < 0.01:
-        digits = 4 if abs(share - 1) >= 0.001 else 7
+    if distance_to_full < 0.001:
+        digits = 7
+    elif distance_to_full < 0.01:
+        digits = 4
     return f"{100 * share:.{digits}g} %"
 
 
 def _rate_fields(topology: Graph) -> list[str]:
     """Return the field that sets the rate of each arc, in the order of `compile_network`."""
-    links = [
-        f"topology.links[{index}].rate" for index in topology.working_links() for _ in range(2)
-    ]
-    return links + [f"topology.arcs[{index}].rate" for index in topology.working_arcs()]
+    fields: list[str] = []
+    for index in topology.working_links():
+        fields += [f"topology.links[{index}].rate"] * 2  # One arc for each direction.
+    return fields + [f"topology.arcs[{index}].rate" for index in topology.working_arcs()]
 
 
 def naming_warnings(topology: LeafSpine | Graph) -> Iterator[PlanWarning]:
     """Yield a warning if the names of the leaves or spines look like counts to compare."""
     for key in ("leaves", "spines"):
-        names, field = getattr(topology, key, None), f"topology.{key}"
-        if isinstance(names, tuple) and "0" not in names and all(map(str.isdigit, names)):
+        names = getattr(topology, key, None)
+        if not isinstance(names, tuple):
+            continue
+
+        # No count is 0, so a list with that number does name the switches.
+        looks_like_counts = all(map(str.isdigit, names)) and "0" not in names
+        if looks_like_counts:
+            field = f"topology.{key}"
             message = (
                 f"`{key}` lists names, so the fabric has {len(names)} of them. To compare these "
                 f"counts, run a study with `--vary {field}={','.join(names)}`."
@@ -144,32 +163,46 @@ def naming_warnings(topology: LeafSpine | Graph) -> Iterator[PlanWarning]:
 def omission_warnings(
     instance: FlowSplitting, time: float | None, startup: float | None
 ) -> Iterator[PlanWarning]:
-    """Yield warnings about delays that the completion `time` omits. Times are in seconds."""
+    """Yield warnings about delays that the completion `time` omits, such as the `startup` time.
+
+    Both times are in seconds, or `None` if they are unknown.
+    """
     topology = instance.topology
     steps = instance.view.steps
     if instance.is_normalised or time is None or isinstance(topology, Graph):
         return
+
     hosts = len(topology.host_names())
-    if topology.nic_rate is None and hosts and any(nic_load(step.traffic, hosts) for step in steps):
+    has_unlimited_nics = hosts > 0 and topology.nic_rate is None
+    if has_unlimited_nics and any(nic_load(step.traffic, hosts) for step in steps):
         yield _unlimited("topology.nic_rate", "NICs")
-    if scale_up_rate(topology) == math.inf and any(map(_stays_in_a_server, steps)):
+    if scale_up_rate(topology) == math.inf and any(map(_uses_links_within_server, steps)):
         yield _unlimited(scale_up_field(topology), "Links within a server")
-    if startup and startup > NOTABLE_STARTUP * time and startup == latency_time(instance):
-        software = instance.workload.software_overhead * sum(step.repeat for step in steps)
-        field = "workload.software_overhead" if 2 * software > startup else "topology.latency"
-        message = (
-            f"The transfer time excludes {readable(startup, DURATION)} of start-up time, "
-            f"mostly from `{field}`. Expect {readable(time + startup, DURATION)} "
-            "(`alpha_beta_time`)."
-        )
-        yield PlanWarning(code="startup-not-counted", field=field, message=message)
+
+    if not startup or startup <= NOTABLE_STARTUP * time:
+        return
+    # The warning names the user's latency or overhead, so it does not apply if the start-up time
+    # comes from the model of NCCL instead.
+    if startup != latency_time(instance):
+        return
+
+    software = instance.workload.software_overhead * sum(step.repeat for step in steps)
+    is_mostly_software = 2 * software > startup
+    field = "workload.software_overhead" if is_mostly_software else "topology.latency"
+    message = (
+        f"The transfer time excludes {readable(startup, DURATION)} of start-up time, "
+        f"mostly from `{field}`. Expect {readable(time + startup, DURATION)} "
+        "(`alpha_beta_time`)."
+    )
+    yield PlanWarning(code="startup-not-counted", field=field, message=message)
 
 
-def _stays_in_a_server(step: Step) -> bool:
+def _uses_links_within_server(step: Step) -> bool:
     traffic = step.traffic
     if isinstance(traffic, AllPairs):
         return bool(traffic.ranks_in_server().max() > 1)
-    return bool((traffic.scale_up()[0] >= 0).any())
+    sender, _ = traffic.scale_up()  # -1 for a flow that does not move within its server.
+    return bool((sender >= 0).any())
 
 
 def scale_up_field(topology: LeafSpine | Graph) -> str:
