@@ -1,6 +1,11 @@
 """Lower bounds on the time of a step: degree (cut), counting and metric (LP dual) bounds.
 
-`docs/problems/flow_splitting.md` writes them as formulas. All are rounded down.
+- Degree: no NIC, leaf or pair of leaves can exceed the total rate of its links.
+- Counting: in time T, a link of rate c carries at most floor(T c / D) unsplittable flows of size D.
+- Metric: for any link lengths, the time is at least the sum of size * distance over the flows,
+  divided by the sum of rate * length over the links.
+
+This module combines them for a view and a step. All bounds are rounded down.
 """
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -8,7 +13,7 @@ from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows, Step
 from planner.models.flow_splitting.proofs.certificate import CountingProof, DegreeProof
-from planner.models.flow_splitting.proofs.counting import group_time, groups_by_tier
+from planner.models.flow_splitting.proofs.counting import GroupKey, group_time, groups_by_tier
 from planner.models.flow_splitting.proofs.degree import degree_bound, nic_bound
 from planner.models.flow_splitting.proofs.metric import (
     arc_metric,
@@ -39,12 +44,16 @@ def counting_bound(view: View, step: Step) -> float:
     time = degree_bound(view, step)
     if view.splitting != "whole":
         return time
-    seen: set[tuple[int, bytes, bytes]] = set()
+
+    # A group is the flows that must cross one set of links, such as the uplinks of a leaf.
+    seen: set[GroupKey] = set()
     for groups in groups_by_tier(view, step):
         for group, _ in groups:
-            if (key := group.key) not in seen:
+            key = group.key
+            if key not in seen:
                 seen.add(key)
                 time = group_time(group, time)
+
     if view.network is not None and isinstance(step.traffic, Flows):
         return max(time, widest_time(view.network, step.traffic))
     return time if view.fabric is None else pair_time(view.fabric, step.traffic, time)
@@ -60,8 +69,8 @@ def metric_bound(
 ) -> float:
     """Return the larger of the NIC time and the metric bound; see `fabric_metric`.
 
-    `up` and `down` hold length[leaf class, spine class], not negative. Raises `ValueError` on
-    graphs and where no link that is up has a length.
+    `up` and `down` hold the non-negative length[leaf class, spine class] of uplinks and downlinks.
+    Raises `ValueError` on graphs, and if no working link has a positive length.
     """
     if view.fabric is None:
         raise ValueError("a graph has lengths by arc, not by leaf and spine")
@@ -74,15 +83,17 @@ def metric_bound(
 def arc_metric_bound(view: View, step: Step, length: FloatArray) -> float:
     """Return the larger of the NIC time and the metric bound of length[arc]; see `arc_metric`.
 
-    Raises `ValueError` on two tiers and where every length is zero. The arcs of a fat-tree, of
-    planes or of a fabric with pins are the links of `Routes`.
+    On a fat-tree, on planes or on a fabric with pins, the arcs are the links of `Routes`. Raises
+    `ValueError` on any other fabric, and if every length is zero.
     """
+    whole = view.splitting == "whole"
     if view.fabric is not None and view.has_route_lengths:
-        routes, whole = Routes(view.fabric, step.flows, keeps_pins=True), view.splitting == "whole"
+        routes = Routes(view.fabric, step.flows, keeps_pins=True)
         return max(route_metric(routes, length, whole=whole), nic_bound(view, step))
+
     if view.network is None:
         raise ValueError("a fabric has lengths by leaf and spine, not by arc")
-    bound = arc_metric(view.network, step.between_nodes, length, whole=view.splitting == "whole")
+    bound = arc_metric(view.network, step.between_nodes, length, whole=whole)
     if bound is None:
         raise ValueError("no arc has a length above zero")
     return max(bound, nic_bound(view, step))

@@ -1,4 +1,10 @@
-"""Lower bound on the time of a step that the subflow (queue pair) budgets imply."""
+"""Lower bound on the time of a step that the subflow (queue pair) budgets imply.
+
+A flow's extra subflows are those beyond its first. Two arguments raise the degree bound. First, a
+flow with p subflows uses at best the p fastest links of a tier (one direction of one layer of the
+fabric). Second, a time is infeasible if reaching it needs more extra subflows than the budgets
+allow (see `proofs.subflow_count`); bisection finds the longest such time.
+"""
 
 import numpy as np
 
@@ -14,37 +20,47 @@ from planner.models.flow_splitting.view import View
 MIN_GAIN = 1e-10
 """Relative improvement of the bound below which no bisection is started."""
 BISECTIONS = 40
+"""Bisection steps on the time; fewer only weaken the bound."""
 
 
 def budget_bound(view: View, step: Step) -> float:
-    """Return a lower bound on the time of a step on a fabric, for plans within the budgets.
-
-    A flow with p subflows uses at best the p fastest links of a tier. A time is also infeasible if
-    it needs more extra subflows than the budgets allow (see `proofs.subflow_count`).
-    """
+    """Return a lower bound on the time of a step on a fabric, for plans within the budgets."""
     assert view.fabric is not None
-    routes, bound = Routes(view.fabric, step.flows), degree_bound(view, step)
+    routes = Routes(view.fabric, step.flows)
+    bound = degree_bound(view, step)
     if not len(routes.routed):
         return bound
-    max_extra, total = np.full(len(step.flows), routes.count - 1), np.inf
-    for _, owner, spare in budgets(view.limits, step.flows):
-        max_extra = np.minimum(max_extra, spare[owner])
-        total = min(total, spare[np.unique(owner[routes.routed])].sum())
-    for end, tier in zip(routes.ends, routes.tiers, strict=True):
-        fastest = np.sort(tier.reshape(len(tier), -1))[:, ::-1].cumsum(axis=1)
-        rate = fastest[end, np.minimum(max_extra, tier[0].size - 1)]
-        uses_tier = (end >= 0) & (rate > 0)
-        time = float((step.flows.size[uses_tier] / rate[uses_tier]).max(initial=0.0))
-        bound = max(bound, lower(time, tier[0].size + 2))
-    return _bisect_time(
-        groups_by_tier(view, step), bound, int(max_extra[routes.routed].max()), total
-    )
+
+    # The extra subflows that each flow may have, and that all flows may have together.
+    max_extra = np.full(len(step.flows), routes.count - 1)
+    max_total = np.inf
+    for _, owner, allowed_extra in budgets(view.limits, step.flows):
+        max_extra = np.minimum(max_extra, allowed_extra[owner])
+        max_total = min(max_total, allowed_extra[np.unique(owner[routes.routed])].sum())
+
+    # `end` is each flow's leaf, pod or host in the tier, or -1 if the flow skips the tier.
+    for end, rates in zip(routes.ends, routes.tiers, strict=True):
+        links_per_end = rates[0].size
+        descending = np.sort(rates.reshape(len(rates), -1))[:, ::-1]
+        top_rates = descending.cumsum(axis=1)  # [end, k]: the total of the k + 1 fastest links.
+        flow_rate = top_rates[end, np.minimum(max_extra, links_per_end - 1)]
+
+        uses_tier = (end >= 0) & (flow_rate > 0)
+        time = float((step.flows.size[uses_tier] / flow_rate[uses_tier]).max(initial=0.0))
+        bound = max(bound, lower(time, links_per_end + 2))
+
+    max_per_flow = int(max_extra[routes.routed].max())
+    return _bisect_time(groups_by_tier(view, step), bound, max_per_flow, max_total)
 
 
 def _bisect_time(
     groups: list[list[tuple[FlowGroup, int]]], bound: float, max_per_flow: int, max_total: float
 ) -> float:
-    """Raise `bound` by bisection to the longest time that needs too many extra subflows."""
+    """Raise `bound` by bisection to the longest time that needs too many extra subflows.
+
+    `groups` lists for each tier the distinct groups of flows that share a set of links, each with
+    the number of its occurrences.
+    """
 
     def is_infeasible(time: float) -> bool:
         for tier_groups in groups:
@@ -58,10 +74,15 @@ def _bisect_time(
 
     if not bound or not is_infeasible(bound * (1 + MIN_GAIN)):
         return bound
+
     while is_infeasible(2 * bound):
         bound *= 2
+
     upper = 2 * bound
     for _ in range(BISECTIONS):
         middle = (bound + upper) / 2
-        bound, upper = (middle, upper) if is_infeasible(middle) else (bound, middle)
+        if is_infeasible(middle):
+            bound = middle
+        else:
+            upper = middle
     return bound

@@ -1,7 +1,14 @@
-"""Certificate verification: recomputes every claimed bound from the instance, without a solver."""
+"""Certificate verification: recomputes every claimed bound from the instance, without a solver.
+
+A certificate of bounds has one proof for each step of the workload. A proof names its argument and
+supplies what that argument needs, such as link lengths (dual variables) for a metric bound. The
+bound is recomputed and compared with the claimed value. A certificate of infeasibility names a flow
+without a path. In stored keys, subflows are called `parts`.
+"""
 
 import math
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.errors import PicklableError
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.refusals import certificate_violation, compare_values
@@ -60,36 +67,44 @@ def check_certificate(
     """
     if isinstance(certificate, UnreachableCertificate):
         return _check_unreachable(instance, certificate)
+
     view = instance.view
-    name = view.objective
     if len(certificate.steps) != len(view.steps):
         where = f"there are {len(certificate.steps)} proofs for {len(view.steps)} steps"
-        return CheckedBound(
-            bounds={}, violations=(certificate_violation("certificate-shape", where),)
-        )
-    values: list[float] = []
+        return _rejected("certificate-shape", where)
+
+    step_bounds: list[float] = []
     violations: list[Violation] = []
     for number, (step, proof) in enumerate(zip(view.steps, certificate.steps, strict=True)):
         where = f"step {number} ({step.label})"
         try:
-            values.append(_recompute(view, step, proof, where))
+            bound = _recompute(view, step, proof, where)
         except ProofError as error:
             violations.append(error.violation)
             continue
-        violations += compare_values(where, proof.value, values[-1])
-    if len(values) < len(view.steps):
+        step_bounds.append(bound)
+        violations += compare_values(where, proof.value, bound)
+    if len(step_bounds) < len(view.steps):
         return CheckedBound(bounds={}, violations=tuple(violations))
-    terms = [step.repeat * value for step, value in zip(view.steps, values, strict=True)]
+
+    # Only the products and the final result of `fsum` are rounded.
+    terms = [step.repeat * bound for step, bound in zip(view.steps, step_bounds, strict=True)]
     total = lower(math.fsum(terms), 2)
-    violations += compare_values(name, certificate.value, total)
+    violations += compare_values(view.objective, certificate.value, total)
+
     subflows, holds_at, subflow_violations = _check_subflow_bound(view, certificate, total)
     is_enumerated = any(isinstance(proof, EnumerationProof) for proof in certificate.steps)
     return CheckedBound(
-        bounds={name: total, "parts": subflows},
+        bounds={view.objective: total, "parts": subflows},
         holds_at=holds_at,
         source="enumeration" if is_enumerated else "certificate",
         violations=(*violations, *subflow_violations),
     )
+
+
+def _rejected(code: str, where: str) -> CheckedBound:
+    """Return the result for a certificate that proves nothing."""
+    return CheckedBound(bounds={}, violations=(certificate_violation(code, where),))
 
 
 def _check_subflow_bound(
@@ -99,7 +114,8 @@ def _check_subflow_bound(
 
     `total` is the proven bound of the objective.
     """
-    flows, holds_at = sum(len(step.traffic) for step in view.steps), certificate.parts_at
+    flows = sum(len(step.traffic) for step in view.steps)  # Every flow needs one subflow.
+    holds_at = certificate.parts_at
     if certificate.parts is None and holds_at is None:
         return flows, None, []
     if certificate.parts is None or holds_at is None:
@@ -108,6 +124,7 @@ def _check_subflow_bound(
     if holds_at < total and not agrees(holds_at, total):
         where = f"parts_at: {holds_at!r} is below the bound {total!r}, so no plan is as good"
         return flows, None, [certificate_violation("certificate-value", where)]
+
     subflows = subflow_bound(view, holds_at)
     if certificate.parts == subflows:
         return subflows, holds_at, []
@@ -131,39 +148,46 @@ def _recompute(view: View, step: Step, proof: StepProof, where: str) -> float:
         if view.splitting != "whole":
             raise ProofError("certificate-kind", f"{where}: counting needs `splitting: whole`")
         return counting_bound(view, step)
-    bound = step_bound(view, step)
+
+    bound = step_bound(view, step)  # The remaining kind is `EnumerationProof`.
     if bound is None:
         raise ProofError("certificate-kind", f"{where}: too large to enumerate")
     return bound
 
 
 def _recompute_metric(view: View, step: Step, proof: MetricProof, where: str) -> float:
+    """Return the metric bound of lengths[leaf class, spine class], after checking their form."""
     fabric = view.fabric
     if fabric is None:
         raise ProofError("certificate-kind", f"{where}: a graph has lengths by arc")
+
     shape = proof.up.shape
-    classes = (
-        ("leaf_class", proof.leaf_class, fabric.leaves, shape[0]),
-        ("spine_class", proof.spine_class, fabric.spines, shape[1]),
-    )
-    for field, column, length, count in classes:
-        inside = column.shape == (length,) and bool(((column >= 0) & (column < count)).all())
-        # More classes than nodes serve nothing, and their distances could fill the memory.
-        if not inside or count > length:
-            message = f"`{field}` does not give one of {count} classes to each of {length}"
-            raise ProofError("certificate-shape", f"{where}: {message}")
+    leaf_classes, spine_classes = shape
+    _check_classes("leaf_class", proof.leaf_class, fabric.leaves, leaf_classes, where)
+    _check_classes("spine_class", proof.spine_class, fabric.spines, spine_classes, where)
     if proof.down.shape != shape:
         message = f"`up` has the shape {shape} and `down` {proof.down.shape}"
         raise ProofError("certificate-shape", f"{where}: {message}")
     if (proof.up < 0).any() or (proof.down < 0).any():
         raise ProofError("certificate-length", f"{where}: a length is negative")
+
     try:
         return metric_bound(view, step, proof.up, proof.down, proof.leaf_class, proof.spine_class)
     except ValueError as error:
         raise ProofError("certificate-length", f"{where}: {error}") from None
 
 
+def _check_classes(field: str, class_of: IntArray, switches: int, classes: int, where: str) -> None:
+    """Raise `ProofError` unless `class_of` assigns one of the classes to each of the switches."""
+    is_in_range = bool(((class_of >= 0) & (class_of < classes)).all())
+    # More classes than switches are never needed, and their distances could fill the memory.
+    if class_of.shape != (switches,) or not is_in_range or classes > switches:
+        message = f"`{field}` does not give one of {classes} classes to each of {switches}"
+        raise ProofError("certificate-shape", f"{where}: {message}")
+
+
 def _recompute_arc_metric(view: View, step: Step, proof: ArcMetricProof, where: str) -> float:
+    """Return the metric bound of one length per arc, after checking their form."""
     if view.fabric is not None and not view.has_route_lengths:
         raise ProofError("certificate-kind", f"{where}: a fabric has lengths by leaf and spine")
     if view.network is not None and len(proof.length) != len(view.network.rate):
@@ -171,6 +195,7 @@ def _recompute_arc_metric(view: View, step: Step, proof: ArcMetricProof, where: 
         raise ProofError("certificate-shape", f"{where}: {message}")
     if (proof.length < 0).any():
         raise ProofError("certificate-length", f"{where}: a length is negative")
+
     try:
         return arc_metric_bound(view, step, proof.length)
     except ValueError as error:
@@ -180,15 +205,14 @@ def _recompute_arc_metric(view: View, step: Step, proof: ArcMetricProof, where: 
 def _check_unreachable(
     instance: FlowSplitting, certificate: UnreachableCertificate
 ) -> CheckedBound:
+    """Confirm infeasibility if the certificate's flow exists and has no path."""
     steps = instance.view.steps
     if not 0 <= certificate.step < len(steps):
-        error = ProofError("certificate-shape", f"there is no step {certificate.step}")
-        return CheckedBound(bounds={}, violations=(error.violation,))
+        return _rejected("certificate-shape", f"there is no step {certificate.step}")
+
     step = steps[certificate.step]
     if not 0 <= certificate.flow < len(step.traffic):
-        error = ProofError("certificate-shape", f"there is no flow {certificate.flow}")
-        return CheckedBound(bounds={}, violations=(error.violation,))
+        return _rejected("certificate-shape", f"there is no flow {certificate.flow}")
     if not is_unreachable(instance.view, step, certificate.flow):
-        error = ProofError("certificate-reachable", f"flow {certificate.flow} has a path")
-        return CheckedBound(bounds={}, violations=(error.violation,))
+        return _rejected("certificate-reachable", f"flow {certificate.flow} has a path")
     return CheckedBound(bounds={}, infeasible=True, reasons=explain_unreachable(instance))

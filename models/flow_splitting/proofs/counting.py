@@ -1,9 +1,12 @@
 """Counting (bin-packing) lower bound on the makespan of unsplittable flows on parallel links.
 
-In time T a link of rate c carries at most a(T c) flows of a set, where a(x) is how many of the
-smallest of them fit into x. If these counts sum to less than the number of flows, T is infeasible,
-and the next T at which a count grows is a lower bound. The argument is applied to the q largest
-flows, for every q. All rounding weakens the bound.
+A group is a set of flows that must all cross one set of links, such as the uplinks of a leaf. In
+time T, a link of rate c has the capacity T c. It carries at most as many flows as fit into that
+capacity when the smallest are taken first; for equal flows of size D, this is floor(T c / D). If
+these counts sum to less than the number of flows, T is infeasible, and the next T at which a count
+grows is a lower bound. For unequal sizes, the test is applied to the q largest flows, for every q.
+
+All rounding weakens the bound: `lower(x, n)` rounds x down by the error of n operations.
 """
 
 import itertools
@@ -31,6 +34,8 @@ MAX_EXACT_INTEGER = 2.0**53
 BISECTIONS = 50
 """Bisection steps on the time; fewer only weaken the bound."""
 
+GroupKey = tuple[int, bytes, bytes]
+
 
 @dataclass(frozen=True, eq=False, slots=True)
 class FlowGroup:
@@ -49,7 +54,7 @@ class FlowGroup:
         return len(self.sizes) == 1
 
     @property
-    def key(self) -> tuple[int, bytes, bytes]:
+    def key(self) -> GroupKey:
         """A cache key: groups with equal keys have equal bounds."""
         return self.count, self.sizes.tobytes(), np.sort(self.rates).tobytes()
 
@@ -58,30 +63,42 @@ def end_groups(view: View, traffic: Flows | AllPairs, side: str) -> Iterator[Flo
     """Yield the group of each leaf (or node) that sends (`out`) or receives (`in`) anything."""
     rates = _rates(view, side)
     size = traffic.size if isinstance(traffic, AllPairs) else traffic.equal_size
-    if size is not None:
+    if size is not None:  # Equal flows only need to be counted.
         counts = _counts(traffic, side, len(rates))
         for end in np.flatnonzero(counts).tolist():
             yield FlowGroup(int(counts[end]), np.array([size]), rates[end])
         return
-    if isinstance(traffic, AllPairs):
-        return
-    ends, sizes = _ends(traffic, side), traffic.size[traffic.crosses]
+
+    assert isinstance(traffic, Flows)
+    source, target, sizes = traffic.crossing
+    ends = source if side == "out" else target
     order = order_by(-sizes, ends)
-    ends, sizes = ends[order], sizes[order]
-    bounds = np.flatnonzero(np.diff(ends, prepend=-1, append=-1))
-    for start, stop in itertools.pairwise(bounds):
-        yield group_of(sizes[start:stop], rates[ends[start]])
+    for end, end_sizes in _sizes_by_end(ends[order], sizes[order]):
+        yield group_of(end_sizes, rates[end])
+
+
+def _sizes_by_end(ends: IntArray, sizes: FloatArray) -> Iterator[tuple[int, FloatArray]]:
+    """Yield each end with the sizes of its flows, from arrays sorted by end; -1 is skipped."""
+    boundaries = np.flatnonzero(np.diff(ends, prepend=-1, append=-1))
+    for start, stop in itertools.pairwise(boundaries):
+        yield ends[start], sizes[start:stop]
 
 
 def groups_by_tier(view: View, step: Step) -> list[list[tuple[FlowGroup, int]]]:
-    """Return the distinct groups and their multiplicities, for each tier and direction."""
+    """Return for each tier its distinct groups, each with the number of its occurrences.
+
+    A tier is one direction of one layer of links. The first two are the outgoing and incoming links
+    of the leaves (or nodes); core links and the ports of planes follow. The groups of one tier have
+    no flow in common.
+    """
     tiers = [end_groups(view, step.traffic, side) for side in ("out", "in")]
     if view.fabric is not None and view.fabric.is_tiered:
         routes = Routes(view.fabric, step.flows)
         tiers += [_tier_groups(routes, tier) for tier in range(2, len(routes.tiers))]
+
     distinct = []
     for groups in tiers:
-        by_key: dict[tuple[int, bytes, bytes], list[FlowGroup]] = {}
+        by_key: dict[GroupKey, list[FlowGroup]] = {}
         for group in groups:
             by_key.setdefault(group.key, []).append(group)
         distinct.append([(identical[0], len(identical)) for identical in by_key.values()])
@@ -90,17 +107,12 @@ def groups_by_tier(view: View, step: Step) -> list[list[tuple[FlowGroup, int]]]:
 
 def _tier_groups(routes: Routes, tier: int) -> Iterator[FlowGroup]:
     """Yield the group of each pod or host in a tier of core links or ports."""
-    order = order_by(-routes.flows.size, routes.ends[tier] + 1)
-    ends, sizes = routes.ends[tier][order], routes.flows.size[order]
-    for start, stop in itertools.pairwise(np.flatnonzero(np.diff(ends, prepend=-1, append=-1))):
-        rates = routes.tiers[tier][ends[start]]
-        yield group_of(sizes[start:stop], rates[rates > 0])
-
-
-def _ends(traffic: Flows, side: str) -> IntArray:
-    """Return the source or the target of each flow that leaves its leaf."""
-    source, target, _ = traffic.crossing
-    return source if side == "out" else target
+    ends = routes.ends[tier]  # -1 for a flow that skips the tier.
+    sizes = routes.flows.size
+    order = order_by(-sizes, ends + 1)  # `order_by` takes no negative ends.
+    for end, end_sizes in _sizes_by_end(ends[order], sizes[order]):
+        rates = routes.tiers[tier][end]
+        yield group_of(end_sizes, rates[rates > 0])
 
 
 def _counts(traffic: Flows | AllPairs, side: str, nodes: int) -> IntArray:
@@ -114,8 +126,8 @@ def _counts(traffic: Flows | AllPairs, side: str, nodes: int) -> IntArray:
 
 def group_of(sizes: FloatArray, rates: FloatArray) -> FlowGroup:
     """Return the group of flows with `sizes` in descending order."""
-    equal = len(sizes) > 0 and sizes[0] == sizes[-1]
-    return FlowGroup(len(sizes), sizes[:1] if equal else sizes, rates)
+    is_equal = len(sizes) > 0 and sizes[0] == sizes[-1]
+    return FlowGroup(len(sizes), sizes[:1] if is_equal else sizes, rates)
 
 
 def _rates(view: View, side: str) -> list[FloatArray]:
@@ -123,6 +135,7 @@ def _rates(view: View, side: str) -> list[FloatArray]:
     if view.fabric is not None:
         links = view.fabric.up if side == "out" else view.fabric.down
         return [rates[rates > 0] for rates in links.reshape(view.fabric.leaves, -1)]
+
     network = view.network
     if network is None:
         raise ValueError("the view has no network")
@@ -133,55 +146,70 @@ def _rates(view: View, side: str) -> list[FloatArray]:
 def group_time(group: FlowGroup, start: float = 0.0) -> float:
     """Return a lower bound on the time in which the links carry the flows, each on one link.
 
-    At least `start`, which must be a valid bound itself. Without a usable link it is `start`.
+    The result is at least `start`, which must be a valid bound itself. Without a usable link, the
+    result is `start`.
     """
     if not len(group.rates) or not group.count:
         return start
+
     time = start
-    for count, size in _unit_relaxation(group):
+    relaxation = _unit_relaxation(group)
+    if relaxation is not None:
+        count, size = relaxation
         time = _unit_time(count, size, group.rates, time)
     return time if group.is_equal else _bisect_time(_LargestFlowsTest(group), time)
 
 
 def may_fit(group: FlowGroup, time: float) -> bool:
     """Return whether the unsplit flows pass the counting test, a necessary condition for `time`."""
-    rates, multiplicity = np.unique(group.rates, return_counts=True)
-    for count, size in _unit_relaxation(group):
-        if (np.floor(time * rates / size * (1 + SLACK)) * multiplicity).sum() < count:
+    relaxation = _unit_relaxation(group)
+    if relaxation is not None:
+        count, size = relaxation
+        rates, multiplicity = np.unique(group.rates, return_counts=True)
+        flows_per_link = np.floor(time * rates / size * (1 + SLACK))
+        if (flows_per_link * multiplicity).sum() < count:
             return False
     return group.is_equal or _LargestFlowsTest(group).passes(time)
 
 
-def _unit_relaxation(group: FlowGroup) -> list[tuple[int, float]]:
-    """Return a relaxation to equal flows as [(count, size)], or [] if there is none.
+def _unit_relaxation(group: FlowGroup) -> tuple[int, float] | None:
+    """Return the count and size of equal flows that relax the group; `None` if there are none.
 
     With integer sizes, every link load is a multiple of their greatest common divisor, so the flows
     can be replaced by more flows of that size.
     """
     sizes = group.sizes
     if group.is_equal:
-        return [(group.count, float(sizes[0]))]
+        return group.count, float(sizes[0])
+
     total = float(sizes.sum())
     if total >= MAX_EXACT_INTEGER or not (sizes == np.floor(sizes)).all():
-        return []
+        return None
     unit = int(np.gcd.reduce(sizes.astype(np.int64)))
-    return [(round(total / unit), float(unit))]
+    return round(total / unit), float(unit)
 
 
 def _unit_time(count: int, size: float, rates: FloatArray, start: float) -> float:
     """Return the least T from `start` on with sum of floor(T c / size) over the links >= count."""
-    distinct, multiplicity = np.unique(rates, return_counts=True)
+    distinct_rates, multiplicity = np.unique(rates, return_counts=True)
+
+    # Begin with the time of splittable flows, and advance whenever the flows do not fit.
     time = max(start, lower(count * size / float(rates.sum()), len(rates) + 4))
     for _ in range(MAX_ROUNDS):
-        fit = np.floor(time * distinct / size * (1 + SLACK))
-        if (fit * multiplicity).sum() >= count:
+        flows_per_link = np.floor(time * distinct_rates / size * (1 + SLACK))
+        if (flows_per_link * multiplicity).sum() >= count:
             break
-        time = lower(float(((fit + 1) * size / distinct).min()), 4)
+        time_for_one_more = (flows_per_link + 1) * size / distinct_rates
+        time = lower(float(time_for_one_more.min()), 4)
     return time
 
 
 class _LargestFlowsTest:
-    """The counting test on the q largest flows, vectorised over q by prefix sums."""
+    """The counting test on the q largest flows, vectorised over q by prefix sums.
+
+    `sums[q]` is the total size of the q largest flows, so the k smallest among these have the total
+    size sums[q] - sums[q - k]. `error` bounds the rounding error of such a difference.
+    """
 
     def __init__(self, group: FlowGroup) -> None:
         sizes = group.sizes[:MAX_PREFIX]
@@ -191,11 +219,14 @@ class _LargestFlowsTest:
         self.rates, self.multiplicity = np.unique(group.rates, return_counts=True)
 
     def _failures(self, time: float) -> tuple[IntArray, IntArray]:
-        """Return q - 1 for each q that fails the test, and the flows per link as fit[rate, q]."""
-        number = np.arange(1, len(self.sums))
+        """Return each q that fails the test, and the flows per link as fit[rate, q - 1]."""
+        q = np.arange(1, len(self.sums))
         capacity = time * self.rates * (1 + SLACK) + self.error
-        fit = number - np.searchsorted(self.sums, self.sums[1:] - capacity[:, None])
-        return np.flatnonzero((fit * self.multiplicity[:, None]).sum(axis=0) < number), fit
+
+        # A link takes the largest k with sums[q - k] >= sums[q] - capacity.
+        fit = q - np.searchsorted(self.sums, self.sums[1:] - capacity[:, None])
+        total_fit = (fit * self.multiplicity[:, None]).sum(axis=0)
+        return q[total_fit < q], fit
 
     def passes(self, time: float) -> bool:
         """Return whether the test passes for every q."""
@@ -204,15 +235,21 @@ class _LargestFlowsTest:
 
     def next_time(self, time: float) -> float:
         """Return the lower bound implied by an infeasible `time`: when more flows first fit."""
-        failing, fit = self._failures(time)
-        next_load = self.sums[failing + 1] - self.sums[failing - fit[:, failing]] - self.error
-        return lower(float((next_load / self.rates[:, None]).min(axis=0).max()), 4)
+        q, fit = self._failures(time)
+        one_more = fit[:, q - 1] + 1
+        next_load = self.sums[q] - self.sums[q - one_more] - self.error  # [rate, failing q]
+
+        # Every failing q needs one more flow on at least one link.
+        time_of_q = (next_load / self.rates[:, None]).min(axis=0)
+        return lower(float(time_of_q.max()), 4)
 
 
 def _bisect_time(test: _LargestFlowsTest, time: float) -> float:
     """Return the time from which every q passes the test, found by bisection."""
     if test.passes(time):
         return time
+
+    # The fastest link alone could carry all flows in this time.
     upper = max(time, float(test.sums[-1] / test.rates[-1])) * (1 + SLACK)
     for _ in range(BISECTIONS):
         middle = (time + upper) / 2

@@ -1,4 +1,9 @@
-"""Degree (cut) lower bound: traffic divided by capacity at each NIC, switch, pod or leaf pair."""
+"""Degree (cut) lower bound: traffic divided by capacity at each NIC, switch, pod or leaf pair.
+
+Whatever the routing, all traffic that leaves or enters a node crosses that node's links. The bound
+therefore holds for splittable and unsplittable flows. To stay valid in floating point, it is
+rounded down by `lower(value, n)`, where n bounds the number of operations behind the value.
+"""
 
 from weakref import WeakKeyDictionary
 
@@ -31,12 +36,16 @@ def degree_bound(view: View, step: Step) -> float:
 
 
 def _degree(view: View, step: Step) -> float:
+    nic_time_bound = nic_bound(view, step)
     if view.fabric is not None:
-        tiers = _tier_degree(Routes(view.fabric, step.flows)) if view.fabric.is_tiered else 0.0
-        return max(nic_bound(view, step), _fabric_degree(view.fabric, step.traffic), tiers)
+        bound = max(nic_time_bound, _fabric_degree(view.fabric, step.traffic))
+        if view.fabric.is_tiered:  # A fat-tree or planes.
+            bound = max(bound, _tier_degree(Routes(view.fabric, step.flows)))
+        return bound
+
     if view.network is None:
         raise ValueError("the view has no network")
-    return max(nic_bound(view, step), _graph_degree(view.network, step.between_nodes))
+    return max(nic_time_bound, _graph_degree(view.network, step.between_nodes))
 
 
 def nic_bound(view: View, step: Step) -> float:
@@ -50,35 +59,36 @@ def _terms(traffic: Traffic) -> int:
 
 
 def _fabric_degree(fabric: Fabric, traffic: Traffic) -> float:
-    demand = leaf_demand(traffic, fabric.leaves)
-    leaf_times = [
-        _ratio(demand.sum(axis=axis), rates.sum(axis=1)).max(initial=0.0)
-        for axis, rates in ((1, fabric.up_total), (0, fabric.down_total))
-    ]
-    pair_times = _ratio(demand, pair_cuts(fabric)).max(initial=0.0)
+    """Return the largest load / capacity of a leaf's uplinks or downlinks, or of a leaf pair."""
+    demand = leaf_demand(traffic, fabric.leaves)  # [source leaf, target leaf]
+    send_time = _ratio(demand.sum(axis=1), fabric.up_total.sum(axis=1)).max(initial=0.0)
+    receive_time = _ratio(demand.sum(axis=0), fabric.down_total.sum(axis=1)).max(initial=0.0)
+    pair_time = _ratio(demand, pair_cuts(fabric)).max(initial=0.0)
+
+    # The sums run over the flows, the leaves, and the links of one leaf.
     terms = _terms(traffic) + fabric.leaves + fabric.spines * fabric.lanes
-    return lower(float(max(*leaf_times, pair_times)), terms)
+    return lower(float(max(send_time, receive_time, pair_time)), terms)
 
 
 def _tier_degree(routes: Routes) -> float:
     """Return the largest load / capacity of a leaf, pod or host, over its working links."""
     time = 0.0
-    for end, tier in zip(routes.ends, routes.tiers, strict=True):
-        load = sum_by(end + 1, routes.flows.size, len(tier) + 1)[1:]
-        time = max(time, float(_ratio(load, tier.reshape(len(tier), -1).sum(axis=1)).max()))
+    for end, rates in zip(routes.ends, routes.tiers, strict=True):
+        # A flow that skips this tier of links has the end -1, and goes to a bin that is dropped.
+        load = sum_by(end + 1, routes.flows.size, len(rates) + 1)[1:]
+        capacity = rates.reshape(len(rates), -1).sum(axis=1)
+        time = max(time, float(_ratio(load, capacity).max()))
     return lower(time, _terms(routes.flows) + routes.count)
 
 
 def _graph_degree(network: ArcNetwork, traffic: Flows) -> float:
+    """Return the largest load / capacity of a node's outgoing or incoming arcs."""
     source, target, size = traffic.crossing
-    times = [
-        _ratio(
-            sum_by(flow_end, size, network.nodes),
-            sum_by(arc_end, network.rate, network.nodes),
-        )
-        for flow_end, arc_end in ((source, network.tail), (target, network.head))
-    ]
-    return lower(float(np.max(times, initial=0.0)), _terms(traffic) + len(network.rate))
+    nodes = network.nodes
+    send_times = _ratio(sum_by(source, size, nodes), sum_by(network.tail, network.rate, nodes))
+    receive_times = _ratio(sum_by(target, size, nodes), sum_by(network.head, network.rate, nodes))
+    time = float(np.max([send_times, receive_times], initial=0.0))
+    return lower(time, _terms(traffic) + len(network.rate))
 
 
 def _ratio(amount: FloatArray, rate: FloatArray) -> FloatArray:

@@ -1,8 +1,12 @@
 """Exact optimum of small steps by breadth-first enumeration of link load vectors.
 
-Flows are unsplittable or split equally, and are routed in order of decreasing size. A state is the
-load[link] of the flows routed so far. After each flow, states that cannot beat the greedy plan are
-pruned, as are duplicates up to a permutation of identical spines. No better plan is lost.
+Flows are unsplittable or split equally, and are routed in order of decreasing size. A choice is one
+way to route a flow: a path, or with equal splitting a subset of its paths. A state is the
+load[link] of the flows routed so far, and its time is the largest load / rate.
+
+Each flow extends every state by each of its choices. States that cannot beat the greedy plan are
+then pruned, as are duplicates up to a permutation of identical spines. No better plan is lost. A
+step never ends before its busiest NIC does, so the search stops if the greedy plan is that fast.
 """
 
 import functools
@@ -19,7 +23,7 @@ from planner.models.base.errors import SpentError
 from planner.models.base.rounding import COMBINATORIAL, lower
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.traffic import AllPairs, Pins, Step, leaf_demand
+from planner.models.flow_splitting.network.traffic import Pins, Step, leaf_demand
 from planner.models.flow_splitting.proofs.degree import degree_bound
 from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
 from planner.models.flow_splitting.view import View
@@ -34,6 +38,7 @@ TIE = 1e-13
 MAX_FLOWS = 200
 MAX_PATHS = 64
 MAX_CHOICES = 4_096
+"""Limits on the flows of a step, and on the paths and choices of one flow (tuning values)."""
 MAX_CHOICE_ENTRIES = 8_000_000
 """Limit on choices times links, summed over flows; all are in memory at once."""
 
@@ -45,7 +50,8 @@ class RoutingChoices:
     rate: FloatArray
     """Rate[link], 1 for links that are down and never used.
 
-    The links of a fabric are numbered by spine, side (up, down), leaf and lane.
+    The links of a fabric are numbered in C order by spine, direction (up, down), leaf and lane
+    (one of the parallel links).
     """
     flows: tuple[FloatArray, ...]
     """Load[choice, link] of each flow."""
@@ -60,6 +66,7 @@ def optimum(instance: FlowSplitting) -> float | None:
     view = instance.view
     if view.limits or view.per_target or (view.fabric is not None and view.fabric.is_tiered):
         return None
+
     values = [
         _free_optimum(view, step) if view.splitting == "free" else step_optimum(view, step)
         for step in view.steps
@@ -78,35 +85,43 @@ def step_optimum(view: View, step: Step) -> float | None:
     if view.splitting == "free":
         return None
     options = routing_choices(view, step, equal_parts=view.splitting == "equal")
-    return None if options is None else _enumerate_loads(view, options, nic_time(view, step) or 0.0)
+    if options is None:
+        return None
+    return _enumerate_loads(view, options, nic_time(view, step) or 0.0)
 
 
 def step_bound(view: View, step: Step) -> float | None:
     """Return `step_optimum` as a safe lower bound, allowing for `TIE` and rounding errors."""
-    reached = step_optimum(view, step)
-    return None if reached is None else lower(reached * (1 - TIE), len(step.traffic) + 8)
+    time = step_optimum(view, step)
+    return None if time is None else lower(time * (1 - TIE), len(step.traffic) + 8)
 
 
 def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float | None:
     """Return the minimum time, at least the NIC time `nic`, or `None` if a limit is exceeded."""
-    best = max(nic, _greedy_time(options))
+    incumbent = max(nic, _greedy_time(options))
+    if incumbent <= nic:
+        return incumbent
+
+    # Pins tell spines apart, so identical spines are interchangeable only without them.
     canonical: Callable[[FloatArray], FloatArray] = np.asarray
     if view.fabric is not None and view.pins is None:
-        canonical = _spine_sorter(view.fabric, options)
-    states, work = np.zeros((1, len(options.rate))), 0
+        canonical = _spine_sorter(view.fabric)
+
+    states = np.zeros((1, len(options.rate)))  # [state, link]
+    work = 0
     for choices in options.flows:
-        if best <= nic:
-            break
         entries = len(states) * choices.size
         work += entries
         if entries > MAX_STATE_ENTRIES or work > MAX_WORK:
             return None
+
         states = (states[:, None, :] + choices).reshape(-1, states.shape[1])
-        states = states[_times(states, options) < best * (1 - TIE)]
+        states = states[_times(states, options) < incumbent * (1 - TIE)]
         states = _distinct(canonical(states))
-    if best > nic and len(states):
-        best = max(nic, float(_times(states, options).min()))
-    return best
+
+    if not len(states):
+        return incumbent
+    return max(nic, float(_times(states, options).min()))
 
 
 def _times(states: FloatArray, options: RoutingChoices) -> FloatArray:
@@ -122,79 +137,88 @@ def _greedy_time(options: RoutingChoices) -> float:
     return float(_times(state[None, :], options)[0])
 
 
-def _spine_sorter(fabric: Fabric, options: RoutingChoices) -> Callable[[FloatArray], FloatArray]:
-    """Return a function that brings the loads of identical spines into one order.
+def _spine_sorter(fabric: Fabric) -> Callable[[FloatArray], FloatArray]:
+    """Return a function that sorts the identical spines of each state by their loads.
 
-    Which order does not matter; it follows a weighted sum of the loads of a spine.
+    Any fixed order serves, so the sort key is a random weighted sum of a spine's link loads.
     """
-    links = fabric.up[:, 0].size
-    rates = np.concatenate(
-        [
-            side.transpose(1, 0, 2).reshape(fabric.spines, links)
-            for side in (fabric.up, fabric.down)
-        ],
-        axis=1,
-    )
-    _, kind = np.unique(rates, axis=0, return_inverse=True)
-    groups = [np.flatnonzero(kind == number) for number in range(int(kind.max()) + 1)]
-    weight = np.random.default_rng(0).random(2 * links)
+    # Spines are identical if their rows of rate[spine, link of that spine] are equal.
+    links_per_spine = 2 * fabric.leaves * fabric.lanes
+    rates = _fabric_rates(fabric).reshape(fabric.spines, links_per_spine)
+    _, spine_class = np.unique(rates, axis=0, return_inverse=True)
+    class_count = int(spine_class.max()) + 1
+    classes = [np.flatnonzero(spine_class == number) for number in range(class_count)]
+    weight = np.random.default_rng(0).random(links_per_spine)
 
     def canonical(states: FloatArray) -> FloatArray:
-        blocks = states.reshape(len(states), fabric.spines, 2 * links)
-        ordered = blocks.copy()
-        for group in groups:
-            ranks = np.argsort(blocks[:, group] @ weight, axis=1, kind="stable")
-            ordered[:, group] = np.take_along_axis(blocks[:, group], ranks[:, :, None], axis=1)
+        loads = states.reshape(len(states), fabric.spines, links_per_spine)
+        ordered = loads.copy()
+        for spines in classes:
+            order = np.argsort(loads[:, spines] @ weight, axis=1, kind="stable")
+            ordered[:, spines] = np.take_along_axis(loads[:, spines], order[:, :, None], axis=1)
         return ordered.reshape(states.shape)
 
     return canonical
+
+
+def _fabric_rates(fabric: Fabric) -> FloatArray:
+    """Return rate[link], flattened from [spine, direction, leaf, lane]."""
+    return np.stack([fabric.up, fabric.down]).transpose(2, 0, 1, 3).ravel()
 
 
 def _distinct(states: FloatArray) -> FloatArray:
     """Remove duplicate states by sorting on a random projection; a few may remain."""
     if len(states) < 2:
         return states
+
     weight = np.random.default_rng(1).random(states.shape[1])
     ordered: FloatArray = states[np.argsort(states @ weight, kind="stable")]
-    new = np.flatnonzero((ordered[1:] != ordered[:-1]).any(axis=1)) + 1
-    kept: FloatArray = ordered[np.concatenate([[0], new])]
-    return kept
+    differs_from_previous = (ordered[1:] != ordered[:-1]).any(axis=1)
+    distinct: FloatArray = ordered[np.append(True, differs_from_previous)]
+    return distinct
 
 
 def _free_optimum(view: View, step: Step) -> float | None:
     """Return the optimum of a freely split step where a simple plan reaches the degree bound."""
     bound = degree_bound(view, step)
-    times = []
+
+    # The candidates are the proportional split and the best unsplit routing.
+    link_times = []
     fabric = view.fabric
-    if (
-        fabric is not None
-        and view.pins is None
-        and fabric.leaves**2 * fabric.spines <= MAX_STATE_ENTRIES
-    ):
-        times.append(_proportional_time(fabric, step))
+    if fabric is not None and view.pins is None:
+        path_count = fabric.leaves**2 * fabric.spines
+        if path_count <= MAX_STATE_ENTRIES:
+            link_times.append(_proportional_time(fabric, step))
     options = routing_choices(view, step, equal_parts=False)
     unsplit_time = None if options is None else _enumerate_loads(view, options, 0.0)
-    times += [] if unsplit_time is None else [unsplit_time]
-    reached = [max(time, nic_time(view, step) or 0.0) for time in times]
-    return next((time for time in reached if time <= bound * (1 + COMBINATORIAL)), None)
+    if unsplit_time is not None:
+        link_times.append(unsplit_time)
+
+    for link_time in link_times:
+        time = max(link_time, nic_time(view, step) or 0.0)
+        if time <= bound * (1 + COMBINATORIAL):
+            return time
+    return None
 
 
 def _proportional_time(fabric: Fabric, step: Step) -> float:
     """Return the time if flows are split in proportion to the bottleneck rate of each path."""
     demand = leaf_demand(step.traffic, fabric.leaves)
+
+    # `path_rate` and `amounts` are [source leaf, target leaf, spine].
     path_rate = np.minimum(fabric.up_total[:, None, :], fabric.down_total[None, :, :])
-    total = path_rate.sum(axis=2, keepdims=True)
-    if (total[demand > 0] == 0).any():
+    pair_rate = path_rate.sum(axis=2, keepdims=True)
+    if (pair_rate[demand > 0] == 0).any():
         return math.inf
-    amounts = demand[:, :, None] * path_rate / np.where(total > 0, total, 1.0)
-    times = [
-        np.divide(load, rate, out=np.zeros_like(load), where=rate > 0).max(initial=0.0)
-        for load, rate in (
-            (amounts.sum(axis=1), fabric.up_total),
-            (amounts.sum(axis=0), fabric.down_total),
-        )
-    ]
-    return float(max(times))
+    amounts = demand[:, :, None] * path_rate / np.where(pair_rate > 0, pair_rate, 1.0)
+
+    def busiest(load: FloatArray, rate: FloatArray) -> float:
+        times = np.divide(load, rate, out=np.zeros_like(load), where=rate > 0)
+        return float(times.max(initial=0.0))
+
+    up_time = busiest(amounts.sum(axis=1), fabric.up_total)
+    down_time = busiest(amounts.sum(axis=0), fabric.down_total)
+    return max(up_time, down_time)
 
 
 class _Links:
@@ -203,8 +227,7 @@ class _Links:
     def __init__(self, view: View) -> None:
         self._find: Callable[[int, int], Iterator[tuple[int, ...]]]
         if view.fabric is not None:
-            sides = np.stack([view.fabric.up, view.fabric.down]).transpose(2, 0, 1, 3)
-            rate = sides.ravel()
+            rate = _fabric_rates(view.fabric)
             self._find = functools.partial(_fabric_paths, view.fabric)
         elif view.network is not None:
             rate = view.network.rate
@@ -214,10 +237,10 @@ class _Links:
     def paths(self, source: int, target: int) -> list[tuple[int, ...]]:
         """Return the links of each path; none where there are too many to list."""
         try:
-            found = list(itertools.islice(self._find(source, target), MAX_PATHS + 1))
+            paths = list(itertools.islice(self._find(source, target), MAX_PATHS + 1))
         except SpentError:
             return []
-        return found if len(found) <= MAX_PATHS else []
+        return paths if len(paths) <= MAX_PATHS else []
 
 
 def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoices | None:
@@ -227,20 +250,29 @@ def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoi
     """
     if len(step.traffic) > MAX_FLOWS or (view.fabric is not None and view.fabric.is_tiered):
         return None
-    flows = step.traffic.list_flows() if isinstance(step.traffic, AllPairs) else step.traffic
-    crossing = flows.crosses[np.argsort(-flows.size[flows.crosses], kind="stable")]
+
+    flows = step.flows
+    largest_first = flows.crosses[np.argsort(-flows.size[flows.crosses], kind="stable")]
     links = _Links(view)
-    known: dict[tuple[int, int], FloatArray | None] = {}
+    shares_of_pair: dict[tuple[int, int], FloatArray | None] = {}
     choices: list[FloatArray] = []
     entries_left = MAX_CHOICE_ENTRIES
-    for flow in crossing:
+
+    for flow in largest_first:
         pair = int(flows.source[flow]), int(flows.target[flow])
-        if pair not in known:
-            known[pair] = _choices(links, links.paths(*pair), entries_left, equal_parts=equal_parts)
-        shares = known[pair]
-        if shares is not None and flows.pins is not None and flow in flows.pins.key:
-            shares = shares[~shares[:, _forbidden_links(view, flows.pins, flow, links)].any(axis=1)]
-        if shares is None or not 0 < shares.size <= entries_left:
+        if pair not in shares_of_pair:
+            paths = links.paths(*pair)
+            shares_of_pair[pair] = _choices(links, paths, entries_left, equal_parts=equal_parts)
+        shares = shares_of_pair[pair]  # [choice, link]
+        if shares is None:
+            return None
+
+        if flows.pins is not None and flow in flows.pins.key:
+            is_forbidden = _forbidden_links(view, flows.pins, flow, links)
+            breaks_pin = shares[:, is_forbidden].any(axis=1)
+            shares = shares[~breaks_pin]
+
+        if not 0 < shares.size <= entries_left:
             return None
         entries_left -= shares.size
         choices.append(shares * flows.size[flow])
@@ -260,27 +292,29 @@ def _choices(
     links: _Links, paths: Sequence[tuple[int, ...]], max_entries: int, *, equal_parts: bool
 ) -> FloatArray | None:
     """Return share[choice, link] of a unit flow, or `None` if it exceeds `max_entries`."""
-    number = 2 ** len(paths) - 1 if equal_parts else len(paths)
-    if not paths or number > MAX_CHOICES or number * len(links.rate) > max_entries:
+    count = 2 ** len(paths) - 1 if equal_parts else len(paths)
+    if not paths or count > MAX_CHOICES or count * len(links.rate) > max_entries:
         return None
+
     incidence = np.zeros((len(paths), len(links.rate)))
     for row, path in enumerate(paths):
         incidence[row, list(path)] = 1.0
     if not equal_parts:
         return incidence
+
     # The bits of 1, 2, 3, ... select the non-empty subsets of the paths.
-    chosen = (np.arange(1, number + 1)[:, None] >> np.arange(len(paths))) & 1
+    chosen = (np.arange(1, count + 1)[:, None] >> np.arange(len(paths))) & 1
     shares: FloatArray = chosen @ incidence / chosen.sum(axis=1, keepdims=True)
     return shares
 
 
 def _fabric_paths(fabric: Fabric, source: int, target: int) -> Iterator[tuple[int, ...]]:
-    per_side = fabric.leaves * fabric.lanes
+    """Yield the uplink and the downlink of each working path between two leaves."""
+    per_direction = fabric.leaves * fabric.lanes
     for spine in range(fabric.spines):
-        first = 2 * spine * per_side
-        for up in np.flatnonzero(fabric.up[source, spine]):
-            for down in np.flatnonzero(fabric.down[target, spine]):
-                yield (
-                    first + source * fabric.lanes + int(up),
-                    first + per_side + target * fabric.lanes + int(down),
-                )
+        first_link = 2 * spine * per_direction
+        first_uplink = first_link + source * fabric.lanes
+        first_downlink = first_link + per_direction + target * fabric.lanes
+        for up_lane in np.flatnonzero(fabric.up[source, spine]):
+            for down_lane in np.flatnonzero(fabric.down[target, spine]):
+                yield first_uplink + int(up_lane), first_downlink + int(down_lane)

@@ -1,9 +1,15 @@
 """Metric lower bound on congestion, by weak duality of the multi-commodity flow LP.
 
-Give each link e of rate c_e a length l_e >= 0. A demand D_ij consumes a volume of at least D_ij
-dist(i, j), and in time theta the links supply theta sum c_e l_e. Hence theta is at least sum D_ij
-dist(i, j) / sum c_e l_e (the metric inequalities of Iri 1971, and Onaga and Kakusho 1971). The
-distance of a pinned flow is that of the shortest path that its pin allows.
+Give each link e of rate c_e a length l_e >= 0. A demand D_ij consumes a volume of at least
+D_ij dist(i, j), and in time theta the links supply the volume theta sum c_e l_e. Hence
+
+    theta >= sum D_ij dist(i, j) / sum c_e l_e
+
+(the metric inequalities of Iri 1971, and Onaga and Kakusho 1971). The distance of a pinned flow is
+that of the shortest path that its pin allows. A flow without any path is left out.
+
+To stay valid in floating point, each bound is rounded down by `lower(value, n)`. Here n counts the
+terms of all sums behind the value, plus a constant margin for the remaining operations.
 """
 
 import numpy as np
@@ -43,35 +49,42 @@ def fabric_metric(
         Class[leaf] and class[spine]. Distances treat a failed link as working if another link of
         its class works, which can only weaken the bound.
 
-    Returns `None` where no link that is up has a length, which proves nothing.
+    Returns `None` if no working link has a positive length, which proves nothing.
     """
+    up_length, down_length = lengths
     leaf_class, spine_class = classes
-    leaf_classes, spine_classes = lengths[0].shape
-    link_class = leaf_class[:, None] * spine_classes + spine_class
-    class_rates = [
-        sum_by(link_class.ravel(), rate.ravel(), leaf_classes, spine_classes)
-        for rate in (fabric.up_total, fabric.down_total)
-    ]
-    present = [
-        np.where(rate > 0, length, 0.0) for rate, length in zip(class_rates, lengths, strict=True)
-    ]
-    # Scaled lengths cannot overflow, and lengths of links that are down cannot drown the others.
-    scale = max(float(length.max(initial=0.0)) for length in present)
+    leaf_classes, spine_classes = up_length.shape
+
+    # Total rate[leaf class, spine class] in each direction.
+    link_class = (leaf_class[:, None] * spine_classes + spine_class).ravel()
+    up_rate = sum_by(link_class, fabric.up_total.ravel(), leaf_classes, spine_classes)
+    down_rate = sum_by(link_class, fabric.down_total.ravel(), leaf_classes, spine_classes)
+
+    # Scale the longest working link to 1, so that no product overflows.
+    up_length = np.where(up_rate > 0, up_length, 0.0)
+    down_length = np.where(down_rate > 0, down_length, 0.0)
+    scale = max(float(up_length.max(initial=0.0)), float(down_length.max(initial=0.0)))
     if scale <= 0:
         return None
-    up, down = (length / scale for length in present)
-    up_rate, down_rate = class_rates
-    volume = float((up_rate * up).sum() + (down_rate * down).sum())
+    up_length = up_length / scale
+    down_length = down_length / scale
+    supplied = float((up_rate * up_length).sum() + (down_rate * down_length).sum())
+
+    # No path uses a failed link. The distances are computed for a block of sources at a time.
+    up_length = np.where(up_rate > 0, up_length, np.inf)
+    down_length = np.where(down_rate > 0, down_length, np.inf)
     demand = _class_demand(leaf_demand(traffic, fabric.leaves), leaf_class, leaf_classes)
-    up, down = np.where(up_rate > 0, up, np.inf), np.where(down_rate > 0, down, np.inf)
     consumed = 0.0
-    rows = max(1, BLOCK_SIZE // leaf_classes)
-    for row in range(0, leaf_classes, rows):
-        distance = _shortest(up[row : row + rows], down)
-        consumed += float((demand[row : row + rows] * distance).sum())
-    listed = len(traffic) if isinstance(traffic, Flows) else 0
-    terms = fabric.leaves**2 + 2 * fabric.leaves * fabric.spines + listed
-    return lower(consumed / volume, terms + 8)
+    block_size = max(1, BLOCK_SIZE // leaf_classes)
+    for start in range(0, leaf_classes, block_size):
+        sources = slice(start, start + block_size)
+        distance = _shortest(up_length[sources], down_length)
+        consumed += float((demand[sources] * distance).sum())
+
+    # The sums run over the pairs of leaves, the uplinks and downlinks, and the listed flows.
+    listed_flows = len(traffic) if isinstance(traffic, Flows) else 0
+    terms = fabric.leaves**2 + 2 * fabric.leaves * fabric.spines + listed_flows
+    return lower(consumed / supplied, terms + 8)
 
 
 def _shortest(up: FloatArray, down: FloatArray) -> FloatArray:
@@ -84,6 +97,7 @@ def _shortest(up: FloatArray, down: FloatArray) -> FloatArray:
 
 
 def _class_demand(demand: FloatArray, leaf_class: IntArray, classes: int) -> FloatArray:
+    """Sum demand[source leaf, target leaf] into demand[source class, target class]."""
     pair = leaf_class[:, None] * classes + leaf_class
     return sum_by(pair.ravel(), demand.ravel(), classes, classes)
 
@@ -106,38 +120,54 @@ def arc_metric(
     if scale <= 0:
         return None
     length = length / scale
-    volume = float((length * network.rate).sum())
+    supplied = float((length * network.rate).sum())
+
     sources, row = np.unique(traffic.source, return_inverse=True)
     distance = distances(network, sources, length)[row, traffic.target]
     if traffic.pins is not None:
         for flow in traffic.pins.hops:
             distance[flow] = length[traffic.pins.shortest(flow, length)].sum()
     consumed = float((traffic.size * np.where(np.isinf(distance), 0.0, distance)).sum())
+
+    # The sums run over the flows, the arcs, and the nodes of a path.
     terms = len(traffic) + len(length) + network.nodes + 8
-    bound = lower(consumed / volume, terms)
+    bound = lower(consumed / supplied, terms)
     unit = _common_unit(traffic) if whole else None
     if unit is None:
         return bound
-    return _integral_time(bound, lower(consumed, 2 * terms) / unit, network.rate / unit, length)
+
+    consumed_units = lower(consumed, 2 * terms) / unit
+    return _integral_time(bound, consumed_units, network.rate / unit, length)
 
 
 def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> float:
-    """Return the metric bound for a length per link of `routes`; `ValueError` if there is none."""
+    """Return the metric bound of a Clos fabric with one length per link; see `arc_metric`.
+
+    Raises `ValueError` if the number of lengths is wrong, or no working link has a positive one.
+    """
     # The first two links are the placeholders `NO_LINK` and `NO_PATH`, which have no length.
-    rate, size = routes.rate[2:], routes.flows.size[routes.routed]
-    if len(length) != len(rate) or not length[rate > 0].any():
+    rate = routes.rate[2:]
+    works = rate > 0
+    if len(length) != len(rate) or not length[works].any():
         raise ValueError(f"{len(rate)} links need a length each, some that is up above zero")
-    length = np.where(rate > 0, length, 0.0) / length[rate > 0].max()
-    first, of_flow = routes.commodities()
-    distance = routes.distances(first, np.append([0.0, 0.0], length))[of_flow[routes.routed]]
-    consumed, terms = (
-        float(size @ np.where(np.isinf(distance), 0.0, distance)),
-        len(size) + len(rate),
-    )
-    bound = lower(consumed / float(length @ rate), terms + 16)
+    length = np.where(works, length, 0.0) / length[works].max()
+    supplied = float(length @ rate)
+
+    # Flows with the same candidate paths form a commodity, whose distance is computed once.
+    representative, commodity_of_flow = routes.commodities()
+    commodity_distance = routes.distances(representative, np.append([0.0, 0.0], length))
+    distance = commodity_distance[commodity_of_flow[routes.routed]]
+    size = routes.flows.size[routes.routed]
+    consumed = float(size @ np.where(np.isinf(distance), 0.0, distance))
+
+    terms = len(size) + len(rate) + 16
+    bound = lower(consumed / supplied, terms)
     if not whole or len(np.unique(size)) != 1:
         return bound
-    return _integral_time(bound, lower(consumed, 2 * terms + 32) / size[0], rate / size[0], length)
+
+    unit = size[0]
+    consumed_units = lower(consumed, 2 * terms) / unit
+    return _integral_time(bound, consumed_units, rate / unit, length)
 
 
 def _common_unit(traffic: Flows) -> float | None:
@@ -145,37 +175,42 @@ def _common_unit(traffic: Flows) -> float | None:
     sizes = traffic.size[traffic.crosses]
     if traffic.equal_size is not None:
         return traffic.equal_size
-    if (
-        not len(sizes)
-        or float(sizes.sum()) >= MAX_EXACT_INTEGER
-        or not (sizes == np.floor(sizes)).all()
-    ):
+
+    are_exact_integers = float(sizes.sum()) < MAX_EXACT_INTEGER and (sizes == np.floor(sizes)).all()
+    if not len(sizes) or not are_exact_integers:
         return None
     return float(np.gcd.reduce(sizes.astype(np.int64)))
 
 
 def _integral_time(start: float, consumed: float, rate: FloatArray, length: FloatArray) -> float:
-    """Return the least T from `start` on with sum of length floor(T rate) >= consumed."""
-    rates, kind = np.unique(rate[length > 0], return_inverse=True)
-    weight = sum_by(kind, length[length > 0], len(rates))
+    """Return the least T from `start` on with sum of length * floor(T * rate) >= consumed.
+
+    `consumed` and rate[link] are measured in the common unit of the flows' sizes.
+    """
+    # Links of equal rate are merged by adding their lengths.
+    rates, rate_of_link = np.unique(rate[length > 0], return_inverse=True)
+    total_length = sum_by(rate_of_link, length[length > 0], len(rates))
+
     time = start
     for _ in range(MAX_ROUNDS):
-        capacity = np.floor(time * rates * (1 + SLACK))
-        if float(capacity @ weight) * (1 + SLACK) >= consumed:
+        units_per_link = np.floor(time * rates * (1 + SLACK))
+        if float(units_per_link @ total_length) * (1 + SLACK) >= consumed:
             break
-        time = max(time, lower(float(((capacity + 1) / rates).min()), 4))
+        time_for_one_more = (units_per_link + 1) / rates
+        time = max(time, lower(float(time_for_one_more.min()), 4))
     return time
 
 
 def distances(network: ArcNetwork, sources: IntArray, length: FloatArray) -> FloatArray:
     """Return distance[source, node] by arc lengths, infinite where there is no path."""
-    return shortest_arcs(network, sources, length)[0]
+    distance, _ = shortest_arcs(network, sources, length)
+    return distance
 
 
 def shortest_arcs(
     network: ArcNetwork, sources: IntArray, length: FloatArray
 ) -> tuple[FloatArray, IntArray]:
-    """Return distance[row, node] and the arc[row, node] by which a shortest path enters a node.
+    """Return distance[source, node] and the last arc[source, node] of a shortest path.
 
     The arc is -1 at the source and where there is no path (Dijkstra 1959). Lengths are not
     negative; paths along arcs without length may use more arcs than needed.
@@ -186,18 +221,23 @@ def shortest_arcs(
     nodes = network.nodes
     if not len(sources):
         return np.zeros((0, nodes)), np.zeros((0, nodes), dtype=np.int64)
+
+    # Keep the shortest arc of each pair (tail, head), which is encoded as tail * nodes + head.
     pair = network.tail * nodes + network.head
-    # Of parallel arcs only the shortest counts.
     order = np.lexsort((length, pair))
     pairs, first = np.unique(pair[order], return_index=True)
     arc = order[first]
+
     shape = (nodes, nodes)
     adjacency = csr_array((length[arc], (network.tail[arc], network.head[arc])), shape=shape)
     distance, predecessor = dijkstra(adjacency, indices=sources, return_predecessors=True)
-    entered = predecessor.astype(np.int64) * nodes + np.arange(nodes)
-    into = np.full(predecessor.shape, -1, dtype=np.int64)
-    into[predecessor >= 0] = arc[np.searchsorted(pairs, entered[predecessor >= 0])]
-    return distance, into
+
+    # SciPy returns predecessor nodes. Look up the arc of each pair (predecessor, node).
+    has_predecessor = predecessor >= 0
+    last_pair = predecessor.astype(np.int64) * nodes + np.arange(nodes)
+    last_arc = np.full(predecessor.shape, -1, dtype=np.int64)
+    last_arc[has_predecessor] = arc[np.searchsorted(pairs, last_pair[has_predecessor])]
+    return distance, last_arc
 
 
 def widest_time(network: ArcNetwork, traffic: Flows) -> float:
@@ -206,23 +246,24 @@ def widest_time(network: ArcNetwork, traffic: Flows) -> float:
     If the arcs of at least some rate do not connect a flow's ends, it must use a slower arc.
     """
     rates = np.unique(network.rate)
-    chosen = np.unique(np.linspace(1, len(rates) - 1, MAX_THRESHOLDS).astype(np.int64))
     if len(rates) < 2:
         return 0.0
-    crossing = traffic.crosses
-    sources, row = np.unique(traffic.source[crossing], return_inverse=True)
-    target, size = traffic.target[crossing], traffic.size[crossing]
+
+    source, target, size = traffic.crossing
+    sources, row = np.unique(source, return_inverse=True)
+    levels = np.unique(np.linspace(1, len(rates) - 1, MAX_THRESHOLDS).astype(np.int64))
+
     time = 0.0
-    for level in chosen.tolist():
+    for level in levels.tolist():
         fast = network.rate >= rates[level]
-        wide = ArcNetwork(
+        fast_network = ArcNetwork(
             network.nodes,
             network.tail[fast],
             network.head[fast],
             network.rate[fast],
             network.latency[fast],
         )
-        reached = distances(wide, sources, np.ones(int(fast.sum())))[row, target]
-        cut_off = size[np.isinf(reached)]
-        time = max(time, float(cut_off.max(initial=0.0)) / float(rates[level - 1]))
+        hops = distances(fast_network, sources, np.ones(int(fast.sum())))[row, target]
+        largest_cut_off = float(size[np.isinf(hops)].max(initial=0.0))
+        time = max(time, largest_cut_off / float(rates[level - 1]))
     return lower(time, 2)

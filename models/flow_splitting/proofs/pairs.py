@@ -1,7 +1,12 @@
 """Minimum cuts between pairs of leaves, and the counting bound for unsplittable flows on them.
 
 Through one spine, a pair can send no more than the smaller of its uplink and downlink capacities.
-Leaves with identical link rates form a kind, and are computed once.
+The sum of these minima over the spines is the pair's minimum cut. If flows are unsplittable, a link
+of rate c carries at most floor(T c / D) flows of size D in time T, and the same minimum and sum
+apply to these counts. Each pair is considered as if it had the fabric to itself.
+
+Leaves with identical link rates form a kind, which is computed once. A lane is one of the parallel
+links between a leaf and a spine.
 """
 
 from typing import NamedTuple
@@ -27,15 +32,15 @@ class _Capacity(NamedTuple):
 
 def pair_cuts(fabric: Fabric) -> FloatArray:
     """Return rate[source leaf, target leaf]: the sum over spines of the slower of the two links."""
-    up, down = fabric.up_kinds, fabric.down_kinds
-    sums = _sum_of_smaller(fabric.up_total[up.first], fabric.down_total[down.first])
-    return sums.take(down.of_leaf, axis=1)[up.of_leaf]
+    sources, targets = fabric.up_kinds, fabric.down_kinds
+    cut_by_kind = _sum_of_smaller(fabric.up_total[sources.first], fabric.down_total[targets.first])
+    return cut_by_kind.take(targets.of_leaf, axis=1)[sources.of_leaf]
 
 
 def pair_time(fabric: Fabric, traffic: Traffic, start: float) -> float:
     """Return a lower bound on the time of unsplittable flows, from each leaf pair in isolation.
 
-    At least `start`, which must be a valid bound itself.
+    The result is at least `start`, which must be a valid bound itself.
     """
     size = traffic.size if isinstance(traffic, AllPairs) else traffic.equal_size
     if size is not None:
@@ -53,31 +58,42 @@ def _sum_of_smaller(ups: FloatArray, downs: FloatArray) -> FloatArray:
 
 def _equal_time(fabric: Fabric, traffic: Traffic, size: float, time: float) -> float:
     """Raise `time` until the equal flows of every pair fit through the spines unsplit."""
+    sources, targets = fabric.up_kinds, fabric.down_kinds
+    up_rate = fabric.up[sources.first]  # [source kind, spine, lane]
+    down_rate = fabric.down[targets.first]  # [target kind, spine, lane]
     counts = _flow_counts(traffic, fabric.leaves)
-    up, down = fabric.up[fabric.up_kinds.first], fabric.down[fabric.down_kinds.first]
-    need = _highest_by_kind(counts, fabric.up_kinds.of_leaf, fabric.down_kinds.of_leaf)
-    up_fit, down_fit = _capacity(up, size, time), _capacity(down, size, time)
-    capacity = _sum_of_smaller(up_fit.flows, down_fit.flows)
-    reachable = _sum_of_smaller(up.sum(axis=2), down.sum(axis=2)) > 0
-    source, target = np.nonzero((capacity < need) & reachable)
+    required = _highest_by_kind(counts, sources.of_leaf, targets.of_leaf)
+
+    # Find the overloaded pairs of kinds. A pair without any path gives no bound.
+    up = _capacity(up_rate, size, time)
+    down = _capacity(down_rate, size, time)
+    capacity = _sum_of_smaller(up.flows, down.flows)
+    has_path = _sum_of_smaller(up_rate.sum(axis=2), down_rate.sum(axis=2)) > 0
+    source, target = np.nonzero((capacity < required) & has_path)
+
     for _ in range(MAX_ROUNDS):
         if not len(source):
             break
-        next_time = np.minimum(up_fit.next_time[source], down_fit.next_time[target])
+
+        # Every overloaded pair must at least wait until one of its links takes one more flow.
+        next_time = np.minimum(up.next_time[source], down.next_time[target])
         time = max(time, lower(float(next_time.max()), 4))
-        up_fit, down_fit = _capacity(up, size, time), _capacity(down, size, time)
-        capacity = np.minimum(up_fit.flows[source], down_fit.flows[target]).sum(axis=1)
-        is_overloaded = capacity < need[source, target]
+
+        up = _capacity(up_rate, size, time)
+        down = _capacity(down_rate, size, time)
+        capacity = np.minimum(up.flows[source], down.flows[target]).sum(axis=1)
+        is_overloaded = capacity < required[source, target]
         source, target = source[is_overloaded], target[is_overloaded]
     return time
 
 
-def _highest_by_kind(counts: IntArray, source: IntArray, target: IntArray) -> IntArray:
-    """Return the highest count[kind, kind] of the rows and columns of each kind."""
-    for axis, kind in ((0, source), (1, target)):
+def _highest_by_kind(counts: IntArray, source_kind: IntArray, target_kind: IntArray) -> IntArray:
+    """Reduce counts[source leaf, target leaf] to their maximum[source kind, target kind]."""
+    for axis, kind in ((0, source_kind), (1, target_kind)):
+        # Sorted by kind, the leaves of each kind are one run, over which `reduceat` maximises.
         order = np.argsort(kind, kind="stable")
-        first = np.searchsorted(kind[order], np.arange(int(kind.max()) + 1))
-        counts = np.maximum.reduceat(counts.take(order, axis), first, axis=axis)
+        run_start = np.searchsorted(kind[order], np.arange(int(kind.max()) + 1))
+        counts = np.maximum.reduceat(counts.take(order, axis), run_start, axis=axis)
     return counts
 
 
@@ -89,7 +105,7 @@ def _capacity(rate: FloatArray, size: float, time: float) -> _Capacity:
 
 
 def _flow_counts(traffic: Traffic, leaves: int) -> IntArray:
-    """Return the number of flows[source leaf, target leaf], those below a leaf left out."""
+    """Return the number of flows[source leaf, target leaf]; the diagonal is zero."""
     if isinstance(traffic, AllPairs):
         ranks = traffic.ranks_per_leaf(leaves)
         counts = np.outer(ranks, ranks)
@@ -102,22 +118,24 @@ def _flow_counts(traffic: Traffic, leaves: int) -> IntArray:
 
 def _unequal_time(fabric: Fabric, traffic: Flows, time: float) -> float:
     """Raise `time` to the counting bound of the pairs with the largest demand / capacity."""
-    demand, cuts = leaf_demand(traffic, fabric.leaves), pair_cuts(fabric)
+    demand = leaf_demand(traffic, fabric.leaves)
+    cuts = pair_cuts(fabric)
     times = np.divide(demand, cuts, out=np.zeros_like(demand), where=cuts > 0).ravel()
-    pair = traffic.source * fabric.leaves + traffic.target
-    for busy in np.argsort(-times, kind="stable")[:MAX_PAIRS]:
-        if times[busy] == 0:
+    pair_of_flow = traffic.source * fabric.leaves + traffic.target
+
+    for pair in np.argsort(-times, kind="stable")[:MAX_PAIRS]:
+        if times[pair] == 0:
             break
-        sizes = np.sort(traffic.size[pair == busy])[::-1]
-        rates = _min_cut_rates(fabric, *divmod(int(busy), fabric.leaves))
+        sizes = np.sort(traffic.size[pair_of_flow == pair])[::-1]
+        rates = _min_cut_rates(fabric, *divmod(int(pair), fabric.leaves))
         time = group_time(group_of(sizes, rates), time)
     return time
 
 
 def _min_cut_rates(fabric: Fabric, source: int, target: int) -> FloatArray:
     """Return the link rates of a pair's minimum cut: the slower side of each spine."""
-    up, down = fabric.up[source], fabric.down[target]
-    both = (up.sum(axis=1) > 0) & (down.sum(axis=1) > 0)
-    upwards = up.sum(axis=1) <= down.sum(axis=1)
-    links: FloatArray = np.where(upwards[:, None], up, down)[both].ravel()
-    return links[links > 0]
+    up, down = fabric.up[source], fabric.down[target]  # [spine, lane]
+    has_path = (up.sum(axis=1) > 0) & (down.sum(axis=1) > 0)
+    is_up_slower = up.sum(axis=1) <= down.sum(axis=1)
+    rates: FloatArray = np.where(is_up_slower[:, None], up, down)[has_path].ravel()
+    return rates[rates > 0]

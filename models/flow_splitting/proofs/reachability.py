@@ -1,4 +1,10 @@
-"""Infeasibility by reachability: finds flows without a path, and suggests links to restore."""
+"""Infeasibility by reachability: finds flows without a path, and suggests links to restore.
+
+There are two tests. `unreachable_pairs` finds the pairs of leaves without a common spine, or the
+pairs of nodes of a graph that no path connects. `_flows_without_path` finds single flows that are
+cut off although their pair is connected: by a failed core link or NIC port, or because the user has
+pinned them to a spine or path with a failed link.
+"""
 
 import itertools
 from collections.abc import Iterator, Sequence
@@ -40,7 +46,9 @@ def find_unreachable(view: View) -> tuple[int, int] | None:
         source, target = np.nonzero(unreachable_pairs(view, step))
         if len(source):
             return number, _first_flow_between(step, int(source[0]), int(target[0]))
-        if flows := _flows_without_path(view, step):
+
+        flows = _flows_without_path(view, step)
+        if flows:
             return number, flows[0]
     return None
 
@@ -49,16 +57,24 @@ def _flows_without_path(view: View, step: Step) -> list[int]:
     """Return the flows without a path through a fat-tree or planes, or along their pin."""
     if view.fabric is not None and view.has_route_lengths:
         return list(Routes(view.fabric, step.flows, keeps_pins=True).cut_off().tolist())
-    pinned = {} if view.pins is None else view.pins.hops
-    return [flow for flow, hops in pinned.items() if not all(hops.values())]
+    if view.pins is None:
+        return []
+    # Each hop of a pinned path lists its working arcs, so an empty list is a failed link.
+    return [flow for flow, hops in view.pins.hops.items() if not all(hops.values())]
 
 
 def _pin_reasons(instance: FlowSplitting) -> Iterator[Reason]:
     """Yield the pins that lead over a failed link."""
-    view, pins, labels = instance.view, instance.view.pins, Labels(instance)
+    view = instance.view
+    pins = view.pins
     if pins is None:
         return
-    for flow in filter(pins.key.__contains__, _flows_without_path(view, view.steps[0])):
+
+    labels = Labels(instance)
+    for flow in _flows_without_path(view, view.steps[0]):
+        if flow not in pins.key:
+            continue
+
         if view.fabric is None:
             a, b = next(hop for hop, arcs in pins.hops[flow].items() if not arcs)
             cause = f"its pinned path uses the link `{a}`-`{b}`, which is down"
@@ -80,18 +96,20 @@ def is_unreachable(view: View, step: Step, flow: int) -> bool:
         source, target = (int(traffic.leaf[rank]) for rank in traffic.ranks_of(flow))
     else:
         source, target = int(traffic.source[flow]), int(traffic.target[flow])
-    return bool(unreachable_pairs(view, step)[source, target]) or flow in _flows_without_path(
-        view, step
-    )
+
+    if unreachable_pairs(view, step)[source, target]:
+        return True
+    return flow in _flows_without_path(view, step)
 
 
 def unreachable_pairs(view: View, step: Step) -> NDArray[np.bool_]:
     """Return whether [source, target] has traffic in the step but no path; leaves or nodes."""
     if view.fabric is not None:
-        joined = _share_a_spine(view.fabric)
-        if joined.all():
-            return np.logical_not(joined)
-        return (leaf_demand(step.traffic, view.fabric.leaves) > 0) & ~joined
+        is_connected = _share_a_spine(view.fabric)
+        if is_connected.all():
+            return np.zeros_like(is_connected)
+        return (leaf_demand(step.traffic, view.fabric.leaves) > 0) & ~is_connected
+
     network = view.network
     if network is None:
         raise ValueError("the view has no network")
@@ -108,25 +126,29 @@ def explain_unreachable(instance: FlowSplitting) -> tuple[Reason, ...]:
     """
     view, topology = instance.view, instance.topology
     pairs = np.any([unreachable_pairs(view, step) for step in view.steps], axis=0)
-    reasons: Iterator[Reason]
     if not pairs.any():
-        labels, message = Labels(instance), "every path has a link or port down; restore one"
-        reasons = (
-            Reason(
-                code="unreachable",
-                constraint="topology",
-                where=labels.flow(number, flow),
-                message=message,
-            )
-            for number, step in enumerate(view.steps)
-            for flow in _flows_without_path(view, step)
-            if view.pins is None or flow not in view.pins.key
-        )
+        reasons = _flow_reasons(instance)
     elif isinstance(topology, LeafSpine):
         reasons = _leaf_reasons(topology, compile_fabric(topology), pairs)
     else:
         reasons = _node_reasons(topology, Labels(instance).ends, pairs)
     return tuple(itertools.islice(itertools.chain(_pin_reasons(instance), reasons), MAX_REASONS))
+
+
+def _flow_reasons(instance: FlowSplitting) -> Iterator[Reason]:
+    """Yield the unpinned flows that failed core links or ports cut off."""
+    view = instance.view
+    labels = Labels(instance)
+    for number, step in enumerate(view.steps):
+        for flow in _flows_without_path(view, step):
+            if view.pins is not None and flow in view.pins.key:
+                continue
+            yield Reason(
+                code="unreachable",
+                constraint="topology",
+                where=labels.flow(number, flow),
+                message="every path has a link or port down; restore one",
+            )
 
 
 def _is_strongly_connected(network: ArcNetwork) -> bool:
@@ -141,57 +163,66 @@ def _is_strongly_connected(network: ArcNetwork) -> bool:
 
 
 def _share_a_spine(fabric: Fabric) -> NDArray[np.bool_]:
-    """Return whether [source, target] have a spine with both links up."""
+    """Return whether [source leaf, target leaf] have a spine with both links up."""
+    # Leaves with identical links form a kind, and only the first leaf of each kind is computed.
     sources, targets = fabric.up_kinds, fabric.down_kinds
-    up, down = fabric.up_total[sources.first] > 0, fabric.down_total[targets.first] > 0
-    joined = up.astype(np.float32) @ down.T.astype(np.float32) > 0
-    return joined.take(targets.of_leaf, axis=1)[sources.of_leaf]
+    has_uplink = fabric.up_total[sources.first] > 0
+    has_downlink = fabric.down_total[targets.first] > 0
+
+    common_spines = has_uplink.astype(np.float32) @ has_downlink.T.astype(np.float32)
+    is_connected = common_spines > 0
+    return is_connected.take(targets.of_leaf, axis=1)[sources.of_leaf]
 
 
 def _first_flow_between(step: Step, source: int, target: int) -> int:
+    """Return the number of a step's first flow between two leaves or nodes."""
     traffic = step.traffic
     if isinstance(traffic, AllPairs):
         sender = int(np.flatnonzero(traffic.leaf == source)[0])
         receiver = int(np.flatnonzero(traffic.leaf == target)[0])
         # Flow numbers skip the pair of a rank with itself.
-        return sender * (len(traffic.host) - 1) + receiver - (receiver > sender)
+        position = receiver - 1 if receiver > sender else receiver
+        return sender * (len(traffic.host) - 1) + position
     return int(np.flatnonzero((traffic.source == source) & (traffic.target == target))[0])
 
 
 def _leaf_reasons(
     topology: LeafSpine, fabric: Fabric, pairs: NDArray[np.bool_]
 ) -> Iterator[Reason]:
-    leaves, spines = topology.leaf_names(), topology.spine_names()
+    """Explain the unreachable pairs[source leaf, target leaf] of a fabric."""
+    leaves = topology.leaf_names()
+    spines = topology.spine_names()
     if not spines:
+        first_pair = np.argwhere(pairs)[0]
         message = "the fabric has no spines; add some, or set `rails` with one leaf per rail"
-        yield _reason(" to ".join(leaves[end] for end in np.argwhere(pairs)[0]), message, "spines")
+        yield _reason(" to ".join(leaves[end] for end in first_pair), message, "spines")
         return
-    both = (fabric.up_total > 0) & (fabric.down_total > 0)
-    isolated = np.logical_not(both.any(axis=1))
-    concerned = isolated & (pairs.any(axis=0) | pairs.any(axis=1))
-    for leaf in np.flatnonzero(concerned).tolist():
+
+    # A leaf without any working link gets one reason for all its pairs.
+    works = (fabric.up_total > 0) & (fabric.down_total > 0)
+    is_isolated = np.logical_not(works.any(axis=1))
+    is_affected = pairs.any(axis=0) | pairs.any(axis=1)
+    for leaf in np.flatnonzero(is_isolated & is_affected).tolist():
         link = f"`{leaves[leaf]}`-`{spines[0]}`"
         message = f"no link of {leaves[leaf]} is up; restore one, such as {link}"
         yield _reason(_describe_leaf(topology, fabric, leaf), message)
-    for source, target in np.argwhere(pairs & ~isolated[:, None] & ~isolated[None, :]).tolist():
+
+    # Any other pair is reconnected by the target's link to a spine that the source reaches.
+    other_pairs = pairs & ~is_isolated[:, None] & ~is_isolated[None, :]
+    for source, target in np.argwhere(other_pairs).tolist():
         where = " to ".join(_describe_leaf(topology, fabric, end) for end in (source, target))
-        leaf, spine = _link_to_restore(fabric, source, target)
+        spine = int(np.flatnonzero(fabric.up_total[source] > 0)[0])
         message = (
             f"{leaves[source]} and {leaves[target]} have no spine in common; "
-            f"restore a link, such as `{leaves[leaf]}`-`{spines[spine]}`"
+            f"restore a link, such as `{leaves[target]}`-`{spines[spine]}`"
         )
         yield _reason(where, message)
 
 
-def _link_to_restore(fabric: Fabric, source: int, target: int) -> tuple[int, int]:
-    """Return a link (leaf, spine) whose repair joins two leaves that both have links."""
-    up = np.flatnonzero(fabric.up_total[source] > 0)
-    return target, int(up[0])
-
-
 def _describe_leaf(topology: LeafSpine, fabric: Fabric, leaf: int) -> str:
     """Return the hosts below a leaf by name, or the leaf where it has none."""
-    hosts, name = topology.host_names(), topology.leaf_names()[leaf]
+    hosts = topology.host_names()
+    name = topology.leaf_names()[leaf]
     below = [hosts[int(host)] for host in np.flatnonzero(fabric.host_leaf == leaf)]
     return f"{_format_names(below)} ({name})" if below else name
 
@@ -204,10 +235,13 @@ def _format_names(names: list[str]) -> str:
 def _node_reasons(
     topology: Graph, names: Sequence[str], pairs: NDArray[np.bool_]
 ) -> Iterator[Reason]:
+    """Explain the unreachable pairs[source, target] of a graph, with one reason per source."""
     note = " (hosts do not forward traffic)" if topology.hosts else ""
-    field, fix = (
-        ("failed_links", "restore a link") if topology.failed_links else ("links", "add one")
-    )
+    if topology.failed_links:
+        field, fix = "failed_links", "restore a link"
+    else:
+        field, fix = "links", "add one"
+
     for source in np.flatnonzero(pairs.any(axis=1)).tolist():
         targets = _format_names(
             [names[target] for target in np.flatnonzero(pairs[source]).tolist()]

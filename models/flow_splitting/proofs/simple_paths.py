@@ -18,6 +18,7 @@ class SimplePaths:
     """
 
     def __init__(self, network: ArcNetwork) -> None:
+        # By node: its outgoing (arc, head) pairs, and the tails of its incoming arcs.
         self._leaving: list[list[tuple[int, int]]] = [[] for _ in range(network.nodes)]
         self._entering: list[list[int]] = [[] for _ in range(network.nodes)]
         ends = zip(network.tail.tolist(), network.head.tolist(), strict=True)
@@ -28,6 +29,7 @@ class SimplePaths:
 
     def between(self, source: int, target: int) -> Iterator[tuple[int, ...]]:
         """Yield the arcs of each path; raises `SpentError` when the steps are used up."""
+        # Each entry is a partial path: its last node, its arcs and its visited nodes.
         stack: list[tuple[int, tuple[int, ...], frozenset[int]]] = [
             (source, (), frozenset([source]))
         ]
@@ -36,6 +38,7 @@ class SimplePaths:
             if node == target:
                 yield path
                 continue
+
             open_nodes = self._reaching(target, visited)
             for arc, head in self._leaving[node]:
                 if head in open_nodes:
@@ -43,13 +46,15 @@ class SimplePaths:
 
     def _reaching(self, target: int, visited: frozenset[int]) -> set[int]:
         """Return the nodes from which the target is reached without the visited ones."""
-        reached, stack = {target}, [target]
+        reached = {target}
+        stack = [target]
         while stack:
             tails = self._entering[stack.pop()]
             self._steps += 1 + len(tails)
             if self._steps > MAX_STEPS:
                 raise SpentError
+
             unseen = [tail for tail in tails if tail not in visited and tail not in reached]
             reached.update(unseen)
-            stack += dict.fromkeys(unseen)
+            stack += dict.fromkeys(unseen)  # Parallel arcs repeat a tail.
         return reached

@@ -1,11 +1,16 @@
 """Lower bound on the number of subflows needed to finish by a given time T.
 
-The subflows at one leaf are the edges of a bipartite graph of flows and links. A connected
-component with f flows and l links has at least f + l - 1 edges, so n flows on s links need at least
-n + s - K subflows if there are at most K components (an unused link is one). A component carries
-its flows entirely, so for flows of size w and links of rates c, the sum over components of
-floor(T sum(c) / w) is at least n. Dynamic programming finds the largest such K; for perfectly
-balanced equal links it is gcd(n, s). If sizes differ, each flow that cannot fit unsplit adds one.
+A group is a set of flows that must all cross one set of links, such as the uplinks of a leaf. Its
+subflows are the edges of a bipartite graph between its flows and its links. A connected component
+with f flows and l links has at least f + l - 1 edges. So n flows on s links need at least n + s - K
+subflows if the graph has at most K components, where an unused link counts as a component.
+
+A component carries its flows entirely. For flows of size w and links of rates c, the sum over the
+components of floor(T sum(c) / w) must therefore be at least n. Dynamic programming finds the
+largest K that allows this; for perfectly balanced equal links it is gcd(n, s). If the sizes differ,
+a weaker argument is used: each flow that cannot fit unsplit adds one subflow.
+
+Subflows beyond one per flow are called extra subflows.
 """
 
 import itertools
@@ -18,6 +23,7 @@ from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.counting import SLACK as ROUNDING
 from planner.models.flow_splitting.proofs.counting import (
     FlowGroup,
+    GroupKey,
     group_of,
     groups_by_tier,
     may_fit,
@@ -44,25 +50,33 @@ def subflow_bound(view: View, at: float) -> int:
     flows = sum(len(step.traffic) for step in view.steps)
     if view.splitting == "whole":
         return flows
+
     step_bounds = [degree_bound(view, step) for step in view.steps]
     total = math.fsum(
         step.repeat * time for step, time in zip(view.steps, step_bounds, strict=True)
     )
-    spare = max(0.0, min(at, MAX_TIME) * (1 + SLACK) - total)
-    return flows + sum(
-        _step_extra_subflows(view, step, time * (1 + SLACK) + spare / step.repeat)
-        for step, time in zip(view.steps, step_bounds, strict=True)
-    )
+    spare_time = max(0.0, min(at, MAX_TIME) * (1 + SLACK) - total)
+
+    subflows = flows
+    for step, bound in zip(view.steps, step_bounds, strict=True):
+        allowed_time = bound * (1 + SLACK) + spare_time / step.repeat
+        subflows += _step_extra_subflows(view, step, allowed_time)
+    return subflows
 
 
 def _step_extra_subflows(view: View, step: Step, time: float) -> int:
-    """Return the subflows that a step needs beyond one per flow, in its most demanding tier."""
-    cache: dict[tuple[int, bytes, bytes], int] = {}
+    """Return the extra subflows that a step needs to finish in `time`.
+
+    The groups of one tier (one direction of one layer of links) share no flow, so their needs add
+    up. The most demanding tier gives the bound.
+    """
+    cache: dict[GroupKey, int] = {}
     extras = []
     for groups in groups_by_tier(view, step):
         extra = 0
         for group, multiplicity in groups:
-            if (key := group.key) not in cache:
+            key = group.key
+            if key not in cache:
                 cache[key] = extra_subflows(group, time, exact=len(cache) < MAX_EXACT_GROUPS)
             extra += multiplicity * cache[key]
         extras.append(extra)
@@ -70,16 +84,22 @@ def _step_extra_subflows(view: View, step: Step, time: float) -> int:
 
 
 def extra_subflows(group: FlowGroup, time: float, *, exact: bool = True) -> int:
-    """Return the subflows beyond one per flow that a group needs to finish in `time`."""
+    """Return a lower bound on the extra subflows that a group needs to finish in `time`.
+
+    `exact` allows the dynamic program. Without it, only the flows that must be split are counted.
+    """
     if not len(group.rates) or may_fit(group, time):
         return 0
     if not group.is_equal:
         return group.count - _max_unsplit(group, time)
+
     rates, links = np.unique(group.rates, return_counts=True)
-    capacity = time * rates / group.sizes[0]
+    capacity = time * rates / group.sizes[0]  # In flows per link, for each distinct rate.
     if exact and math.prod((links + 1).tolist()) <= MAX_STATES:
         return int(links.sum()) - _max_components(capacity, links, group.count)
-    return group.count - int((np.floor(capacity * (1 + ROUNDING)) * links).sum())
+
+    unsplit = int((np.floor(capacity * (1 + ROUNDING)) * links).sum())
+    return group.count - unsplit
 
 
 def _max_unsplit(group: FlowGroup, time: float) -> int:
@@ -88,9 +108,10 @@ def _max_unsplit(group: FlowGroup, time: float) -> int:
     while low < high:
         middle = (low + high + 1) // 2
         smallest = group.sizes[group.count - middle :]
-        low, high = (
-            (middle, high) if may_fit(group_of(smallest, group.rates), time) else (low, middle - 1)
-        )
+        if may_fit(group_of(smallest, group.rates), time):
+            low = middle
+        else:
+            high = middle - 1
     return low
 
 
@@ -98,24 +119,31 @@ def _max_components(capacity: FloatArray, links: IntArray, flows: int) -> int:
     """Return the most components into which the links can be partitioned and still carry `flows`.
 
     For each distinct rate, `capacity` is the fractional number of flows that fit on a link, and
-    `links` the number of links.
+    `links` the number of links. A state is a set of links, given by its number of links of each
+    rate. The tables have one axis per rate, so their first entry is the empty set, and their last
+    is the set of all links.
     """
     axes = [np.arange(count + 1) for count in links]
-    used = np.stack(np.meshgrid(*axes, indexing="ij"), axis=-1)
-    carried = np.floor((used @ capacity) * (1 + ROUNDING))
-    # A component needs at least one link.
-    carried.flat[0] = -np.inf
-    # best[links used of each rate] is the most flows that `components` components can carry.
+    states = np.stack(np.meshgrid(*axes, indexing="ij"), axis=-1)
+
+    # carried[state] is the number of flows that these links carry as a single component.
+    carried = np.floor((states @ capacity) * (1 + ROUNDING))
+    carried.flat[0] = -np.inf  # A component needs at least one link.
+
+    # best[state] is the most flows that these links carry in exactly `components` components.
     best = carried
     for components in range(1, int(links.sum())):
+        # Add one component: extended[s + c] is the maximum of best[s] + carried[c], and the slices
+        # cover all s for one c.
         extended = np.full(best.shape, -np.inf)
         for component in itertools.product(*axes):
-            rest = tuple(
+            before = tuple(
                 slice(None, count + 1 - taken)
                 for taken, count in zip(component, links, strict=True)
             )
-            combined = tuple(slice(taken, None) for taken in component)
-            extended[combined] = np.maximum(extended[combined], best[rest] + carried[component])
+            after = tuple(slice(taken, None) for taken in component)
+            extended[after] = np.maximum(extended[after], best[before] + carried[component])
+
         if extended.flat[-1] < flows:
             return components
         best = extended
