@@ -1,8 +1,15 @@
 """Bottleneck analysis: the leaf, pair of leaves or cut that determines the time of a step.
 
-The candidates are the cuts behind the lower bounds (docs/problems/flow_splitting.md), simplest
-first. A cut explains a time if its traffic divided by its capacity nearly reaches it. Failed and
-degraded links in the cut are named.
+A cut is a set of links that some traffic cannot avoid. It explains a time if this traffic divided
+by its capacity nearly reaches that time. `find_cause` tries the cuts behind the lower bounds
+(docs/problems/flow_splitting.md), simplest first:
+
+1. the outgoing or incoming links of one leaf, or of one node of a graph (both are called an end);
+2. the paths between one pair of leaves;
+3. on fat-trees and planes, the links of a pod or a host;
+4. the links with a positive length (dual variable) in the step's certificate.
+
+The explanation also names failed and degraded links at the leaves or nodes concerned.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -10,7 +17,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import readable
@@ -27,11 +34,11 @@ from planner.models.flow_splitting.proofs.certificate import (
     MetricProof,
     StepProof,
 )
-from planner.models.flow_splitting.proofs.counting import end_groups, group_time
+from planner.models.flow_splitting.proofs.counting import GroupKey, end_groups, group_time
 from planner.models.flow_splitting.proofs.pairs import pair_cuts
 from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.flow_splitting.view import View
-from planner.models.topologies.fabrics.arrays import compile_fabric
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric, compile_fabric
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.planes import unfold_planes
@@ -39,7 +46,7 @@ from planner.models.topologies.fabrics.planes import unfold_planes
 TOLERANCE = 0.02
 """Relative amount by which a cut's bound may fall short of the time that it explains."""
 METRIC_TOLERANCE = 1e-6
-"""The tolerance if the certificate has link lengths, which can explain the remainder."""
+"""The tolerance if the certificate has link lengths, whose cut then explains the time better."""
 MIN_LENGTH = 1e-6
 """Dual length, relative to the largest, above which a link belongs to the cut."""
 MAX_NAMED = 4
@@ -70,28 +77,38 @@ def find_cause(
     """
     if isinstance(proof, BudgetProof) and proof.value >= time * (1 - TOLERANCE):
         return Cause("limits", "parts", "A faster plan needs more subflows than `limits` allow.")
+
     # A certificate has lengths only if they prove more than a single leaf or pair does.
     has_lengths = isinstance(proof, MetricProof | ArcMetricProof)
     threshold = time * (1 - (METRIC_TOLERANCE if has_lengths else TOLERANCE))
+
     sides = [_DirectionLoads(instance, step, side) for side in ("out", "in")]
     longest = max(float(side.time.max(initial=0.0)) for side in sides)
     if longest < threshold:
-        cause = (
-            _pair_cause(instance, step, threshold)
-            or _tier_cause(instance, step, proof, threshold)
-            or _dual_cut_cause(instance, proof)
-        )
-        if cause is not None and _needs_pins(instance.view, step, proof):
-            return Cause(
-                "pin", cause.where, f"{cause.message} Pinned flows cannot avoid the links."
-            )
-        return cause
+        return _wider_cut_cause(instance, step, proof, threshold)
+
     busy = [(side, end) for side in sides for end in side.busy(longest)]
     if len({end for _, end in busy}) == 1:
-        return _single_end_cause(instance, *busy[0])
-    return _pair_cause(instance, step, threshold) or _tied_ends_cause(
-        instance, [(side.name, end) for side, end in busy]
+        side, end = busy[0]
+        return _single_end_cause(instance, side, end)
+
+    # Several ends tie, as the sender and the receiver of one dominant pair do.
+    tied_ends = [(side.name, end) for side, end in busy]
+    return _pair_cause(instance, step, threshold) or _tied_ends_cause(instance, tied_ends)
+
+
+def _wider_cut_cause(
+    instance: FlowSplitting, step: Step, proof: StepProof | None, threshold: float
+) -> Cause | None:
+    """Describe the bottleneck where no single leaf or node needs the time `threshold`."""
+    cause = (
+        _pair_cause(instance, step, threshold)
+        or _tier_cause(instance, step, proof, threshold)
+        or _dual_cut_cause(instance, proof)
     )
+    if cause is not None and _needs_pins(instance.view, step, proof):
+        return Cause("pin", cause.where, f"{cause.message} Pinned flows cannot avoid the links.")
+    return cause
 
 
 def _needs_pins(view: View, step: Step, proof: StepProof | None) -> bool:
@@ -106,7 +123,8 @@ class _DirectionLoads:
     """Load, capacity and minimum time of every leaf or node in one direction, `out` or `in`."""
 
     def __init__(self, instance: FlowSplitting, step: Step, side: str) -> None:
-        self.name, self.verb = side, "send" if side == "out" else "receive"
+        self.name = side
+        self.verb = "send" if side == "out" else "receive"
         self.load, self.rate = _loads(instance, step, side)
         self.time = _times(instance, step, side, self.load, self.rate)
 
@@ -123,6 +141,8 @@ def _single_end_cause(instance: FlowSplitting, side: _DirectionLoads, end: int) 
         f"It has to {side.verb} {_format_load(instance, load)} "
         f"over links of {_format_rate(instance, rate)} in all"
     )
+
+    # The time exceeds load / rate only through the counting bound for unsplittable flows.
     if side.time[end] > load / rate * (1 + COMBINATORIAL):
         effect = f"take only {format_time(instance.view, load / rate)}"
         if instance.workload.is_steady:
@@ -133,30 +153,34 @@ def _single_end_cause(instance: FlowSplitting, side: _DirectionLoads, end: int) 
 
 def _tied_ends_cause(instance: FlowSplitting, busy: Sequence[End]) -> Cause:
     """Describe several leaves or nodes that tie as the bottleneck."""
-    labels, ends = Labels(instance), sorted({end for _, end in busy})
-    where = _format_names([labels.ends[end] for end in ends[:MAX_NAMED]], len(ends))
+    labels = Labels(instance)
+    ends = sorted({end for _, end in busy})
+    named = ends[:MAX_NAMED]
+    where = _format_names([labels.ends[end] for end in named], len(ends))
+
     message = "Each of them sends or receives as much as its links allow"
     if instance.view.splitting == "whole":
         message += " without splitting flows"
-    return _with_degraded_links(
-        instance, where, message, [(side, end) for side, end in busy if end in ends[:MAX_NAMED]]
-    )
+    named_busy = [(side, end) for side, end in busy if end in named]
+    return _with_degraded_links(instance, where, message, named_busy)
 
 
 def _loads(instance: FlowSplitting, step: Step, side: str) -> tuple[FloatArray, FloatArray]:
-    """Return what each leaf or node sends (`out`) or receives, and the rate of its links."""
-    fabric, network, traffic = instance.view.fabric, instance.view.network, step.traffic
+    """Return the traffic that each end sends (`out`) or receives, and the rate of its links."""
+    fabric, network = instance.view.fabric, instance.view.network
     if fabric is not None:
-        demand = leaf_demand(traffic, fabric.leaves)
-        links = fabric.up_total if side == "out" else fabric.down_total
-        return demand.sum(axis=1 if side == "out" else 0), links.sum(axis=1)
+        demand = leaf_demand(step.traffic, fabric.leaves)
+        if side == "out":
+            return demand.sum(axis=1), fabric.up_total.sum(axis=1)
+        return demand.sum(axis=0), fabric.down_total.sum(axis=1)
+
     if network is None:
         raise ValueError("the view has no network")
-    traffic = step.between_nodes
-    end, arc = (traffic.source, network.tail) if side == "out" else (traffic.target, network.head)
-    crossing = traffic.crosses
-    load = sum_by(end[crossing], traffic.size[crossing], network.nodes)
-    return load, sum_by(arc, network.rate, network.nodes)
+    source, target, size = step.between_nodes.crossing
+    nodes = network.nodes
+    if side == "out":
+        return sum_by(source, size, nodes), sum_by(network.tail, network.rate, nodes)
+    return sum_by(target, size, nodes), sum_by(network.head, network.rate, nodes)
 
 
 def _times(
@@ -165,12 +189,13 @@ def _times(
     """Return a lower bound on time[end]: load / rate, or the counting bound if unsplittable."""
     times = np.divide(load, rate, out=np.zeros_like(load), where=rate > 0)
     if instance.view.splitting == "whole":
-        known: dict[tuple[int, bytes, bytes], float] = {}
+        # Each end with traffic has one group: its flows and its links. Equal groups recur often.
+        time_of_group: dict[GroupKey, float] = {}
         groups = end_groups(instance.view, step.traffic, side)
         for end, group in zip(np.flatnonzero(load > 0).tolist(), groups, strict=True):
-            if group.key not in known:
-                known[group.key] = group_time(group)
-            times[end] = max(times[end], known[group.key])
+            if group.key not in time_of_group:
+                time_of_group[group.key] = group_time(group)
+            times[end] = max(times[end], time_of_group[group.key])
     return times
 
 
@@ -179,12 +204,16 @@ def _pair_cause(instance: FlowSplitting, step: Step, threshold: float) -> Cause 
     fabric = instance.view.fabric
     if fabric is None:
         return None
-    demand, cuts = leaf_demand(step.traffic, fabric.leaves), pair_cuts(fabric)
+
+    demand = leaf_demand(step.traffic, fabric.leaves)
+    cuts = pair_cuts(fabric)
     times = np.divide(demand, cuts, out=np.zeros_like(demand), where=cuts > 0)
     source, target = np.unravel_index(int(times.argmax()), times.shape)
     longest = times[source, target]
-    if longest < threshold or (times >= longest * (1 - COMBINATORIAL)).sum() > 1:
+    tied_pairs = np.count_nonzero(times >= longest * (1 - COMBINATORIAL))
+    if longest < threshold or tied_pairs > 1:
         return None
+
     ends = Labels(instance).ends
     message = (
         f"The first leaf has to send {_format_load(instance, demand[source, target])} "
@@ -199,47 +228,83 @@ def _pair_cause(instance: FlowSplitting, step: Step, threshold: float) -> Cause 
 def _tier_cause(
     instance: FlowSplitting, step: Step, proof: StepProof | None, threshold: float
 ) -> Cause | None:
-    """Describe the cut of a fat-tree or of planes: the certificate's, else a pod's or host's."""
-    fabric, labels = instance.view.fabric, Labels(instance)
+    """Describe the cut of a fat-tree, of planes or of a fabric with pins, link by link."""
+    fabric = instance.view.fabric
     if fabric is None or not instance.view.has_route_lengths:
         return None
-    routes, links = Routes(fabric, step.flows), np.zeros(0, dtype=np.int64)
-    for first, end, tier in zip(routes.first, routes.ends, routes.tiers, strict=False):
-        rate = tier.reshape(len(tier), -1)
-        load = sum_by(end + 1, step.flows.size, len(tier) + 1)[1:]
-        is_full = load >= threshold * rate.sum(axis=1)
-        links = np.append(links, first + np.flatnonzero(is_full[:, None] * rate))
+
+    routes = Routes(fabric, step.flows)
     if isinstance(proof, ArcMetricProof):
-        links = routes.first[0] + np.flatnonzero(proof.length > MIN_LENGTH * proof.length.max())
-    names = [" -> ".join(labels.link(routes, link)[:2]) for link in links[:MAX_NAMED].tolist()]
-    message = f"{_FULL_CUT}."
-    return Cause("topology", _format_names(names, len(links)), message) if names else None
+        # The lengths omit the placeholder links, with which the numbering of `routes` begins.
+        links = routes.first[0] + _long_arcs(proof)
+    else:
+        links = _saturated_links(routes, threshold)
+    if not len(links):
+        return None
+
+    labels = Labels(instance)
+    names = [labels.link(routes, link).text for link in links[:MAX_NAMED].tolist()]
+    return Cause("topology", _format_names(names, len(links)), f"{_FULL_CUT}.")
+
+
+def _saturated_links(routes: Routes, threshold: float) -> IntArray:
+    """Return the working links of each leaf, pod or host whose traffic needs `threshold`."""
+    links = []
+    for first, end, tier in zip(routes.first, routes.ends, routes.tiers, strict=False):
+        rate = tier.reshape(len(tier), -1)  # [leaf, pod or host; its links]
+        # A flow that skips this tier of links has the end -1, and goes to a bin that is dropped.
+        load = sum_by(end + 1, routes.flows.size, len(tier) + 1)[1:]
+        is_saturated = load >= threshold * rate.sum(axis=1)
+        links.append(first + np.flatnonzero(is_saturated[:, None] & (rate > 0)))
+    return np.concatenate(links)
+
+
+def _long_arcs(proof: ArcMetricProof) -> IntArray:
+    """Return the arcs whose dual length is not negligible."""
+    return np.flatnonzero(proof.length > MIN_LENGTH * proof.length.max())
 
 
 def _dual_cut_cause(instance: FlowSplitting, proof: StepProof | None) -> Cause | None:
     """Describe the links of positive dual length: no plan can relieve all of them."""
-    view, labels = instance.view, Labels(instance)
+    view = instance.view
     if isinstance(proof, ArcMetricProof) and view.network is not None:
-        arcs = np.flatnonzero(proof.length > MIN_LENGTH * proof.length.max())
-        links = np.stack([view.network.tail[arcs], view.network.head[arcs]], axis=1)
-        names = [f"{labels.ends[a]} -> {labels.ends[b]}" for a, b in links[:MAX_NAMED].tolist()]
-        count, ends = len(links), [("out", end) for end in np.unique(links).tolist()]
-    elif isinstance(proof, MetricProof) and view.fabric is not None:
-        link_class = np.ix_(proof.leaf_class, proof.spine_class)
-        threshold = MIN_LENGTH * max(proof.up.max(), proof.down.max())
-        up = np.argwhere((proof.up[link_class] > threshold) & (view.fabric.up_total > 0))
-        down = np.argwhere((proof.down[link_class] > threshold) & (view.fabric.down_total > 0))
-        spine = labels.spine_above
-        names = [f"{labels.ends[a]} -> {spine(a, b)}" for a, b in up.tolist()[:MAX_NAMED]]
-        names += [f"{spine(a, b)} -> {labels.ends[a]}" for a, b in down.tolist()[:MAX_NAMED]]
-        ends = [("out", end) for end in np.unique(up[:, 0]).tolist()]
-        ends += [("in", end) for end in np.unique(down[:, 0]).tolist()]
-        count = len(up) + len(down)
-    else:
-        return None
-    return _with_degraded_links(
-        instance, _format_names(names[:MAX_NAMED], count), _FULL_CUT, ends[:MAX_NAMED]
-    )
+        return _graph_cut_cause(instance, view.network, proof)
+    if isinstance(proof, MetricProof) and view.fabric is not None:
+        return _fabric_cut_cause(instance, view.fabric, proof)
+    return None
+
+
+def _graph_cut_cause(instance: FlowSplitting, network: ArcNetwork, proof: ArcMetricProof) -> Cause:
+    nodes = Labels(instance).ends
+    arcs = _long_arcs(proof)
+    arc_ends = np.stack([network.tail[arcs], network.head[arcs]], axis=1)
+
+    names = [f"{nodes[tail]} -> {nodes[head]}" for tail, head in arc_ends[:MAX_NAMED].tolist()]
+    where = _format_names(names, len(arcs))
+    ends = [("out", node) for node in np.unique(arc_ends).tolist()]
+    return _with_degraded_links(instance, where, _FULL_CUT, ends[:MAX_NAMED])
+
+
+def _fabric_cut_cause(instance: FlowSplitting, fabric: Fabric, proof: MetricProof) -> Cause:
+    # The proof gives lengths by class. List the (leaf, spine) of each long link that works.
+    link_class = np.ix_(proof.leaf_class, proof.spine_class)
+    min_length = MIN_LENGTH * max(proof.up.max(), proof.down.max())
+    uplinks = np.argwhere((proof.up[link_class] > min_length) & (fabric.up_total > 0))
+    downlinks = np.argwhere((proof.down[link_class] > min_length) & (fabric.down_total > 0))
+
+    labels = Labels(instance)
+    names = []
+    for leaf, spine in uplinks[:MAX_NAMED].tolist():
+        names.append(f"{labels.ends[leaf]} -> {labels.spine_above(leaf, spine)}")
+    for leaf, spine in downlinks[:MAX_NAMED].tolist():
+        names.append(f"{labels.spine_above(leaf, spine)} -> {labels.ends[leaf]}")
+    where = _format_names(names[:MAX_NAMED], len(uplinks) + len(downlinks))
+
+    sending_leaves, _ = uplinks.T
+    receiving_leaves, _ = downlinks.T
+    ends = [("out", leaf) for leaf in np.unique(sending_leaves).tolist()]
+    ends += [("in", leaf) for leaf in np.unique(receiving_leaves).tolist()]
+    return _with_degraded_links(instance, where, _FULL_CUT, ends[:MAX_NAMED])
 
 
 def _with_degraded_links(
@@ -247,11 +312,13 @@ def _with_degraded_links(
 ) -> Cause:
     """Return a cause that names the links of `ends` that are down or slower than planned."""
     # A link that is down in both directions is reported once.
-    lost = dict.fromkeys(_degraded_links(instance, ends))
-    if not lost:
+    degraded = dict.fromkeys(_degraded_links(instance, ends))
+    if not degraded:
         return Cause(_rate_field(instance), where, f"{message}.")
-    field = min(field for field, _ in lost)
-    damage = "; ".join(words for _, words in lost)
+
+    # `failed_links` sorts before `link_overrides`, so a failure takes precedence.
+    field = min(field for field, _ in degraded)
+    damage = "; ".join(description for _, description in degraded)
     return Cause(field, where, f"{message}. {damage[0].upper()}{damage[1:]}.")
 
 
@@ -264,7 +331,8 @@ def _rate_field(instance: FlowSplitting) -> str:
 
 def _degraded_links(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tuple[str, str]]:
     """Yield the instance field and a description of the failed or degraded links at `ends`."""
-    topology, fabric, labels = instance.topology, instance.view.fabric, Labels(instance)
+    topology = instance.topology
+    labels = Labels(instance)
     if isinstance(topology, Graph):
         names = {labels.ends[end] for _, end in ends}
         for edge in topology.failed_links:
@@ -272,30 +340,34 @@ def _degraded_links(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tu
                 down = "down" if edge.links is None else "partly down"
                 yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
         return
-    if fabric is None:
-        return
-    compiled = unfold_planes if instance.view.is_striped else compile_fabric
-    repaired = compiled(topology.model_copy(update={"failed_links": ()}))
-    intact = compiled(topology.model_copy(update={"failed_links": (), "link_overrides": ()}))
+
+    # Compare the fabric with itself without failures, and also without overridden rates.
+    fabric = instance.view.fabric
+    assert fabric is not None
+    to_fabric = unfold_planes if instance.view.is_striped else compile_fabric
+    repaired = to_fabric(topology.model_copy(update={"failed_links": ()}))
+    intact = to_fabric(topology.model_copy(update={"failed_links": (), "link_overrides": ()}))
     has_failed = fabric.up_total < repaired.up_total
-    for side, end in ends:
-        rate = (fabric.up_total if side == "out" else fabric.down_total)[end]
-        leaf = labels.ends[end]
-        states: dict[tuple[str, str], list[str]] = {}
-        for spine in np.flatnonzero(rate < intact.up_total[end]).tolist():
-            name = labels.spine_above(end, spine)
+
+    for side, leaf in ends:
+        rate = fabric.up_total[leaf] if side == "out" else fabric.down_total[leaf]
+        spines_by_state: dict[tuple[str, str], list[str]] = {}
+        for spine in np.flatnonzero(rate < intact.up_total[leaf]).tolist():
             state = ("topology.link_overrides", "slower than the others")
-            if has_failed[end, spine]:
+            if has_failed[leaf, spine]:
                 state = ("topology.failed_links", "partly down" if rate[spine] > 0 else "down")
-            states.setdefault(state, []).append(name)
-        for (field, condition), spines in states.items():
-            one = len(spines) == 1
-            links = f"the link{'' if one else 's'} between {leaf} and "
-            links += _format_names(spines[:MAX_NAMED], len(spines))
-            yield field, f"{links} {'is' if one else 'are'} {condition}"
+            spines_by_state.setdefault(state, []).append(labels.spine_above(leaf, spine))
+
+        for (field, condition), spines in spines_by_state.items():
+            between = f"{labels.ends[leaf]} and {_format_names(spines[:MAX_NAMED], len(spines))}"
+            if len(spines) == 1:
+                yield field, f"the link between {between} is {condition}"
+            else:
+                yield field, f"the links between {between} are {condition}"
 
 
 def _format_names(names: Sequence[str], count: int) -> str:
+    """Join the first `names` of `count` in all, and say how many more there are."""
     more = f" and {count - len(names)} more" if count > len(names) else ""
     return ", ".join(names) + more
 

@@ -1,4 +1,11 @@
-"""Binding constraints of a plan: whether NICs, intra-server links or fabric links limit it."""
+"""Binding constraints of a plan: whether NICs, intra-server links or fabric links limit it.
+
+A step takes the larger of two times. The NIC time is that of its busiest NIC or link within a
+server, and no routing changes it. The link time, theta, is the largest load / rate of a fabric
+link. A step is link-bound if theta is the larger. `explain` names the hosts or links behind these
+times, and says how much faster hardware could save. Times within the relative tolerance
+`COMBINATORIAL` count as equal.
+"""
 
 import itertools
 import math
@@ -36,7 +43,7 @@ class _LinkBoundStep(NamedTuple):
     step: Step
     time: float
     is_uneven: bool
-    """Whether hashing keeps that time above the bound, which the cause explains."""
+    """Whether ECMP's uneven hashing makes the step clearly slower than its cause alone would."""
 
 
 def explain(
@@ -51,11 +58,13 @@ def explain(
     `bottleneck.find_cause`.
     """
     evaluation = evaluate(instance, plan)
-    theta, nic = evaluation.metrics.get("theta"), evaluation.metrics.get("nic_time")
+    theta = evaluation.metrics.get("theta")
+    nic = evaluation.metrics.get("nic_time")
     if not isinstance(theta, float):
         return []
+
     reasons = []
-    if isinstance(nic, float) and 0 < nic >= theta * (1 - COMBINATORIAL):
+    if isinstance(nic, float) and nic > 0 and nic >= theta * (1 - COMBINATORIAL):
         reasons.append(_nic_reason(instance, evaluation.objective.value or nic, theta, nic))
         # On a graph, methods fill links up to the NICs' time, so a tie shows nothing.
         if nic <= theta * (1 + COMBINATORIAL) and instance.view.hosts is None:
@@ -74,93 +83,118 @@ def _causes(
     step_times = evaluation.metrics.get("step_times", [evaluation.objective.value])
     times = np.array(step_times, dtype=np.float64).tolist()
     proofs = certificate.steps if isinstance(certificate, BoundsCertificate) else ()
-    causes: dict[tuple[str, str], list[_LinkBoundStep]] = {}
+
+    steps_by_cause: dict[tuple[str, str], list[_LinkBoundStep]] = {}
     for step, time, proof in itertools.zip_longest(view.steps, times, proofs):
         if time <= (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL):
             continue
-        # Hashing stays above the bound, but is limited by the same links.
-        explained = proof.value if view.may_hash and proof else time
-        cause = find_cause(instance, step, proof, explained)
+
+        # A plan with ECMP is slower than any cut requires, so the cut behind its bound is sought.
+        time_to_explain = proof.value if view.may_hash and proof else time
+        cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:
-            group = causes.setdefault((cause.constraint, cause.where), [])
-            group.append(_LinkBoundStep(cause, step, time, time > explained * (1 + TOLERANCE)))
-    for (constraint, where), steps in causes.items():
-        cause, step, _, is_uneven = max(steps, key=lambda each: each.step.repeat * each.time)
-        sentences = [cause.message]
-        if step.repeat > 1 or len(view.steps) > 1:
-            when = "In every step" if len(view.steps) == 1 else "In one step"
-            sentences = [f"{when}, {cause.message[0].lower()}{cause.message[1:]}"]
-        if is_uneven:
-            sentences.append("The plan loses time because it loads these links unevenly.")
-        sentences += _compare_with_nics(view, [(each.step, each.time) for each in steps])
-        yield Reason(
-            code="busiest", constraint=constraint, where=where, message=" ".join(sentences)
-        )
+            is_uneven = time > time_to_explain * (1 + TOLERANCE)
+            group = steps_by_cause.setdefault((cause.constraint, cause.where), [])
+            group.append(_LinkBoundStep(cause, step, time, is_uneven))
+
+    for steps in steps_by_cause.values():
+        yield _shared_reason(view, steps)
+
+
+def _shared_reason(view: View, steps: Sequence[_LinkBoundStep]) -> Reason:
+    """Describe the common bottleneck of some steps, by the one that takes longest in total."""
+    longest = max(steps, key=lambda entry: entry.step.repeat * entry.time)
+    cause = longest.cause
+
+    sentences = [cause.message]
+    if longest.step.repeat > 1 or len(view.steps) > 1:
+        when = "In every step" if len(view.steps) == 1 else "In one step"
+        sentences = [f"{when}, {cause.message[0].lower()}{cause.message[1:]}"]
+    if longest.is_uneven:
+        sentences.append("The plan loses time because it loads these links unevenly.")
+    sentences += _compare_with_nics(view, [(entry.step, entry.time) for entry in steps])
+
+    message = " ".join(sentences)
+    return Reason(code="busiest", constraint=cause.constraint, where=cause.where, message=message)
 
 
 def _compare_with_nics(view: View, steps: Sequence[tuple[Step, float]]) -> Iterator[str]:
     """Yield how much of the time these steps take, and how much of it faster links could save."""
     count = sum(step.repeat for step, _ in steps)
     total = sum(step.repeat for step in view.steps)
-    links = math.fsum(step.repeat * time for step, time in steps)
-    nics = math.fsum(step.repeat * (nic_time(view, step) or 0.0) for step, _ in steps)
+    link_time = math.fsum(step.repeat * time for step, time in steps)
     if count < total:
-        time = format_time(view, links)
+        time = format_time(view, link_time)
         yield f"These links limit {count:,} of all {total:,} steps, which take {time} together."
-    if nics:
+
+    host_time = math.fsum(step.repeat * (nic_time(view, step) or 0.0) for step, _ in steps)
+    if host_time:
         hosts = host_limit(view, [step for step, _ in steps])
-        saving = format_time(view, links - nics)
+        saving = format_time(view, link_time - host_time)
         yield f"Faster links could save up to {saving}; then {hosts} would be the limit."
 
 
 def _nic_reason(instance: FlowSplitting, time: float, theta: float, nic: float) -> Reason:
-    """Describe a bottleneck at the hosts: intra-server links, one slow NIC, or all NICs."""
-    view = instance.view
+    """Describe a bottleneck at the hosts: intra-server links, one slow NIC, or all NICs.
+
+    `time` is the plan's completion time, `theta` its link time and `nic` its NIC time.
+    """
+    view, topology = instance.view, instance.topology
     needed = format_time(view, nic)
     within_servers = sum(step.repeat * step.scale_up_time for step in view.steps)
     if within_servers >= nic * (1 - COMBINATORIAL):
         saving = _saving(view, time, theta)
         message = f"The links within servers need {needed} for the transfer.{saving}"
-        field = scale_up_field(instance.topology)
+        field = scale_up_field(topology)
         return Reason(code="busiest", constraint=field, where="servers", message=message)
 
     hosts = _busiest_hosts(instance)
-    saving = _saving(view, time, max(theta, within_servers))
-    message = f"The NICs need {needed} for the transfer.{saving}"
-    topology, rates = instance.topology, view.nic_rates
-    if view.hosts is not None:
+    if view.hosts is not None:  # A graph with hosts.
         message = f"The NICs need {needed} for the transfer, under any routing."
-        if rates is not None and np.isfinite(rates).any():
-            median = np.median(rates[np.isfinite(rates)])
-            share = rates[topology.host_names().find(hosts[0])] / median
-            slow = f" `{hosts[0]}` runs at {100 * share:.3g}% of the median NIC's rate."
-            message += slow if share < 1 else ""
+        message += _slower_than_median(instance, hosts)
+    else:
+        saving = _saving(view, time, max(theta, within_servers))
+        message = f"The NICs need {needed} for the transfer.{saving}"
+
+    # If all the busiest NICs have rates of their own, those rates are the cause.
     if isinstance(topology, LeafSpine) and hosts and set(hosts) <= topology.host_rates.keys():
-        own, usual = topology.host_rates[hosts[0]], topology.nic_rate or math.inf
-        others = f" In all, {len(hosts):,} NICs of `topology.host_rates` need this long."
-        message += f" `{hosts[0]}` runs at {100 * own / usual:.3g}% of `topology.nic_rate`."
-        return Reason(
-            code="busiest",
-            constraint="topology.host_rates",
-            where=hosts[0],
-            message=message + (others if hosts[1:] else ""),
-        )
+        host = hosts[0]
+        percentage = 100 * topology.host_rates[host] / (topology.nic_rate or math.inf)
+        message += f" `{host}` runs at {percentage:.3g}% of `topology.nic_rate`."
+        if len(hosts) > 1:
+            message += f" In all, {len(hosts):,} NICs of `topology.host_rates` need this long."
+        return Reason(code="busiest", constraint="topology.host_rates", where=host, message=message)
+
     where = hosts[0] if len(hosts) == 1 else "NICs"
     field = "nic_rate" if isinstance(topology, LeafSpine) else "links"
     return Reason(code="busiest", constraint=f"topology.{field}", where=where, message=message)
 
 
+def _slower_than_median(instance: FlowSplitting, hosts: Sequence[str]) -> str:
+    """Return a sentence on the first of `hosts` if its NIC is slower than the median, else ""."""
+    rates = instance.view.nic_rates
+    if rates is None or not np.isfinite(rates).any():
+        return ""
+
+    median = np.median(rates[np.isfinite(rates)])
+    share = rates[instance.topology.host_names().find(hosts[0])] / median
+    if share < 1:
+        return f" `{hosts[0]}` runs at {100 * share:.3g}% of the median NIC's rate."
+    return ""
+
+
 def _saving(view: View, time: float, next_limit: float) -> str:
-    """Return a sentence on what it saves to remove a bottleneck, if there is another limit."""
+    """Return a sentence on the time that removing a bottleneck saves until `next_limit` binds."""
     if not next_limit:
         return ""
     if time <= next_limit * (1 + COMBINATORIAL):
         return " With these routes, faster ones alone would save nothing; new routes might."
-    most = format_time(view, time - next_limit)
-    return f" With these routes, faster ones would save at most {most}."
+    saving = format_time(view, time - next_limit)
+    return f" With these routes, faster ones would save at most {saving}."
 
 
 def _link_reason(evaluation: Evaluation) -> list[Reason]:
+    """Name the busiest link, if any, of a plan whose link time ties with its NIC time."""
     link = evaluation.metrics.get("busiest_link")
     if link is None:
         return []
@@ -177,11 +211,13 @@ def _link_reason(evaluation: Evaluation) -> list[Reason]:
 def _busiest_hosts(instance: FlowSplitting) -> list[str]:
     """Return the slowest hosts of the step with the largest total NIC time."""
     view, topology = instance.view, instance.topology
-    step = max(view.steps, key=lambda each: each.repeat * (nic_time(view, each) or 0.0))
+    step = max(view.steps, key=lambda step: step.repeat * (nic_time(view, step) or 0.0))
     rates = view.nic_rates
     if rates is None:
         return []
-    times = host_times(step.traffic, rates)
+
+    # With striped planes, the times are [plane, NIC], and a NIC waits for its slowest port.
     names = topology.host_names()
-    times = times.reshape(-1, len(names)).max(axis=0)  # A striped NIC waits for its slowest port.
-    return [names[int(host)] for host in np.flatnonzero(times >= times.max() * (1 - COMBINATORIAL))]
+    times = host_times(step.traffic, rates).reshape(-1, len(names)).max(axis=0)
+    slowest = np.flatnonzero(times >= times.max() * (1 - COMBINATORIAL))
+    return [names[int(host)] for host in slowest]

@@ -1,4 +1,15 @@
-"""Parses a plan from its table, which a user may have edited: the inverse of `table.py`."""
+"""Parses a plan from its table, which a user may have edited: the inverse of `table.py`.
+
+The columns determine the kind of plan. On a graph, `path` gives a plan of paths, and otherwise the
+rows are amounts per source and link. On a fabric:
+
+- `from leaf` gives an aggregated plan, with amounts per pair of leaves and spine;
+- `queue pairs`, or the spine `ECMP`, gives a plan that leaves flows to hashing;
+- `path` gives a tiered plan, for a fat-tree or planes;
+- any other table gives an explicit plan, with one spine per subflow.
+
+`uplink` and `downlink` choose the lane: one of the parallel links, or the plane.
+"""
 
 import re
 from collections import defaultdict
@@ -36,17 +47,21 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
 
     `from` and `to` are ignored, as they follow from `flow`. A rule's table gives an explicit plan.
     """
-    view, labels = instance.view, Labels(instance)
+    view = instance.view
+    labels = Labels(instance)
     size = table.numbers("size", size_unit(instance))
+    step_labels = [step.label for step in view.steps]
     step = np.zeros(len(table), dtype=np.int64)
     if len(view.steps) > 1:
-        step = table.positions("step", [each.label for each in view.steps])
+        step = table.positions("step", step_labels)
     if view.network is not None:
         return _on_graph(instance, view.network, table, labels, step)
+
     has_two_tiers = instance.topology.kind == "leaf_spine"
     if view.is_striped and has_two_tiers and "path" in table and len(table):
         fix = "Solve again, or set `planes.striped: false` to score these paths."
         raise table.error(0, "path", "the table chooses ports, but flows are striped", fix)
+
     if "from leaf" in table:
         amounts = {
             "step": step,
@@ -55,18 +70,23 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
             "spine": table.positions("spine", labels.spines),
         }
         return AggregatedPlan.model_validate(_merge_duplicates(amounts, size))
+
     subflows = {"step": step, "flow": _flow_indices(instance, table, step)}
     for field, column in (("up_lane", "uplink"), ("down_lane", "downlink")):
         if column in table:
             subflows[field] = table.integers(column)
+
     if "queue pairs" in table or (view.may_hash and HASHED_NAME in table.texts("spine")):
+        # `HASHED` is -1, so the shift maps the first name to it and the spines to 0, 1, ...
         subflows["spine"] = table.positions("spine", [HASHED_NAME, *labels.spines]) + HASHED
         return ExplicitPlan.model_validate(
             {**subflows, "size": size, "queue_pairs": _queue_pairs(table)}
         )
+
     if "path" not in table:
         subflows["spine"] = table.positions("spine", labels.spines)
         return ExplicitPlan.model_validate(_merge_duplicates(subflows, size))
+
     subflows["spine"], subflows["core"] = _switches(table, labels)
     _check_paths(instance, table, TieredPlan.model_validate({**subflows, "size": size}))
     return TieredPlan.model_validate(_merge_duplicates(subflows, size))
@@ -75,8 +95,10 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
 def _queue_pairs(table: EditedTable) -> int:
     """Return the queue pairs per connection, which NCCL sets for a whole job."""
     if "queue pairs" not in table:
-        row, fix = table.texts("spine").index(HASHED_NAME), "Add the column, with 16 in every row."
+        row = table.texts("spine").index(HASHED_NAME)
+        fix = "Add the column, with 16 in every row."
         raise table.error(row, "spine", "a hashed flow needs `queue pairs`", fix)
+
     counts = table.integers("queue pairs").tolist()
     for row, count in enumerate(counts):
         if count != counts[0] or not 1 <= count <= MAX_QUEUE_PAIRS:
@@ -91,9 +113,12 @@ def _merge_duplicates(
     """Return the columns with `size`; rows that an edit has put on one path become one row."""
     rows = np.column_stack(list(columns.values()))
     _, first, group = np.unique(rows, axis=0, return_index=True, return_inverse=True)
-    order = np.argsort(first)
     total = np.bincount(group.ravel(), weights=size, minlength=len(first))
-    return {**{name: columns[name][first[order]] for name in columns}, "size": total[order]}
+
+    # `unique` sorts the rows, so restore the order in which they first appear.
+    order = np.argsort(first)
+    merged = {name: column[first[order]] for name, column in columns.items()}
+    return {**merged, "size": total[order]}
 
 
 def _flow_indices(instance: FlowSplitting, table: EditedTable, step: IntArray) -> IntArray:
@@ -102,15 +127,20 @@ def _flow_indices(instance: FlowSplitting, table: EditedTable, step: IntArray) -
     traffic = steps[0].traffic
     if isinstance(traffic, Flows) and traffic.names is not None:
         return table.positions("flow", traffic.names)
+
     flow = table.integers("flow")
-    count = np.array([len(each.traffic) for each in steps])[step]
-    for row in np.flatnonzero((flow < 0) | (flow >= count)).tolist():
+    flows_per_step = np.array([len(step.traffic) for step in steps])
+    count = flows_per_step[step]
+    unknown = np.flatnonzero((flow < 0) | (flow >= count))
+    if len(unknown):
+        row = int(unknown[0])
         fix = f"Write a number from 0 to {count[row] - 1}."
         raise table.error(row, "flow", f"there is no flow {flow[row]}", fix)
     return flow
 
 
 def _hops(table: EditedTable) -> list[list[str]]:
+    """Return the switch names of each row's path, which is written as `leaf0 > spine1 > leaf2`."""
     return [[hop.strip() for hop in path.split(" > ")] for path in table.texts("path")]
 
 
@@ -119,22 +149,28 @@ def _switches(table: EditedTable, labels: Labels) -> tuple[IntArray, IntArray]:
     spine = np.zeros(len(table), dtype=np.int64)
     core = np.zeros(len(table), dtype=np.int64)
     for row, hops in enumerate(_hops(table)):
+        # The spine is the second switch. An unknown name gives 0, which `_check_paths` refuses.
         if len(hops) > 1:
-            spine[row] = labels.spines.find(_PLANE_AND_POD.sub("", hops[1])) or 0
-        if match := _CORE.search(hops[len(hops) // 2]):
+            spine_name = _PLANE_AND_POD.sub("", hops[1])
+            spine[row] = labels.spines.find(spine_name) or 0
+
+        # A core switch can only be the middle one.
+        match = _CORE.search(hops[len(hops) // 2])
+        if match:
             core[row] = int(match[1])
     return spine, core
 
 
 def _check_paths(instance: FlowSplitting, table: EditedTable, plan: TieredPlan) -> None:
-    """Refuse a path that is not the one through its spine, its core and its lanes."""
+    """Refuse a written path that differs from the one which the parsed `plan` would print."""
     fix = "Name the same spine on the way up and down; `uplink` and `downlink` choose the plane."
     try:
-        paths = next(each for each in table_of(instance, plan).columns if each.name == "path")
+        paths = next(column for column in table_of(instance, plan).columns if column.name == "path")
     except (IndexError, ValueError):
         raise table.error(
             0, "path", "a path names a core switch or parallel link that does not exist", fix
         ) from None
+
     for row, (hops, path) in enumerate(zip(_hops(table), paths.values, strict=True)):
         if " > ".join(hops) != path:
             raise table.error(
@@ -163,15 +199,15 @@ def _on_graph(
     if "path" not in table:
         links = zip(table.texts("link from"), table.texts("link to"), strict=True)
         return AggregatedArcsPlan(
-            # The receiving half of a host repeats its name, and is no source.
+            # A host may be two nodes of one name. The first sends, and the second only receives.
             source=table.positions("source", list(dict.fromkeys(labels.ends))),
             arc=np.array([arc_of(row, "link to", ends) for row, ends in enumerate(links)]),
             size=size,
         )
-    paths = [
-        [arc_of(row, "path", ends) for ends in pairwise(hops)]
-        for row, hops in enumerate(_hops(table))
-    ]
+
+    paths = []
+    for row, hops in enumerate(_hops(table)):
+        paths.append([arc_of(row, "path", ends) for ends in pairwise(hops)])
     subflows = ExplicitPathsPlan(
         flow=_flow_indices(instance, table, step),
         size=size,

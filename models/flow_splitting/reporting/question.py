@@ -1,4 +1,11 @@
-"""Restates the network, the traffic and the routing of an instance in words."""
+"""Restates the network, the traffic and the routing of an instance in words.
+
+An answer shows these as labelled rows, such as `network` and `traffic`. Choices that the user did
+not write, and the limits of the model, are collected in a last row, `assumed`.
+
+The model computes with payload rates. If the user described a `cluster`, these are a share of its
+line rates, and the rows convert them back to the line rates that the user wrote.
+"""
 
 from collections.abc import Iterator
 
@@ -34,7 +41,7 @@ SPLITTING = {
 
 
 def question_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
-    """Yield the rows of `ProblemModel.question`."""
+    """Yield the label and the text of each row."""
     assumed: list[str] = []
     share = _payload_share(instance)
     yield from _network_rows(instance, share or 1.0, assumed)
@@ -76,30 +83,36 @@ def _payload_share(instance: FlowSplitting) -> float | None:
 
 
 def _amount(instance: FlowSplitting, value: float, dimension: Dimension) -> str:
+    """Format a size or rate with its unit if the instance's times are in seconds, else bare."""
     return readable(value, dimension) if instance.view.unit == "s" else f"{value:g}"
 
 
 def _network_rows(
     instance: FlowSplitting, share: float, assumed: list[str]
 ) -> Iterator[tuple[str, str]]:
-    """Yield the size and the wiring, with the rates that the user wrote; add to `assumed`."""
+    """Yield the rows on the network's size and wiring, and append any assumption to `assumed`.
+
+    `share` is the ratio of payload rate to line rate.
+    """
     topology, fabric = instance.topology, instance.view.fabric
-    if not (fabric and fabric.nic and len(fabric.host_leaf)):
+    if fabric is None or not fabric.nic or not len(fabric.host_leaf):
         yield "network", network_size(topology)
         return
 
     rate = _amount(instance, fabric.nic / share, LINK_RATE)
     is_striped = instance.view.is_striped
-    parts = [network_size(topology, f" with ports of {rate}" if is_striped else f" of {rate}")]
+    phrases = [network_size(topology, f" with ports of {rate}" if is_striped else f" of {rate}")]
     leaves = _leaves_per_server(topology, fabric)
     if leaves == 1:
         assumed.append("no rails")
     elif leaves:
-        parts.append(f"a server's NICs on up to {leaves} leaves")
-    yield "network", ", ".join([*parts, *_tiers(fabric)])
+        phrases.append(f"a server's NICs on up to {leaves} leaves")
+    yield "network", ", ".join([*phrases, *_oversubscription_phrases(fabric)])
 
-    nics = counted(int(np.bincount(fabric.host_leaf).max()), "NIC port" if is_striped else "NIC")
-    uplinks = _amount(instance, float(fabric.up.sum(axis=(1, 2)).max()) / share, LINK_RATE)
+    max_hosts = int(np.bincount(fabric.host_leaf).max())
+    max_uplink_rate = float(fabric.up.sum(axis=(1, 2)).max())
+    nics = counted(max_hosts, "NIC port" if is_striped else "NIC")
+    uplinks = _amount(instance, max_uplink_rate / share, LINK_RATE)
     yield "per leaf", Aside(f"up to {nics}, and uplinks with a line rate of up to {uplinks}")
 
 
@@ -128,11 +141,11 @@ def _traffic(instance: FlowSplitting, assumed: list[str]) -> str:
         return flows
 
     kinds = list(dict.fromkeys(map(describe, workload.collectives)))
-    parts = [f"{flows} of {counted(len(workload.jobs), 'concurrent job')}"]
-    parts += kinds[:MAX_DESCRIBED_JOBS]
+    phrases = [f"{flows} of {counted(len(workload.jobs), 'concurrent job')}"]
+    phrases += kinds[:MAX_DESCRIBED_JOBS]
     if len(kinds) > MAX_DESCRIBED_JOBS:
-        parts.append(f"and {counted(len(kinds) - MAX_DESCRIBED_JOBS, 'other collective')}")
-    return "; ".join(parts)
+        phrases.append(f"and {counted(len(kinds) - MAX_DESCRIBED_JOBS, 'other collective')}")
+    return "; ".join(phrases)
 
 
 def counted_flows(instance: FlowSplitting) -> str:
@@ -163,29 +176,35 @@ def _leaves_per_server(topology: LeafSpine | Graph, fabric: Fabric) -> int | Non
     return max((len(set(fabric.host_leaf[ports].tolist())) for ports in servers), default=None)
 
 
-def _tiers(fabric: Fabric) -> Iterator[str]:
-    """Yield the oversubscription, on which routing's gain depends."""
+def _oversubscription_phrases(fabric: Fabric) -> Iterator[str]:
+    """Yield the oversubscription of the leaves and of any core, on which routing's gain depends."""
     nic_rates = np.full(len(fabric.host_leaf), fabric.nic_rates)
-    below = sum_by(fabric.host_leaf, nic_rates, fabric.leaves)
-    uplinks = fabric.up.sum(axis=(1, 2))
-    if not uplinks[below > 0].any():
+    leaf_nic_rate = sum_by(fabric.host_leaf, nic_rates, fabric.leaves)
+    leaf_uplink_rate = fabric.up.sum(axis=(1, 2))
+    if not leaf_uplink_rate[leaf_nic_rate > 0].any():
         yield "no uplinks"
-    elif fabric.core is None:
-        yield _oversubscription(below, uplinks) or "not oversubscribed"
-    else:
-        pod_uplinks = uplinks.reshape(len(fabric.core), -1).sum(axis=1)
-        core = _oversubscription(pod_uplinks, fabric.core.sum(axis=(1, 2, 3)))
-        yield f"leaves {_oversubscription(below, uplinks) or 'not oversubscribed'}"
-        yield f"core {core or 'not oversubscribed'}"
+        return
+
+    leaves = _oversubscription(leaf_nic_rate, leaf_uplink_rate)
+    if fabric.core is None:
+        yield leaves
+        return
+
+    pod_uplink_rate = leaf_uplink_rate.reshape(len(fabric.core), -1).sum(axis=1)
+    pod_core_rate = fabric.core.sum(axis=(1, 2, 3))
+    yield f"leaves {leaves}"
+    yield f"core {_oversubscription(pod_uplink_rate, pod_core_rate)}"
 
 
-def _oversubscription(below: FloatArray, above: FloatArray) -> str | None:
-    """Return the highest ratio of the rates below and above a tier in words, if it exceeds 1."""
+def _oversubscription(below: FloatArray, above: FloatArray) -> str:
+    """Return in words the highest ratio of the rates below and above each leaf or pod."""
     is_used = (below > 0) & (above > 0)
     ratios = (below[is_used] / above[is_used]).round(2)
     if ratios.max(initial=0) <= 1:
-        return None
-    return f"oversubscribed {'up to ' if np.ptp(ratios) else ''}{ratios.max():g}:1"
+        return "not oversubscribed"
+
+    qualifier = "up to " if ratios.min() < ratios.max() else ""
+    return f"oversubscribed {qualifier}{ratios.max():g}:1"
 
 
 def _ranks_and_algorithm(
@@ -193,13 +212,16 @@ def _ranks_and_algorithm(
 ) -> tuple[str, str]:
     """Return for example `128 ranks` and `8 rings over 16 servers, one per NIC`."""
     count = round(len(rank_hosts(collective, topology)) * workload.ranks_per_host(collective))
-    ranks, algorithm = counted(count, "rank"), collective.algorithm.replace("_", " ")
+    ranks = counted(count, "rank")
+    algorithm = collective.algorithm.replace("_", " ")
+    if algorithm == "direct":
+        return ranks, "each rank sends directly to every other"
     if collective.algorithm not in ONCE_PER_NIC:
-        return (
-            ranks,
-            "each rank sends directly to every other" if algorithm == "direct" else algorithm,
-        )
-    if not collective.per_nic or len(servers := rank_ports(collective, topology)) == 1:
+        return ranks, algorithm
+
+    # With `per_nic`, a ring or tree between several servers runs once on each of their NICs.
+    servers = rank_ports(collective, topology) if collective.per_nic else []
+    if len(servers) <= 1:
         return ranks, f"a single {algorithm}"
     copies = counted(channel_ports(servers, topology).shape[1], algorithm)
     members = "NVLink domains" if topology.domains else "servers"
@@ -209,14 +231,19 @@ def _ranks_and_algorithm(
 def _routing(instance: FlowSplitting) -> str:
     """Return how flows may be spread over paths."""
     view = instance.view
-    routing = SPLITTING[view.splitting]
-    if (most := instance.limits.parts_per_flow) and view.splitting != "whole":
-        routing = SPLITTING["whole"] if most == 1 else f"{routing}; up to {most:,} paths each"
+    max_paths = instance.limits.parts_per_flow
     if view.per_target:
         routing = "one next hop per switch and target NIC"
-    if instance.workload.routes == "per_target_or_ecmp":
-        reason = instance.why_not_hashed(view)
-        routing += (
-            f"; {reason}, so every target is pinned" if reason else ", or ECMP where that is faster"
-        )
-    return routing
+    elif view.splitting == "whole" or max_paths == 1:
+        routing = SPLITTING["whole"]
+    elif max_paths:
+        routing = f"{SPLITTING[view.splitting]}; up to {max_paths:,} paths each"
+    else:
+        routing = SPLITTING[view.splitting]
+
+    if instance.workload.routes != "per_target_or_ecmp":
+        return routing
+    reason = instance.why_not_hashed(view)
+    if reason:
+        return f"{routing}; {reason}, so every target is pinned"
+    return f"{routing}, or ECMP where that is faster"

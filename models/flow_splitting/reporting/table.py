@@ -1,4 +1,10 @@
-"""A plan as a lazily built table of subflows with their endpoints, sizes and paths."""
+"""A plan as a lazily built table of subflows with their endpoints, sizes and paths.
+
+Plans may have millions of rows, so each kind of plan has a row builder that makes the columns only
+for the rows that are requested. A rule plan stores no rows at all: its rows are the flows that
+leave their leaf, step by step, and their spines are computed from the rule. The columns `uplink`
+and `downlink` give the lane, which is one of the parallel links or the plane.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -7,6 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
+from planner.models.base.grouping import rank_by
 from planner.models.base.table import Column, Table, pick
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -30,7 +37,7 @@ from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 RowBuilder = Callable[[IntArray], list[Column]]
-"""Builds the columns for the requested row numbers only, as plans may have millions of rows."""
+"""Builds the columns for the requested row numbers."""
 
 
 def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
@@ -39,14 +46,17 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
     Flows within a rack have no row, and a note counts them. Aggregated plans have a row per pair of
     leaves and spine, or per source and link. Rules are applied only to the requested rows.
     """
-    view, labels = instance.view, Labels(instance)
+    view = instance.view
+    labels = Labels(instance)
     if isinstance(plan, ExplicitPlan) and not _names_known_flows(instance, plan):
         return Table("subflows", 0, lambda _: [])
+
     if isinstance(plan, ExplicitPathsPlan) and view.network is not None:
         make = _path_rows(instance, view.network, plan, labels)
         return Table("subflows", len(plan.size), make, _within_racks(instance))
     if isinstance(plan, AggregatedArcsPlan) and view.network is not None:
         return Table("amounts", len(plan.size), _arc_rows(instance, view.network, plan, labels))
+
     if isinstance(plan, AggregatedPlan):
         return Table("amounts", len(plan.size), _aggregated_rows(instance, plan, labels))
     if isinstance(plan, ExplicitPlan):
@@ -54,9 +64,9 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
         entity = "flows" if plan.queue_pairs else "subflows"
         return Table(entity, len(plan.size), make, _within_racks(instance))
     if isinstance(plan, RulePlan) and view.fabric is not None:
-        ends = np.cumsum([_count_crossing(step.traffic) for step in view.steps])
-        make = _rule_rows(instance, view.fabric, plan, labels, ends)
-        return Table("flows", int(ends[-1]), make, _within_racks(instance))
+        step_ends = np.cumsum([_count_crossing(step.traffic) for step in view.steps])
+        make = _rule_rows(instance, view.fabric, plan, labels, step_ends)
+        return Table("flows", int(step_ends[-1]), make, _within_racks(instance))
     return Table("subflows", 0, lambda _: [])
 
 
@@ -72,40 +82,53 @@ def _within_racks(instance: FlowSplitting) -> str:
     """Return a note on the number of flows that use no spine; empty if there are none."""
     view = instance.view
     if view.fabric is not None and view.fabric.port is not None:
-        return ""
+        return ""  # With planes, these flows choose a port, and so have rows.
     local = sum(len(step.traffic) - _count_crossing(step.traffic) for step in view.steps)
     return f"Flows within a rack count as subflows but have no row: {local:,}" if local else ""
 
 
 def _explicit_rows(instance: FlowSplitting, plan: ExplicitPlan, labels: Labels) -> RowBuilder:
+    fabric = instance.view.fabric
+
     def make(rows: IntArray) -> list[Column]:
         columns = _flow_columns(instance, labels, plan.step[rows], plan.flow[rows])
         columns.append(Column("size", plan.size[rows], size_unit(instance)))
+
         spines = pick(labels.spines, plan.spine[rows])
         if plan.queue_pairs:
             spines = np.where(plan.spine[rows] == HASHED, HASHED_NAME, spines)
             columns.append(Column("queue pairs", np.full(len(rows), plan.queue_pairs)))
-        columns.append(Column("spine", spines))
-        lanes = (("uplink", plan.up_lane), ("downlink", plan.down_lane))
-        fabric = instance.view.fabric
+
         if isinstance(plan, TieredPlan) and fabric is not None:
-            paths = np.empty(len(rows), dtype=object)
-            for step in np.unique(plan.step[rows]).tolist():
-                routes = Routes(fabric, instance.view.steps[step].flows)
-                in_step = plan.step[rows] == step
-                selected = rows[in_step]
-                up, down = (
-                    lane[selected] if len(lane) else np.zeros_like(selected) for _, lane in lanes
-                )
-                route = routes.number(up, plan.spine[selected], plan.core[selected], down)
-                paths[in_step] = [
-                    " > ".join(switches)
-                    for switches in labels.paths(routes, plan.flow[selected], route)
-                ]
-            columns[-1] = Column("path", paths)
-        return columns + [Column(name, lane[rows]) for name, lane in lanes if len(lane)]
+            columns.append(Column("path", _tiered_paths(instance, fabric, plan, labels, rows)))
+        else:
+            columns.append(Column("spine", spines))
+
+        for name, lane in (("uplink", plan.up_lane), ("downlink", plan.down_lane)):
+            if len(lane):
+                columns.append(Column(name, lane[rows]))
+        return columns
 
     return make
+
+
+def _tiered_paths(
+    instance: FlowSplitting, fabric: Fabric, plan: TieredPlan, labels: Labels, rows: IntArray
+) -> NDArray[Any]:
+    """Return the switches on the path of each row as one text, on a fat-tree or planes."""
+    paths = np.empty(len(rows), dtype=object)
+    for step in np.unique(plan.step[rows]).tolist():
+        in_step = plan.step[rows] == step
+        selected = rows[in_step]
+        first_lane = np.zeros_like(selected)
+        up = plan.up_lane[selected] if len(plan.up_lane) else first_lane
+        down = plan.down_lane[selected] if len(plan.down_lane) else first_lane
+
+        routes = Routes(fabric, instance.view.steps[step].flows)
+        route = routes.number(up, plan.spine[selected], plan.core[selected], down)
+        switches = labels.paths(routes, plan.flow[selected], route)
+        paths[in_step] = [" > ".join(path) for path in switches]
+    return paths
 
 
 def _aggregated_rows(instance: FlowSplitting, plan: AggregatedPlan, labels: Labels) -> RowBuilder:
@@ -132,7 +155,8 @@ def _path_rows(
     def make(rows: IntArray) -> list[Column]:
         columns = _flow_columns(instance, labels, step_column(plan)[rows], plan.flow[rows])
         columns.append(Column("size", plan.size[rows], size_unit(instance)))
-        return [*columns, Column("path", _texts([path(subflow) for subflow in rows.tolist()]))]
+        paths = np.array([path(subflow) for subflow in rows.tolist()], dtype=object)
+        return [*columns, Column("path", paths)]
 
     return make
 
@@ -153,27 +177,36 @@ def _arc_rows(
 
 
 def _rule_rows(
-    instance: FlowSplitting, fabric: Fabric, plan: RulePlan, labels: Labels, ends: IntArray
+    instance: FlowSplitting, fabric: Fabric, plan: RulePlan, labels: Labels, step_ends: IntArray
 ) -> RowBuilder:
-    """Return the row builder of a rule plan; the rows of step s end before `ends[s]`."""
+    """Return the row builder of a rule plan; the rows of step s end before `step_ends[s]`."""
     steps = instance.view.steps
+    step_starts = np.append(0, step_ends[:-1])
 
     def make(rows: IntArray) -> list[Column]:
-        step = np.searchsorted(ends, rows, side="right")
-        flow, spine, size = np.zeros_like(rows), np.zeros_like(rows), np.zeros(len(rows))
+        step = np.searchsorted(step_ends, rows, side="right")
+        flow = np.zeros_like(rows)
+        spine = np.zeros_like(rows)
+        size = np.zeros(len(rows))
+
         for number in np.unique(step).tolist():
-            traffic, in_step = steps[number].traffic, step == number
-            index = rows[in_step] - (ends[number - 1] if number else 0)
+            traffic = steps[number].traffic
+            rule = plan.rules[number]
+            in_step = step == number
+            index = rows[in_step] - step_starts[number]  # Among the flows that leave their leaf.
+
             if isinstance(traffic, Flows):
                 flow[in_step] = traffic.crosses[index]
-                spine[in_step] = rule_spines(plan.rules[number], fabric, traffic)[index]
+                spine[in_step] = rule_spines(rule, fabric, traffic)[index]
                 size[in_step] = traffic.size[flow[in_step]]
             else:
                 source, target = _crossing_ranks(traffic, fabric.leaves, index)
                 # Flow numbers skip the pair of a rank with itself.
-                flow[in_step] = source * (len(traffic.host) - 1) + target - (target > source)
-                spine[in_step] = _pair_spines(plan.rules[number], fabric, traffic, source, target)
+                position = np.where(target > source, target - 1, target)
+                flow[in_step] = source * (len(traffic.host) - 1) + position
+                spine[in_step] = _pair_spines(rule, fabric, traffic, source, target)
                 size[in_step] = traffic.size
+
         columns = _flow_columns(instance, labels, step, flow)
         columns.append(Column("size", size, size_unit(instance)))
         return [*columns, Column("spine", pick(labels.spines, spine))]
@@ -185,39 +218,50 @@ def _count_crossing(traffic: Traffic) -> int:
     """Return how many flows leave their leaf."""
     if isinstance(traffic, Flows):
         return len(traffic.crosses)
+    # All ordered pairs of ranks, minus those within each leaf.
     return int(len(traffic.host) ** 2 - (np.bincount(traffic.leaf) ** 2).sum())
 
 
 def _crossing_ranks(traffic: AllPairs, leaves: int, index: IntArray) -> tuple[IntArray, IntArray]:
     """Return the source and target ranks of flows, given their index among inter-leaf flows."""
-    others = len(traffic.host) - traffic.ranks_per_leaf(leaves)[traffic.leaf]
-    ends = np.cumsum(others)
-    source = np.searchsorted(ends, index, side="right")
-    rest = index - (ends - others)[source]
+    # These flows are ordered by source, and each source has one for every rank on another leaf.
+    flows_per_source = len(traffic.host) - traffic.ranks_per_leaf(leaves)[traffic.leaf]
+    source_ends = np.cumsum(flows_per_source)
+    source = np.searchsorted(source_ends, index, side="right")
+    index_in_source = index - (source_ends - flows_per_source)[source]
+
     target = np.zeros_like(source)
     for leaf in np.unique(traffic.leaf[source]).tolist():
-        in_step = traffic.leaf[source] == leaf
-        target[in_step] = np.flatnonzero(traffic.leaf != leaf)[rest[in_step]]
+        from_leaf = traffic.leaf[source] == leaf
+        remote_ranks = np.flatnonzero(traffic.leaf != leaf)
+        target[from_leaf] = remote_ranks[index_in_source[from_leaf]]
     return source, target
 
 
 def _pair_spines(
     rule: Rule, fabric: Fabric, traffic: AllPairs, source: IntArray, target: IntArray
 ) -> IntArray:
-    """Return what `rule_spines` would for flows between ranks, without listing the others."""
+    """Return the spine that a rule gives each flow from a `source` rank to a `target` rank.
+
+    This agrees with `rule_spines`, but does not list the other flows of the all-to-all.
+    """
     spines = rule.spines or fabric.spines
     if rule.rule in ("source_index", "target_index"):
         rank = source if rule.rule == "source_index" else target
         return np.asarray(fabric.host_place[traffic.host[rank]] % spines)
-    ranks = traffic.ranks_per_leaf(fabric.leaves)
-    order = np.argsort(traffic.leaf, kind="stable")
-    index = np.empty(len(order), dtype=np.int64)
-    index[order] = np.arange(len(order)) - np.repeat(np.cumsum(ranks) - ranks, ranks)
-    used = np.cumsum(ranks > 0) - 1
-    i, j = used[traffic.leaf[source]], used[traffic.leaf[target]]
-    index_in_pair = index[source] * ranks[traffic.leaf[target]] + index[target]
-    leaves, flows = int((ranks > 0).sum()), int(ranks.max()) ** 2
-    return np.asarray((index_in_pair + flows * ((j - i) % leaves)) % spines)
+
+    # Under `rotation`, flow t of the n from leaf i to leaf j takes the spine
+    # (t + n ((j - i) mod L)) mod s. Here i and j count only the L leaves that have ranks.
+    ranks_per_leaf = traffic.ranks_per_leaf(fabric.leaves)
+    leaf_index = np.cumsum(ranks_per_leaf > 0) - 1
+    i = leaf_index[traffic.leaf[source]]
+    j = leaf_index[traffic.leaf[target]]
+    used_leaves = int(np.count_nonzero(ranks_per_leaf))
+
+    index_in_leaf = rank_by(traffic.leaf)
+    t = index_in_leaf[source] * ranks_per_leaf[traffic.leaf[target]] + index_in_leaf[target]
+    n = int(ranks_per_leaf.max()) ** 2
+    return np.asarray((t + n * ((j - i) % used_leaves)) % spines)
 
 
 def _step_columns(instance: FlowSplitting, step: IntArray) -> list[Column]:
@@ -225,7 +269,8 @@ def _step_columns(instance: FlowSplitting, step: IntArray) -> list[Column]:
     steps = instance.view.steps
     if len(steps) == 1:
         return []
-    return [Column("step", pick([each.label for each in steps], step))]
+    step_labels = [step.label for step in steps]
+    return [Column("step", pick(step_labels, step))]
 
 
 def _flow_columns(
@@ -234,18 +279,23 @@ def _flow_columns(
     """Return the columns `step`, `flow`, `from` and `to`."""
     steps = instance.view.steps
     names: NDArray[Any] = flow
-    source, target = (np.empty(len(flow), dtype=object) for _ in range(2))
+    source = np.empty(len(flow), dtype=object)
+    target = np.empty(len(flow), dtype=object)
+
     for number in np.unique(step).tolist():
-        traffic, in_step = steps[number].traffic, step == number
+        traffic = steps[number].traffic
+        in_step = step == number
         if isinstance(traffic, AllPairs):
-            ranks = traffic.ranks_of(flow[in_step])
-            source[in_step], target[in_step] = (pick(labels.hosts, traffic.host[r]) for r in ranks)
+            source_rank, target_rank = traffic.ranks_of(flow[in_step])
+            source[in_step] = pick(labels.hosts, traffic.host[source_rank])
+            target[in_step] = pick(labels.hosts, traffic.host[target_rank])
         else:
             selected = flow[in_step]
-            if traffic.names is not None:  # Flows with names are the only step.
+            if traffic.names is not None:  # A workload with named flows has a single step.
                 names = pick(traffic.names, selected)
             source[in_step] = _ends(labels, traffic.source_host[selected], traffic.source[selected])
             target[in_step] = _ends(labels, traffic.target_host[selected], traffic.target[selected])
+
     ends = [Column("from", source), Column("to", target)]
     return [*_step_columns(instance, step), Column("flow", names), *ends]
 
@@ -253,7 +303,3 @@ def _flow_columns(
 def _ends(labels: Labels, host: IntArray, leaf: IntArray) -> NDArray[Any]:
     """Return the names of hosts, those of leaves (or nodes) where a flow ends at no host."""
     return np.where(host >= 0, pick(labels.hosts, host), pick(labels.ends, leaf))
-
-
-def _texts(texts: list[str]) -> NDArray[Any]:
-    return np.array(texts, dtype=object)
