@@ -26,7 +26,7 @@ BUNDLES_NEED_STRIPES = Issue(
 
 
 def has_bundles(topology: LeafSpine | Graph) -> bool:
-    """Return whether a leaf and a spine are joined by parallel links."""
+    """Return whether some leaf and spine are joined by a bundle of parallel links."""
     if not isinstance(topology, LeafSpine):
         return False
     counts = [topology.parallel_links, *(group.parallel_links for group in topology.spine_groups)]
@@ -37,33 +37,64 @@ def has_bundles(topology: LeafSpine | Graph) -> bool:
 def find_issues(
     topology: LeafSpine | Graph, workload: Workload, *, normalised: bool
 ) -> Iterator[Issue]:
-    """Yield every validation error of a topology and its workload."""
-    issues = list(check_topology(topology))
-    yield from issues
+    """Yield every validation error of a topology and its workload.
+
+    `normalised` says that the instance gives sizes and rates without units.
+    """
+    topology_issues = list(check_topology(topology))
+    yield from topology_issues
+
     if workload.routes != "per_flow" and topology.kind != "leaf_spine":
         message = f"routes per target need a `leaf_spine` topology, and this is a `{topology.kind}`"
         fix = "Remove `routes`, or describe the fabric (or one pod of it) as a `leaf_spine`."
         yield Issue(code="out-of-range", loc=("workload", "routes"), message=message, fix=fix)
-    if issues and (workload.training or any(job.training for job in workload.jobs)):
+
+    has_training = workload.training or any(job.training for job in workload.jobs)
+    if topology_issues and has_training:
         return  # The servers of an invalid topology are unknown.
-    # These features need all-to-all traffic listed flow by flow, which limits the ranks.
-    is_listed = workload.fluid or isinstance(topology, FatTree) or bool(topology.rails)
-    is_listed |= isinstance(topology, LeafSpine) and bool(topology.planes)
-    if isinstance(topology, Graph) and topology.hosts and workload.collective and not issues:
-        is_listed |= workload.splitting != "free" or math.inf in compile_hosts(topology).nic
+
+    is_listed = _lists_all_flows(topology, workload, is_valid_topology=not topology_issues)
     yield from _check_traffic(workload, topology, normalised=normalised, is_listed=is_listed)
+    yield from _check_jobs(workload, topology, normalised=normalised)
+
+
+def _lists_all_flows(
+    topology: LeafSpine | Graph, workload: Workload, *, is_valid_topology: bool
+) -> bool:
+    """Return whether an all-to-all has to be listed flow by flow, which limits its ranks."""
+    if workload.fluid or topology.rails or isinstance(topology, FatTree):
+        return True
+    if isinstance(topology, LeafSpine):
+        return bool(topology.planes)
+    if not (topology.hosts and workload.collective and is_valid_topology):
+        return False
+
+    # On a graph, a host without exactly one cable to a switch has an infinite NIC rate.
+    return workload.splitting != "free" or math.inf in compile_hosts(topology).nic
+
+
+def _check_jobs(
+    workload: Workload, topology: LeafSpine | Graph, *, normalised: bool
+) -> Iterator[Issue]:
+    """Yield the errors of each concurrent job, which is checked like a workload of its own."""
     names = [job.name for job in workload.jobs]
     for number, job in enumerate(workload.jobs):
         loc = ("workload", "jobs", number)
         if names.index(job.name) < number:
-            message, fix = f"two jobs are named `{job.name}`", "Rename one of them."
+            message = f"two jobs are named `{job.name}`"
+            fix = "Rename one of them."
             yield Issue(code="name-repeated", loc=(*loc, "name"), message=message, fix=fix)
+
         if len(job.alone().forms()) != 1:
             message = "give exactly one of `flows`, `flow_table`, `collective` and `training`"
             yield Issue(code="one-of", loc=loc, message=message, fix="Give each job one of them.")
             continue
+
         for issue in _check_traffic(job.alone(), topology, normalised=normalised, is_listed=True):
-            yield replace(issue, loc=loc + issue.loc[1:]) if issue.loc[0] == "workload" else issue
+            if issue.loc[0] == "workload":  # Move the error from `workload` to the job.
+                yield replace(issue, loc=loc + issue.loc[1:])
+            else:
+                yield issue
 
 
 def _check_traffic(

@@ -48,7 +48,10 @@ INPUT_ERRORS = {
 def check_collective(
     collective: Collective, topology: LeafSpine | Graph, *, is_listed: bool
 ) -> Iterator[Issue]:
-    """Yield every validation error of a collective; `is_listed` limits its number of flows."""
+    """Yield every validation error of a collective.
+
+    `is_listed` says that an all-to-all must be listed flow by flow, which limits its ranks.
+    """
     loc: Loc = ("workload", "collective")
     if isinstance(topology, Graph) and not topology.hosts:
         yield Issue(
@@ -58,7 +61,9 @@ def check_collective(
             fix="List them in `topology.hosts`, or give `flows` or `demands` between nodes.",
         )
         return
+
     yield from _check_ranks(collective, topology, loc)
+
     if collective.operation == "all_to_all" and collective.algorithm != "direct":
         yield Issue(
             code="collective-algorithm",
@@ -74,6 +79,7 @@ def check_collective(
             message="a double binary tree is for an all-reduce only",
             fix="Use `ring`, `halving_doubling` or `direct`.",
         )
+
     ranks = _number_of_ranks(collective, topology)
     if is_listed and collective.algorithm == "direct" and ranks * (ranks - 1) > LISTABLE:
         causes = "a fat-tree, planes, rails"
@@ -87,7 +93,9 @@ def check_collective(
             ),
             fix="Use at most 2000 ranks, or give `demands` between leaves.",
         )
-    if collective.algorithm == "halving_doubling" and ranks & (ranks - 1):
+
+    # A power of two has a single set bit.
+    if collective.algorithm == "halving_doubling" and ranks.bit_count() > 1:
         yield Issue(
             code="collective-ranks",
             loc=(*loc, "ranks"),
@@ -112,7 +120,9 @@ def _number_of_ranks(collective: Collective, topology: LeafSpine | Graph) -> int
 
 
 def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) -> Iterator[Issue]:
-    hosts, ranks = topology.host_names(), _number_of_ranks(collective, topology)
+    """Check that there are at least two ranks, and that each has a host of its own."""
+    hosts = topology.host_names()
+    ranks = _number_of_ranks(collective, topology)
     if not len(hosts):
         yield Issue(
             code="missing-key",
@@ -127,15 +137,19 @@ def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) 
             message="a collective over one rank sends nothing",
             fix="Use at least two ranks.",
         )
-    free = len(range(collective.offset, len(hosts), collective.stride))
-    if isinstance(collective.ranks, int) and len(hosts) and free < collective.ranks:
+
+    available = len(range(collective.offset, len(hosts), collective.stride))
+    if isinstance(collective.ranks, int) and len(hosts) and available < collective.ranks:
+        message = f"there are {ranks} ranks but {available} hosts"
+        if available < len(hosts):
+            message += " by `offset` and `stride`"
         yield Issue(
             code="collective-ranks",
             loc=(*loc, "ranks"),
-            message=f"there are {ranks} ranks but {free} hosts"
-            + (" by `offset` and `stride`" if free < len(hosts) else ""),
-            fix=f"Use at most {free} ranks, or add hosts.",
+            message=message,
+            fix=f"Use at most {available} ranks, or add hosts.",
         )
+
     if isinstance(collective.ranks, tuple):
         yield from _check_rank_names(collective.ranks, hosts, (*loc, "ranks"))
         for field, default in (("placement", "block"), ("offset", 0), ("stride", 1)):
@@ -150,15 +164,15 @@ def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) 
 
 
 def _check_rank_names(names: Sequence[str], hosts: Naming, loc: Loc) -> Iterator[Issue]:
-    first: dict[str, int] = {}
+    first_rank: dict[str, int] = {}
     for rank, name in enumerate(names):
         if hosts.find(name) is None:
             yield unknown_node((*loc, rank), name, "host", hosts)
-        elif name in first:
+        elif name in first_rank:
             yield Issue(
                 code="host-repeated",
                 loc=(*loc, rank),
-                message=f"`{name}` is also the host of rank {first[name]}",
+                message=f"`{name}` is also the host of rank {first_rank[name]}",
                 fix="Put each rank on a separate host.",
             )
-        first.setdefault(name, rank)
+        first_rank.setdefault(name, rank)

@@ -18,14 +18,22 @@ def check_limits(limits: Limits, view: View) -> Iterator[Issue]:
         fix = "Remove `limits`; `splitting: whole` allows one subflow per flow."
         yield Issue(code="out-of-range", loc=("limits",), message=message, fix=fix)
         return
-    sent = max(np.bincount(step.flows.source_host + 1)[1:].max(initial=0) for step in view.steps)
-    for field, required in (("parts_per_step", flows), ("parts_per_host", int(sent))):
-        budget, loc = getattr(limits, field), ("limits", field)
-        if budget is not None and budget < required:
+
+    # The shift by one collects the flows from no host (-1) in a bin that is dropped.
+    flows_per_host = (np.bincount(step.flows.source_host + 1)[1:] for step in view.steps)
+    max_sent = max(int(counts.max(initial=0)) for counts in flows_per_host)
+
+    for field, required in (("parts_per_step", flows), ("parts_per_host", max_sent)):
+        budget = getattr(limits, field)
+        if budget is None:
+            continue
+
+        loc = ("limits", field)
+        if budget < required:
             message = f"{required} flows need more than {budget} subflows"
             yield Issue(
                 code="out-of-range", loc=loc, message=message, fix=f"Give {required} or more."
             )
-        elif budget is not None and not required:
+        elif not required:
             message = "no flow starts at a host"
             yield Issue(code="out-of-range", loc=loc, message=message, fix="Remove this budget.")

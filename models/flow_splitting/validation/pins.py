@@ -1,4 +1,10 @@
-"""Checks each `pin` against flows and topology, and resolves it into a spine or arcs."""
+"""Checks each `pin` against flows and topology, and resolves it into a spine or arcs.
+
+The instance's `pin` maps a key to a `Via`. A key is the name of a flow, or a pattern with `*`. A
+`Via` is one spine on a fabric, or the nodes of a path on a graph. `with_pins` finds the key of each
+pinned flow (`key_of`), converts the names into indices, and raises `PinError` at the first error.
+A pin on a failed link is no input error: it makes the instance infeasible.
+"""
 
 import fnmatch
 import itertools
@@ -52,13 +58,17 @@ def with_pins(view: View, topology: LeafSpine | Graph, via: Mapping[str, Via]) -
     (step,) = view.steps
     if len(step.traffic) > LISTABLE:
         raise pin_error(f"pins need at most {LISTABLE:,} flows", "Merge flows, or remove `pin`.")
+
     flows = step.flows
     key_of = _matches(flows, via)
-    spine, hops = np.full(len(flows), -1), {}
+    spine = np.full(len(flows), -1)
+    hops: dict[int, Hops] = {}
+
     if isinstance(topology, LeafSpine):
         spines = {key: _spine(topology.spine_names(), key, via[key]) for key in via}
         key_of = _leaving_their_leaf(flows, key_of, via)
-        key_of = _per_target(flows, key_of, spines) if view.per_target else key_of
+        if view.per_target:
+            key_of = _per_target(flows, key_of, spines)
         spine[list(key_of)] = [spines[key] for key in key_of.values()]
     elif view.splitting == "equal":
         fix = "Set `workload.splitting` to `free` or `whole`."
@@ -66,6 +76,7 @@ def with_pins(view: View, topology: LeafSpine | Graph, via: Mapping[str, Via]) -
     else:
         paths = _PathResolver(view, topology)
         hops = {flow: paths.hops(flow, key, via[key]) for flow, key in key_of.items()}
+
     flows = replace(flows, pins=Pins(key=key_of, spine=spine, hops=hops))
     return replace(view, steps=(replace(step, traffic=flows),))
 
@@ -73,27 +84,41 @@ def with_pins(view: View, topology: LeafSpine | Graph, via: Mapping[str, Via]) -
 def _matches(flows: Flows, via: Mapping[str, Via]) -> dict[int, str]:
     """Return the key that pins each flow, by flow. A full name overrides a pattern."""
     names = Naming(flows.names or len(flows), "flow")
-    named = {flow: key for key in via if (flow := names.find(key)) is not None}
-    key_of: dict[int, str] = {}
-    for key in (key for key in via if names.find(key) is None):
+    by_name: dict[int, str] = {}
+    patterns = []
+    for key in via:
+        flow = names.find(key)
+        if flow is None:
+            patterns.append(key)
+        else:
+            by_name[flow] = key
+
+    by_pattern: dict[int, str] = {}
+    for key in patterns:
         matches = fnmatch.filter(names, key) if "*" in key else []
         if not matches:
             raise pin_error(f"there is no flow `{key}`", suggest(key, names), key)
+
         for name in matches:
             flow = names.find(name)
-            if flow is None or flow in named:
+            if flow is None or flow in by_name:
                 continue
-            if via[other := key_of.setdefault(flow, key)] != via[key]:
-                message = f"`{key}` and `{other}` pin `{name}` differently"
+            first_key = by_pattern.setdefault(flow, key)
+            if via[first_key] != via[key]:
+                message = f"`{key}` and `{first_key}` pin `{name}` differently"
                 raise pin_error(message, "Pin that flow by its name, or remove a pattern.", key)
-    return dict(sorted((key_of | named).items()))
+
+    return dict(sorted((by_pattern | by_name).items()))
 
 
 def _spine(spines: Naming, key: str, via: Via) -> int:
+    """Return the index of the single spine that `via` names."""
     if len(via) != 1:
         fix = f"Name one of {spines.describe()}."
         raise pin_error("on a fabric, a flow is pinned to one spine", fix, key)
-    if (spine := spines.find(via[0])) is None:
+
+    spine = spines.find(via[0])
+    if spine is None:
         raise PinError(unknown_node(("pin", key), via[0], "spine", spines))
     return spine
 
@@ -101,72 +126,106 @@ def _spine(spines: Naming, key: str, via: Via) -> int:
 def _leaving_their_leaf(
     flows: Flows, key_of: dict[int, str], via: Mapping[str, Via]
 ) -> dict[int, str]:
-    """Return the pins of flows that cross a spine; a pattern may match other flows as well."""
-    kept = {flow: key for flow, key in key_of.items() if flows.source[flow] != flows.target[flow]}
-    unused_keys = set(key_of.values()) - set(kept.values())
-    for key in filter(unused_keys.__contains__, via):
-        message = f"`{key}` stays within its leaf or server, so it uses no spine"
-        raise pin_error(message, "Remove this pin.", key)
-    return kept
+    """Drop the pins of flows that use no spine, and refuse a key that pins only such flows."""
+    crossing = {
+        flow: key for flow, key in key_of.items() if flows.source[flow] != flows.target[flow]
+    }
+    unused_keys = set(key_of.values()) - set(crossing.values())
+    for key in via:
+        if key in unused_keys:
+            message = f"`{key}` stays within its leaf or server, so it uses no spine"
+            raise pin_error(message, "Remove this pin.", key)
+    return crossing
 
 
 def _per_target(flows: Flows, key_of: dict[int, str], spines: Mapping[str, int]) -> dict[int, str]:
-    """Return the pins extended to all flows from the same leaf to the same target."""
-    ends = list(zip(flows.source, flows.target, flows.target_host, strict=True))
-    first: dict[object, str] = {}
+    """Return the pins extended to all flows from the same leaf to the same target.
+
+    With routes per target, such flows share one entry of the leaf's forwarding table.
+    """
+    entry_of_flow = list(zip(flows.source, flows.target, flows.target_host, strict=True))
+    key_of_entry: dict[object, str] = {}
     for flow, key in key_of.items():
-        if spines[other := first.setdefault(ends[flow], key)] != spines[key]:
-            message = f"`{key}` and `{other}` give one leaf two routes to the same target"
+        first_key = key_of_entry.setdefault(entry_of_flow[flow], key)
+        if spines[first_key] != spines[key]:
+            message = f"`{key}` and `{first_key}` give one leaf two routes to the same target"
             raise pin_error(message, "Pin both to one spine, or remove `workload.routes`.", key)
-    return {flow: key_of.get(flow, first[end]) for flow, end in enumerate(ends) if end in first}
+
+    return {
+        flow: key_of.get(flow, key_of_entry[entry])
+        for flow, entry in enumerate(entry_of_flow)
+        if entry in key_of_entry
+    }
 
 
 class _PathResolver:
-    """Turns the nodes of a path into arcs of the network of a view."""
+    """Turns the nodes of a path into arcs of the network of a view.
+
+    The user names nodes of the graph, whereas the view's network has vertices. They differ on a
+    graph with hosts: a host with one cable is merged into its switch, and any other host is split
+    into a sending and a receiving vertex.
+    """
 
     def __init__(self, view: View, graph: Graph) -> None:
         assert view.network is not None
-        self._hosts, self._flows = view.hosts, view.steps[0].flows
-        self._names, self._host_names = graph.node_names(), set(graph.hosts)
+        self._hosts = view.hosts
+        self._flows = view.steps[0].flows
+        self._names = graph.node_names()
+        self._host_names = set(graph.hosts)
         self._cabled = _neighbours(graph, range(len(graph.links)), range(len(graph.arcs)))
         self._working = _neighbours(graph, graph.working_links(), graph.working_arcs())
-        self._arcs: dict[tuple[int, int], list[int]] = {}
+
+        self._arcs_between: dict[tuple[int, int], list[int]] = {}
         ends = zip(view.network.tail.tolist(), view.network.head.tolist(), strict=True)
-        for arc, pair in enumerate(ends):
-            self._arcs.setdefault(pair, []).append(arc)
+        for arc, vertices in enumerate(ends):
+            self._arcs_between.setdefault(vertices, []).append(arc)
 
     def hops(self, flow: int, key: str, via: Via) -> Hops:
-        """Return the hops of a flow through `via`, which may leave out its two ends."""
+        """Return the working arcs of each hop of a flow through `via`, which may omit its ends."""
         for name in via:
             if self._names.find(name) is None:
                 raise PinError(unknown_node(("pin", key), name, "node", self._names))
-        source = self._end(self._flows.source[flow], self._flows.source_host[flow])
-        target = self._end(self._flows.target[flow], self._flows.target_host[flow])
-        path = list(via) if via[:1] == (source,) else [source, *via]
-        path += [] if path[-1] == target else [target]
+
+        source = self._end_name(self._flows.source[flow], self._flows.source_host[flow])
+        target = self._end_name(self._flows.target[flow], self._flows.target_host[flow])
+        path = list(via)
+        if not path or path[0] != source:
+            path.insert(0, source)
+        if path[-1] != target:
+            path.append(target)
+
         fix = f"List the nodes from `{source}` to `{target}` in order, each once."
         if len(set(path)) < len(path):
             raise pin_error(f"the path {' -> '.join(path)} visits a node twice", fix, key)
-        for host in filter(self._host_names.__contains__, path[1:-1]):
-            raise pin_error(f"the host `{host}` does not forward traffic", fix, key)
+        for node in path[1:-1]:
+            if node in self._host_names:
+                raise pin_error(f"the host `{node}` does not forward traffic", fix, key)
+
         hops: dict[tuple[str, str], list[int]] = {}
-        for hop in itertools.pairwise(path):
-            if hop not in self._cabled:
-                raise pin_error(f"no link leads from `{hop[0]}` to `{hop[1]}`", fix, key)
-            if hop not in self._working:
-                hops[hop] = []
-            elif arcs := self._arcs.get(self._vertices(*hop)):
-                # A working cable without an arc is that of a host, which counts as its NIC.
-                hops[hop] = arcs
+        for tail, head in itertools.pairwise(path):
+            if (tail, head) not in self._cabled:
+                raise pin_error(f"no link leads from `{tail}` to `{head}`", fix, key)
+            if (tail, head) not in self._working:
+                hops[tail, head] = []
+                continue
+
+            # The cable of a merged host has no arc, because it counts as that host's NIC.
+            arcs = self._arcs_between.get(self._vertices(tail, head))
+            if arcs:
+                hops[tail, head] = arcs
         return hops
 
-    def _end(self, vertex: int, host: int) -> str:
+    def _end_name(self, vertex: int, host: int) -> str:
+        """Return the name of a flow's end: its host, or the node of its vertex if that is -1."""
         if self._hosts is None:
             return self._names[int(vertex)]
-        return self._names[int(self._hosts.node[host] if host >= 0 else self._hosts.origin[vertex])]
+        node = self._hosts.node[host] if host >= 0 else self._hosts.origin[vertex]
+        return self._names[int(node)]
 
     def _vertices(self, tail: str, head: str) -> tuple[int, int]:
-        tail_node, head_node = self._names.find(tail), self._names.find(head)
+        """Return the vertices that an arc between two named nodes leaves and enters."""
+        tail_node = self._names.find(tail)
+        head_node = self._names.find(head)
         assert tail_node is not None
         assert head_node is not None
         if self._hosts is None:

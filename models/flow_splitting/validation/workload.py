@@ -1,5 +1,12 @@
-"""Validation of flows and demands: known and distinct endpoints, shapes, and non-zero traffic."""
+"""Validation of flows and demands: known and distinct endpoints, shapes, and non-zero traffic.
 
+A flow is a message between hosts, leaves or nodes of a graph. A demand is an entry of a traffic
+matrix between leaves or nodes. Either may come from a sidecar, which is a CSV or NPZ file. Each
+check yields all its errors. `loc` is the path of the offending field, and `kind` is the word that
+messages use for an endpoint.
+"""
+
+import itertools
 from collections.abc import Iterator, Sequence
 
 from planner.models.base.errors import Issue
@@ -63,6 +70,7 @@ def check_workload(
 
 
 def _one_of(loc: Loc, options: Sequence[str], given: Sequence[str]) -> Issue:
+    """Return the error for giving the fields `given`, instead of exactly one of `options`."""
     listed = ", ".join(f"`{option}`" for option in options)
     found = " and ".join(f"`{field}`" for field in given) or "none of them"
     return Issue(
@@ -90,15 +98,16 @@ def _end_names(topology: LeafSpine | Graph) -> tuple[str, tuple[Naming, ...]]:
 
 
 def _check_flows(flows: Sequence[Flow], topology: LeafSpine | Graph) -> Iterator[Issue]:
-    kind, groups = _end_names(topology)
+    kind, namings = _end_names(topology)
     ends = {name for flow in flows for name in (flow.source, flow.target)}
-    unknown = {name for name in ends if all(names.find(name) is None for names in groups)}
+    unknown = {name for name in ends if all(names.find(name) is None for names in namings)}
+
     seen: set[str] = set()
     for number, flow in enumerate(flows):
         loc: Loc = ("workload", "flows", number)
         for key, name in (("from", flow.source), ("to", flow.target)):
             if name in unknown:
-                yield unknown_node((*loc, key), name, kind, *groups)
+                yield unknown_node((*loc, key), name, kind, *namings)
         if flow.source == flow.target:
             yield _self_flow(loc, flow.source)
         if flow.name in seen:
@@ -108,7 +117,8 @@ def _check_flows(flows: Sequence[Flow], topology: LeafSpine | Graph) -> Iterator
                 message=f"two flows are named `{flow.name}`",
                 fix="Give every flow a unique name, or no name.",
             )
-        seen |= {flow.name} if flow.name else set()
+        if flow.name:
+            seen.add(flow.name)
 
 
 def _check_flow_table(
@@ -116,12 +126,14 @@ def _check_flow_table(
 ) -> Iterator[Issue]:
     is_fabric = isinstance(topology, LeafSpine)
     names = topology.host_names() if isinstance(topology, LeafSpine) else topology.node_names()
-    kind, loc = "host" if is_fabric else "node", ("workload", "flow_table")
+    kind = "host" if is_fabric else "node"
+    loc = ("workload", "flow_table")
     try:
         rows = read_rows(sidecar, loc, names, kind, normalised=normalised)
     except TableError as error:
         yield error.issue
         return
+
     self_flows = (rows.source == rows.target).nonzero()[0]
     if len(self_flows):
         name = names[int(rows.source[self_flows[0]])]
@@ -132,6 +144,7 @@ def _check_flow_table(
             message=f"{message} {sidecar.content.place(int(self_flows[0]))}",
             fix="Remove these rows.",
         )
+
     zero_rows = (rows.size == 0).nonzero()[0]
     if len(zero_rows):
         first = sidecar.content.place(int(zero_rows[0]))
@@ -141,6 +154,7 @@ def _check_flow_table(
             message=f"{len(zero_rows)} rows have the size 0, the first is {first}",
             fix="Remove these rows: a flow needs a size above zero.",
         )
+
     if not len(rows.size):
         yield _empty(loc)
 
@@ -159,10 +173,13 @@ def _check_demands(
 ) -> Iterator[Issue]:
     is_fabric = isinstance(topology, LeafSpine)
     names = topology.leaf_names() if isinstance(topology, LeafSpine) else topology.node_names()
-    kind, loc = "leaf" if is_fabric else "node", ("workload", "demands")
+    kind = "leaf" if is_fabric else "node"
+    loc = ("workload", "demands")
+
     given = [field for field in DEMAND_FORMS if getattr(demands, field) not in (None, ())]
     if len(given) != 1:
         yield _one_of(loc, DEMAND_FORMS, given)
+
     if demands.uniform is not None and len(names) < 2:
         yield _empty((*loc, "uniform"))
     for number, demand in enumerate(demands.pairs):
@@ -172,8 +189,9 @@ def _check_demands(
     if demands.matrix is not None:
         yield from _check_matrix(demands.matrix, (*loc, "matrix"), len(names), kind)
     if demands.table is not None:
-        rates = demands._rate_column
-        yield from _check_demand_table(demands.table, rates, names, kind, normalised=normalised)
+        yield from _check_demand_table(
+            demands.table, demands._rate_column, names, kind, normalised=normalised
+        )
 
 
 def _check_pair(demand: Demand, loc: Loc, names: Naming, kind: str) -> Iterator[Issue]:
@@ -189,21 +207,24 @@ def _check_pair(demand: Demand, loc: Loc, names: Naming, kind: str) -> Iterator[
 
 def _check_rates(demands: Demands, loc: Loc, *, is_fabric: bool) -> Iterator[Issue]:
     """Check that demands with a rate are on a graph, and that none of them is a size."""
-    pairs: Loc = ("workload", "demands", "pairs")
-    rates = [number for number, demand in enumerate(demands.pairs) if demand.rate is not None]
+    pairs_loc: Loc = ("workload", "demands", "pairs")
+    with_rate = [number for number, demand in enumerate(demands.pairs) if demand.rate is not None]
+    with_size = [number for number, demand in enumerate(demands.pairs) if demand.size is not None]
     if is_fabric:
         yield Issue(
             code="rate-on-fabric",
-            loc=(*pairs, rates[0], "rate") if rates else loc,
+            loc=(*pairs_loc, with_rate[0], "rate") if with_rate else loc,
             message="a leaf-spine fabric takes message sizes, not steady rates",
             fix="Give `size`, or describe the network as a `graph`.",
         )
-    sizes = [number for number, demand in enumerate(demands.pairs) if demand.size is not None]
-    if rates and sizes:
-        yield _size_and_rate((*pairs, max(rates[0], sizes[0])))
-    # A zero needs no unit, so it is neither.
-    amounts = (amount for row in demands.matrix or () for amount in row if amount)
-    if not all(isinstance(amount, PerSecond) for amount in amounts):
+
+    if with_rate and with_size:
+        first_conflict = max(with_rate[0], with_size[0])
+        yield _size_and_rate((*pairs_loc, first_conflict))
+
+    # A zero in a matrix needs no unit, so it is neither a size nor a rate.
+    amounts = itertools.chain.from_iterable(demands.matrix or ())
+    if any(amount != 0 and not isinstance(amount, PerSecond) for amount in amounts):
         yield _size_and_rate(("workload", "demands", "matrix"))
 
 
@@ -228,18 +249,24 @@ def _check_matrix(
             message=f"this has {shape}, but there are {nodes} nodes of kind {kind}",
             fix=f"Give {nodes} rows of {nodes} amounts.",
         )
-    elif not any(
-        amount > 0 for i, row in enumerate(matrix) for j, amount in enumerate(row) if i != j
-    ):
+    elif not _has_traffic(matrix):
         yield _empty(loc)
 
 
+def _has_traffic(matrix: tuple[tuple[float, ...], ...]) -> bool:
+    """Return whether any entry off the diagonal is positive."""
+    for source, row in enumerate(matrix):
+        if any(amount > 0 for target, amount in enumerate(row) if target != source):
+            return True
+    return False
+
+
 def _check_demand_table(
-    sidecar: Sidecar, rates: str | None, names: Naming, kind: str, *, normalised: bool
+    sidecar: Sidecar, rate_column: str | None, names: Naming, kind: str, *, normalised: bool
 ) -> Iterator[Issue]:
     loc = ("workload", "demands", "table")
     try:
-        rows = read_rows(sidecar, loc, names, kind, normalised=normalised, rates=rates)
+        rows = read_rows(sidecar, loc, names, kind, normalised=normalised, rates=rate_column)
     except TableError as error:
         yield error.issue
         return
