@@ -1,4 +1,9 @@
-"""Generator of small, feasible random instances for the conformance tests."""
+"""Generator of small, feasible random instances for the conformance tests.
+
+An instance is a leaf-spine fabric, or less often a ring-shaped graph, with a few flows, demands or
+a collective. It is returned as the data of an input file, in normalised units. The probabilities
+are arbitrary, and only serve to make every feature appear in some samples.
+"""
 
 from typing import Any
 
@@ -19,21 +24,31 @@ COLLECTIVES = (
 def draw(rng: np.random.Generator) -> dict[str, Any]:
     """Return the data of a random instance with a handful of nodes and flows."""
     on_graph = rng.random() < 0.2
-    topology = _graph(rng) if on_graph else _fabric(rng)
-    workload = _graph_workload(rng, topology) if on_graph else _fabric_workload(rng, topology)
+    if on_graph:
+        topology = _graph(rng)
+        workload = _graph_workload(rng, topology)
+    else:
+        topology = _fabric(rng)
+        workload = _fabric_workload(rng, topology)
+
     splitting = str(rng.choice(["free", "free", "equal", "whole"]))
     if on_graph and rng.random() < 0.5:
         topology, workload = _with_hosts(rng, topology)
-    pin = _pin(rng, topology, workload) if not (on_graph and splitting == "equal") else {}
-    return {
+
+    instance = {
         "problem": "flow_splitting",
         "schema_version": 1,
         "name": "sample",
         "units": "normalised",
         "topology": topology,
         "workload": {"splitting": splitting, **workload},
-        **({"pin": pin} if pin else {}),
     }
+
+    supports_pins = not (on_graph and splitting == "equal")
+    pin = _pin(rng, topology, workload) if supports_pins else {}
+    if pin:
+        instance["pin"] = pin
+    return instance
 
 
 def _pin(
@@ -45,18 +60,23 @@ def _pin(
     first = workload["flows"][0]
     if first["from"].startswith("host") or rng.random() < 0.6:
         return {}
+
     if topology["kind"] == "graph":
         source, target = (int(first[end].removeprefix("node")) for end in ("from", "to"))
         last = target + topology["nodes"] if target < source else target
         ring = range(source, last + 1)
         return {"flow0": [f"node{node % topology['nodes']}" for node in ring]}
+
     spines = topology.get("spines") or sum(group["count"] for group in topology["spine_groups"])
     return {"flow0": f"spine{spines - 1}"}
 
 
 def _fabric(rng: np.random.Generator) -> dict[str, Any]:
-    leaves, spines = int(rng.integers(2, 5)), int(rng.integers(2, 5))
+    """Return a leaf-spine fabric, perhaps with unequal spines, hosts and failed or slow links."""
+    leaves = int(rng.integers(2, 5))
+    spines = int(rng.integers(2, 5))
     fabric: dict[str, Any] = {"kind": "leaf_spine", "leaves": leaves}
+
     if rng.random() < 0.3:
         fast = int(rng.integers(1, spines))
         fabric["spine_groups"] = [
@@ -67,10 +87,12 @@ def _fabric(rng: np.random.Generator) -> dict[str, Any]:
         fabric |= {"spines": spines, "link_rate": float(rng.choice([1.0, 2.0]))}
         if rng.random() < 0.2:
             fabric["parallel_links"] = 2
+
     if rng.random() < 0.5:
         fabric["hosts_per_leaf"] = int(rng.integers(1, 4))
         if rng.random() < 0.5:
             fabric["nic_rate"] = float(rng.choice([1.0, 2.0]))
+
     fabric["failed_links"] = _failed_links(rng, leaves, spines)
     if rng.random() < 0.2:
         fabric["link_overrides"] = [
@@ -87,8 +109,10 @@ def _failed_links(rng: np.random.Generator, leaves: int, spines: int) -> list[di
 
 
 def _fabric_workload(rng: np.random.Generator, fabric: dict[str, Any]) -> dict[str, Any]:
+    """Return a collective, flows between hosts or leaves, or demands between leaves."""
     leaves = int(fabric["leaves"])
     hosts = leaves * int(fabric.get("hosts_per_leaf", 0))
+
     kind = rng.random()
     if hosts and kind < 0.3:
         return {"collective": _collective(rng, hosts)}
@@ -99,7 +123,7 @@ def _fabric_workload(rng: np.random.Generator, fabric: dict[str, Any]) -> dict[s
         return {"demands": {"uniform": 1.0}}
     if kind < 0.8:
         amounts = rng.integers(0, 3, (leaves, leaves)).astype(float)
-        amounts[0, 1] = 1.0
+        amounts[0, 1] = 1.0  # The workload must not be empty.
         return {"demands": {"matrix": amounts.tolist()}}
     ends = _ends(rng, leaves, int(rng.integers(1, 7)))
     return {"flows": _messages(rng, "leaf", ends)}
@@ -109,7 +133,7 @@ def _collective(rng: np.random.Generator, hosts: int) -> dict[str, Any]:
     operation, algorithm = COLLECTIVES[int(rng.integers(len(COLLECTIVES)))]
     ranks = hosts
     if algorithm == "halving_doubling":
-        ranks = 2 ** (hosts.bit_length() - 1)
+        ranks = 2 ** (hosts.bit_length() - 1)  # The largest power of two that fits.
     placement = str(rng.choice(["block", "striped"]))
     return {
         "operation": operation,
@@ -128,6 +152,7 @@ def _ends(rng: np.random.Generator, nodes: int, number: int) -> IntArray:
 
 
 def _messages(rng: np.random.Generator, kind: str, ends: IntArray) -> list[dict[str, Any]]:
+    """Return a flow for each row of `ends`; `kind` is the prefix of the node names."""
     equal = rng.random() < 0.5
     sizes = np.ones(len(ends)) if equal else rng.integers(1, 6, len(ends)).astype(float)
     return [
@@ -159,6 +184,7 @@ def _with_hosts(
         for host in hosts
         for switch in rng.choice(switches, int(rng.choice([1, 1, 2])))
     ]
+
     topology = graph | {"nodes": switches + hosts, "hosts": hosts, "links": graph["links"] + cables}
     if rng.random() < 0.5:
         return topology, {"collective": _collective(rng, len(hosts))}

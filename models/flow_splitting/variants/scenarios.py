@@ -1,6 +1,8 @@
 """Failure scenarios for what-if studies: single links, single switches and random sets of links.
 
-Each generator yields a name and overrides that add failures to those already in the instance.
+Each public generator yields the name of a scenario and its overrides. These map a field such as
+`topology.failed_links` to its new list, which includes the failures already in the instance. An
+entry with `links: n` fails n of the parallel links between two switches; one without fails all.
 """
 
 import logging
@@ -22,6 +24,8 @@ from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 log = logging.getLogger(__name__)
 
 Variants = Iterator[tuple[str, dict[str, Any]]]
+_Failures = dict[tuple[Any, ...], dict[str, Any]]
+"""The entries of a list of failures, keyed by their place: all their values but `links`."""
 
 
 class _Link(NamedTuple):
@@ -34,7 +38,9 @@ class _Link(NamedTuple):
 
 def single_link_failures(instance: FlowSplitting) -> Variants:
     """Each link or port fails in turn: one of parallel links, but all on a graph without hosts."""
-    for ends, link in {link.ends: link for link in _working_links(instance)}.items():
+    # Parallel links have the same ends, and give one scenario.
+    link_by_ends = {link.ends: link for link in _working_links(instance)}
+    for ends, link in link_by_ends.items():
         yield " - ".join(ends), _failure_overrides(instance, [link])
 
 
@@ -43,11 +49,18 @@ def single_spine_failures(instance: FlowSplitting) -> Variants:
     fabric = instance.view.fabric
     if fabric is None:
         raise ValueError("a graph has no spines")
-    names = () if fabric.is_tiered or instance.planes else Labels(instance).spines
-    links_of: dict[str, list[_Link]] = {name: [] for name in names}
+
+    # On a plain two-tier fabric, every spine gets a scenario, even one without working links.
+    links_of: dict[str, list[_Link]] = {}
+    if not (fabric.is_tiered or instance.planes):
+        links_of = {spine: [] for spine in Labels(instance).spines}
+
     for link in _working_links(instance):
-        if "host" not in link.entry:
-            links_of.setdefault(link.ends[1], []).append(link)
+        is_nic_port = "host" in link.entry
+        if not is_nic_port:
+            _, upper_switch = link.ends
+            links_of.setdefault(upper_switch, []).append(link)
+
     for switch, links in links_of.items():
         yield switch, _failure_overrides(instance, links)
 
@@ -56,7 +69,9 @@ def random_failures(
     instance: FlowSplitting, *, count: Count = 100, share: Share = 0.01, seed: Index = 0
 ) -> Variants:
     """`count` draws, in each of which a `share` of the working links fails, rounded up."""
-    links, rng = list(_working_links(instance)), np.random.default_rng(seed)
+    links = list(_working_links(instance))
+    rng = np.random.default_rng(seed)
+    # Rounding first keeps a product such as 7.000000000000001 from becoming 8.
     size = int(np.ceil(round(share * len(links), 9)))
     for draw in range(count):
         chosen = np.sort(rng.choice(len(links), size, replace=False))
@@ -72,41 +87,53 @@ def _working_links(instance: FlowSplitting) -> Iterator[_Link]:
         yield from _switch_cables(topology)
     else:
         nodes = Labels(instance).ends
-        for pair in np.unique(np.sort(instance.view.arc_ends()), axis=0).tolist():
+        unordered_pairs = np.unique(np.sort(instance.view.arc_ends()), axis=0)
+        for pair in unordered_pairs.tolist():
             a, b = (nodes[node] for node in pair)
             yield _Link((a, b), "failed_links", {"a": a, "b": b})
 
 
 def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Link]:
-    """Yield the working links of a Clos fabric, and the ports of its planes."""
-    if instance.view.is_striped:  # Failures are written with the indices of folded planes.
+    """Yield the working links of a Clos fabric, and the NIC ports of its planes."""
+    # A striped view has a copy of each leaf per plane, but failures name a leaf and a plane.
+    if instance.view.is_striped:
         instance = instance._with_striping(striped=False)
     fabric = instance.view.fabric
     assert fabric is not None
     labels = Labels(instance)
     routes = Routes(fabric)
-    bundles = []  # Working links[leaf, spine] of each plane, which `fabric` has as one lane.
+
+    # With planes, `fabric` merges parallel links. Count them as links[plane][leaf, spine].
+    parallel_links = []
     if topology.planes and has_bundles(topology):
-        uplinks = (link_rates(topology, plane)[0] for plane in range(topology.planes.count))
-        bundles = [np.count_nonzero(rate, axis=2) for rate in uplinks]
-    # Tiers alternate between up and down, so the even ones list each cable once.
-    for first, tier in zip(routes.first[:-1:2], routes.tiers[::2], strict=True):
-        for link, index in zip(np.flatnonzero(tier), np.argwhere(tier).tolist(), strict=True):
-            ends, plane = labels.link(routes, first + link)[:2], {"plane": index[-1]}
-            if tier is fabric.port:
-                yield _Link(ends, "planes.failed_ports", {"host": ends[0], **plane})
-            elif tier is fabric.core:
-                pod, spine, core, _ = index
+        for plane in range(topology.planes.count):
+            up_rate, _ = link_rates(topology, plane)
+            parallel_links.append(np.count_nonzero(up_rate, axis=2))
+
+    # Each layer of links has an upward and a downward tier, so the even tiers list each cable once.
+    for first, rates in zip(routes.first[:-1:2], routes.tiers[::2], strict=True):
+        for offset, index in zip(np.flatnonzero(rates), np.argwhere(rates).tolist(), strict=True):
+            label = labels.link(routes, first + offset)
+            ends = (label.tail, label.head)
+
+            if rates is fabric.port:
+                _, plane = index
+                yield _Link(ends, "planes.failed_ports", {"host": label.tail, "plane": plane})
+            elif rates is fabric.core:
+                pod, spine, core, plane = index
                 entry = {"pod": pod, "spine": labels.spines[spine], "core": core}
-                yield _Link(ends, "failed_core_links", entry | (plane if fabric.keeps_lane else {}))
+                if fabric.keeps_lane:  # Each plane has its own core switches.
+                    entry["plane"] = plane
+                yield _Link(ends, "failed_core_links", entry)
             else:
-                leaf, spine, lane = index
+                leaf, spine, lane = index  # With planes, the lane is the plane.
                 entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine]}
                 if topology.planes:
-                    entry |= plane
-                if bundles or not topology.planes:
+                    entry["plane"] = lane
+                if parallel_links or not topology.planes:
                     entry["links"] = 1
-                for _ in range(bundles[lane][leaf, spine] if bundles else 1):
+                cables = parallel_links[lane][leaf, spine] if parallel_links else 1
+                for _ in range(cables):
                     yield _Link(ends, "failed_links", entry)
 
 
@@ -116,22 +143,36 @@ def _switch_cables(graph: Graph) -> Iterator[_Link]:
         "Only cables between switches fail: a host's own cable cuts off that host, and no other."
     )
     hosts = set(graph.hosts)
-    # One spelling per pair, that of `failed_links` if it is there, so that failures add up.
-    spelled = {frozenset((edge.a, edge.b)): (edge.a, edge.b) for edge in graph.failed_links}
-    for link in (graph.links[index] for index in graph.working_links()):
+
+    # Failures add up only if they name a pair in the same order, so the first order seen is kept.
+    ordered = {frozenset((edge.a, edge.b)): (edge.a, edge.b) for edge in graph.failed_links}
+    for index in graph.working_links():
+        link = graph.links[index]
         if link.a not in hosts and link.b not in hosts:
-            a, b = spelled.setdefault(frozenset((link.a, link.b)), (link.a, link.b))
+            a, b = ordered.setdefault(frozenset((link.a, link.b)), (link.a, link.b))
             yield _Link((a, b), "failed_links", {"a": a, "b": b, "links": 1})
 
 
 def _failure_overrides(instance: FlowSplitting, links: Iterable[_Link]) -> dict[str, Any]:
-    """Return the overrides that fail `links`; failures of parallel links accumulate."""
-    lists: dict[str, dict[tuple[Any, ...], dict[str, Any]]] = {}
-    for _, field, added in links:
-        before = () if field in lists else attrgetter(field)(instance.topology)
-        down = lists.setdefault(field, {})
-        for entry in (*(each.model_dump(exclude_none=True) for each in before), added):
-            key = tuple(value for name, value in entry.items() if name != "links")
-            has_failed_links = "links" in down.get(key, ())
-            down[key] = entry | ({"links": down[key]["links"] + 1} if has_failed_links else {})
-    return {f"topology.{field}": list(down.values()) for field, down in lists.items()}
+    """Return the overrides that fail `links` in addition to the instance's own failures."""
+    failures_by_field: dict[str, _Failures] = {}
+    for link in links:
+        if link.field not in failures_by_field:
+            failures_by_field[link.field] = {}
+            for failure in attrgetter(link.field)(instance.topology):
+                _add_failure(failures_by_field[link.field], failure.model_dump(exclude_none=True))
+        _add_failure(failures_by_field[link.field], link.entry)
+
+    return {
+        f"topology.{field}": list(failures.values())
+        for field, failures in failures_by_field.items()
+    }
+
+
+def _add_failure(failures: _Failures, entry: dict[str, Any]) -> None:
+    """Add an entry; if some parallel links at its place are down already, fail one more."""
+    place = tuple(value for name, value in entry.items() if name != "links")
+    earlier = failures.get(place, {})
+    failures[place] = dict(entry)
+    if "links" in earlier:
+        failures[place]["links"] = earlier["links"] + 1

@@ -1,8 +1,11 @@
 """Canonical form of an instance up to permuting leaves and spines and scaling all rates.
 
-Studies use it to solve isomorphic cases once. Leaves and spines are sorted by colour refinement
-(Weisfeiler and Leman 1968), and the key is the digest of the instance in that order. Equal keys
-imply isomorphic instances; a missed isomorphism only costs a solve.
+Studies use it to solve isomorphic cases once, such as the failures of different spines. `canonical`
+sorts the leaves and spines by colour refinement (Weisfeiler and Leman 1968), in which a switch's
+colour is a hash of its links' rates and its neighbours' colours. The key is the digest of the
+instance in that order. `rename` then maps a plan and its certificate between instances of one key.
+
+Equal keys imply isomorphic instances; a missed isomorphism only costs a solve.
 """
 
 import hashlib
@@ -21,6 +24,7 @@ from planner.models.flow_splitting.proofs.certificate import BoundsCertificate, 
 from planner.models.topologies.fabrics.arrays import Fabric
 
 REFINEMENT_ROUNDS = 2
+"""Rounds of colour refinement; a tuning value, as fewer can only miss isomorphisms."""
 MAX_FLOWS = 200_000
 """Listed flows up to which sorting them is cheap compared with a solve."""
 
@@ -34,50 +38,64 @@ class Numbering:
     orders: tuple[IntArray, ...]
     """For each step, its flows in canonical order, or its ranks if it is all-to-all."""
     is_pairs: tuple[bool, ...]
+    """For each step, whether it is an all-to-all whose flows are not listed."""
     rate: float
 
 
 def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     """Return a key shared by isomorphic instances, and this instance's canonical numbering.
 
-    `None` for graphs, fat-trees, planes among which a plan chooses, forwarding tables, budgets
-    and pins. A plan with an open gap is reused too, so the key covers all that a search reads.
+    Returns `None` for graphs, fat-trees, planes among which a plan chooses, forwarding tables,
+    budgets and pins. Suboptimal plans are reused too, so the key covers every input of a search,
+    and not only the inputs that determine the optimum.
     """
-    view, fabric = instance.view, instance.view.fabric
-    steps = [step.traffic for step in view.steps]
-    if fabric is None or sum(len(each) for each in steps if isinstance(each, Flows)) > MAX_FLOWS:
+    view = instance.view
+    fabric = view.fabric
+    traffics = [step.traffic for step in view.steps]
+    listed_flows = sum(len(traffic) for traffic in traffics if isinstance(traffic, Flows))
+    if fabric is None or listed_flows > MAX_FLOWS:
         return None
     if fabric.is_tiered or view.limits or instance.topology.forwarding is not None or instance.pin:
         return None
-    links = np.concatenate([fabric.up, fabric.down], axis=2)
-    rate = float(links.max()) or 1.0
-    links = links / rate
-    leaves, spines = _refine_colours(links, steps)
-    position = np.argsort(leaves)
-    nic = None if fabric.nic is None else fabric.nic / rate
+
+    # rates[leaf, spine, link] has the uplinks and then the downlinks, relative to the fastest link.
+    rates = np.concatenate([fabric.up, fabric.down], axis=2)
+    max_rate = float(rates.max()) or 1.0
+    rates = rates / max_rate
+    leaves, spines = _refine_colours(rates, traffics)
+
+    # Hash the settings and the network.
     header = (
-        links.shape,
-        nic,
+        rates.shape,
+        None if fabric.nic is None else fabric.nic / max_rate,
         instance.workload.routes if view.per_target else view.splitting,
         instance.is_infiniband,
         instance.limits,
-        [(step.repeat, len(step.traffic), step.scale_up_time * rate) for step in view.steps],
+        [(step.repeat, len(step.traffic), step.scale_up_time * max_rate) for step in view.steps],
     )
-    key = hashlib.sha256(repr(header).encode() + links[np.ix_(leaves, spines)].tobytes())
+    key = hashlib.sha256(repr(header).encode() + rates[np.ix_(leaves, spines)].tobytes())
+
+    # Hash the traffic of each step, sorted by the canonical positions of its leaves.
+    leaf_position = np.argsort(leaves)
     orders = []
     for step in view.steps:
-        columns = _traffic_columns(fabric, step, position, rate)
-        orders.append(np.argsort(columns[0], kind="stable"))
+        columns = _traffic_columns(fabric, step, leaf_position, max_rate)
+        order = np.argsort(columns[0], kind="stable")
+        orders.append(order)
         for column in columns:
-            key.update(column[orders[-1]].tobytes())
-    is_pairs = tuple(isinstance(traffic, AllPairs) for traffic in steps)
-    return key.hexdigest(), Numbering(leaves, spines, tuple(orders), is_pairs, rate)
+            key.update(column[order].tobytes())
+
+    is_pairs = tuple(isinstance(traffic, AllPairs) for traffic in traffics)
+    return key.hexdigest(), Numbering(leaves, spines, tuple(orders), is_pairs, max_rate)
 
 
 def _traffic_columns(
     fabric: Fabric, step: Step, position: IntArray, rate: float
 ) -> list[NDArray[Any]]:
-    """Return what distinguishes the flows or ranks of a step, first their leaves by `position`."""
+    """Return the attributes of a step's flows (or of its ranks, in an all-to-all) as columns.
+
+    The first column gives their leaves by canonical position[leaf]. NIC rates are scaled by `rate`.
+    """
     traffic = step.traffic
     columns: list[NDArray[Any]]
     if isinstance(traffic, AllPairs):
@@ -86,14 +104,16 @@ def _traffic_columns(
             columns.append(traffic.server)
     else:
         pair = position[traffic.source] * len(position) + position[traffic.target]
-        host_index = np.append(fabric.host_place, -1)
+        host_index = np.append(fabric.host_place, -1)  # The last entry serves the host -1 (none).
         columns = [pair, traffic.size, np.broadcast_to(step.connections, len(pair))]
         columns += [host_index[hosts] for hosts in traffic.nics]
         if traffic.job is not None:
             columns.append(traffic.job)
+
     if fabric.host_rate is not None:
         ends = traffic.nics if isinstance(traffic, Flows) else (traffic.host,)
-        columns += [np.append(fabric.host_rate / rate, 0.0)[hosts] for hosts in ends]
+        host_rate = np.append(fabric.host_rate / rate, 0.0)
+        columns += [host_rate[hosts] for hosts in ends]
     return columns
 
 
@@ -101,46 +121,78 @@ def rename(
     plan: FlowPlan, certificate: BoundsCertificate, old: Numbering, new: Numbering
 ) -> tuple[FlowPlan, BoundsCertificate]:
     """Map a plan and its certificate to another instance with the same canonical key."""
-    leaf, spine = _mapping(old.leaves, new.leaves), _mapping(old.spines, new.spines)
+    return _renamed_plan(plan, old, new), _renamed_certificate(certificate, old, new)
+
+
+def _renamed_plan(plan: FlowPlan, old: Numbering, new: Numbering) -> FlowPlan:
+    """Return the plan with its leaves, spines and flows renumbered; a rule plan names none."""
+    new_leaf = _mapping(old.leaves, new.leaves)
+    new_spine = _mapping(old.spines, new.spines)
     if isinstance(plan, AggregatedPlan):
-        ends = {"source": leaf[plan.source], "target": leaf[plan.target]}
-        plan = plan.model_copy(update={**ends, "spine": spine[plan.spine]})
-    elif isinstance(plan, ExplicitPlan):
-        flow = plan.flow.copy()
-        for step, is_pairs in enumerate(old.is_pairs):
-            in_step, image = plan.step == step, _mapping(old.orders[step], new.orders[step])
-            flow[in_step] = (
-                _permute_pair_flows(image, flow[in_step]) if is_pairs else image[flow[in_step]]
-            )
-        spines = np.where(plan.spine == HASHED, HASHED, spine[plan.spine])
-        plan = plan.model_copy(update={"flow": flow, "spine": spines})
-    factor, proofs = old.rate / new.rate, []
+        ends = {"source": new_leaf[plan.source], "target": new_leaf[plan.target]}
+        return plan.model_copy(update={**ends, "spine": new_spine[plan.spine]})
+    if not isinstance(plan, ExplicitPlan):
+        return plan
+
+    flow = plan.flow.copy()
+    for step, is_pairs in enumerate(old.is_pairs):
+        in_step = plan.step == step
+        new_index = _mapping(old.orders[step], new.orders[step])
+        if is_pairs:
+            flow[in_step] = _permute_pair_flows(new_index, flow[in_step])
+        else:
+            flow[in_step] = new_index[flow[in_step]]
+
+    spine = np.where(plan.spine == HASHED, HASHED, new_spine[plan.spine])
+    return plan.model_copy(update={"flow": flow, "spine": spine})
+
+
+def _renamed_certificate(
+    certificate: BoundsCertificate, old: Numbering, new: Numbering
+) -> BoundsCertificate:
+    """Return the certificate with its times scaled to the new rates, and its classes permuted."""
+    factor = old.rate / new.rate
+    old_leaf = _mapping(new.leaves, old.leaves)
+    old_spine = _mapping(new.spines, old.spines)
+
+    proofs = []
     for proof in certificate.steps:
         update: dict[str, Any] = {"value": factor * proof.value}
         if isinstance(proof, MetricProof):
-            update["leaf_class"] = proof.leaf_class[np.argsort(leaf)]
-            update["spine_class"] = proof.spine_class[np.argsort(spine)]
+            update["leaf_class"] = proof.leaf_class[old_leaf]
+            update["spine_class"] = proof.spine_class[old_spine]
         proofs.append(proof.model_copy(update=update))
+
     parts_at = None if certificate.parts_at is None else factor * certificate.parts_at
     update = {"value": factor * certificate.value, "steps": tuple(proofs), "parts_at": parts_at}
-    return plan, certificate.model_copy(update=update)
+    return certificate.model_copy(update=update)
 
 
-def _refine_colours(links: NDArray[np.float64], steps: list[Traffic]) -> tuple[IntArray, IntArray]:
-    """Return leaves and spines sorted by colour; leaves move only under symmetric traffic."""
-    link = mixed(links.view(np.uint64) + np.arange(links.shape[2], dtype=np.uint64)).sum(axis=2)
-    leaf = np.zeros(len(links), dtype=np.uint64)
-    if all(_may_be_symmetric(traffic, len(links)) for traffic in steps):
+def _refine_colours(rates: NDArray[np.float64], steps: list[Traffic]) -> tuple[IntArray, IntArray]:
+    """Return the leaves and the spines, each sorted by colour, given rates[leaf, spine, link].
+
+    A colour is a 64-bit hash. `mixed` hashes each entry, and a sum of hashes does not depend on the
+    order of its terms. Adding an index before hashing makes the position count.
+    """
+    leaf_count, _, links_per_pair = rates.shape
+    link_index = np.arange(links_per_pair, dtype=np.uint64)
+    link_colour = mixed(rates.view(np.uint64) + link_index).sum(axis=2)  # [leaf, spine]
+
+    # Unless the traffic may be symmetric, all leaves get one colour, and so keep their order.
+    leaf_colour = np.zeros(leaf_count, dtype=np.uint64)
+    if all(_may_be_symmetric(traffic, leaf_count) for traffic in steps):
         for traffic in steps:
             if isinstance(traffic, AllPairs):
-                leaf = traffic.ranks_per_leaf(len(links)).astype(np.uint64)
+                leaf_colour = traffic.ranks_per_leaf(leaf_count).astype(np.uint64)
         for _ in range(REFINEMENT_ROUNDS):
-            spine = mixed(link + leaf[:, None]).sum(axis=0)
-            leaf = leaf + mixed(link + spine).sum(axis=1)
-    leaves = np.argsort(leaf, kind="stable")
+            spine_colour = mixed(link_colour + leaf_colour[:, None]).sum(axis=0)
+            leaf_colour = leaf_colour + mixed(link_colour + spine_colour).sum(axis=1)
+    leaves = np.argsort(leaf_colour, kind="stable")
+
     # With the leaves in place, spines of one colour are interchangeable.
-    spine = mixed(link[leaves] + np.arange(len(links), dtype=np.uint64)[:, None]).sum(axis=0)
-    return leaves, np.argsort(spine, kind="stable")
+    leaf_position = np.arange(leaf_count, dtype=np.uint64)
+    spine_colour = mixed(link_colour[leaves] + leaf_position[:, None]).sum(axis=0)
+    return leaves, np.argsort(spine_colour, kind="stable")
 
 
 def _may_be_symmetric(traffic: Traffic, leaves: int) -> bool:
@@ -153,14 +205,20 @@ def _may_be_symmetric(traffic: Traffic, leaves: int) -> bool:
 
 
 def _mapping(old: IntArray, new: IntArray) -> IntArray:
+    """Return the permutation that maps old[i] to new[i]."""
     image = np.empty_like(old)
     image[old] = new
     return image
 
 
-def _permute_pair_flows(rank: IntArray, flow: IntArray) -> IntArray:
-    """Return the numbers of flows between all pairs after their ranks were renamed."""
-    # Flow numbers skip the pair of a rank with itself.
-    source, position = np.divmod(flow, len(rank) - 1)
-    source, target = rank[source], rank[position + (position >= source)]
-    return np.asarray(source * (len(rank) - 1) + target - (target > source))
+def _permute_pair_flows(new_rank: IntArray, flow: IntArray) -> IntArray:
+    """Return the numbers of all-to-all flows after each rank r has become new_rank[r]."""
+    # A flow's number is source * (ranks - 1) + position, where the position is the target's index
+    # among the ranks other than the source.
+    others = len(new_rank) - 1
+    source, position = np.divmod(flow, others)
+    target = np.where(position >= source, position + 1, position)
+
+    source, target = new_rank[source], new_rank[target]
+    position = np.where(target > source, target - 1, target)
+    return np.asarray(source * others + position)
