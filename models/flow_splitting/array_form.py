@@ -1,12 +1,18 @@
-"""Vectorised evaluation of spine shares [flow, spine], by sparse path-link incidence matrices.
+"""Vectorised evaluation of many routings on a Clos fabric, by sparse incidence matrices.
 
-The rows are the flows that use a link, step by step. The columns are the routes of `Routes`: the
-spines, subdivided where there are parallel links, planes or core switches. A path is one cell.
+A routing is an array share[row, route]. There is one row for each flow that uses a link, step by
+step. The routes are numbered by `Routes`: they are the spines, subdivided where there are parallel
+links, planes or core switches. A path is one cell (row, route) of the array.
+
+Link loads are linear in the shares, so one product with a sparse matrix [path, link] gives the
+loads of a whole batch. A step lasts as long as its busiest link or NIC needs, and the objective is
+the sum over the steps, weighted by their repeats. Further incidence matrices count the subflows of
+each budget and the next hops of each switch, which decide feasibility.
 """
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import ArrayLike
@@ -27,6 +33,18 @@ from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflow
 from planner.models.flow_splitting.plans.next_hops import link_tails, targets
 
 MAX_PATHS = 5_000_000
+"""Limit on the cells of one routing, which bounds the memory of the incidence matrices."""
+
+
+class _RowBudget(NamedTuple):
+    """A limit on the subflows of each owner (a flow, a sending host or a whole step)."""
+
+    in_step: BoolArray
+    """Whether each row belongs to the step that the budget limits."""
+    row_owners: Any
+    """Sparse incidence [row of that step, owner]."""
+    allowed_extra: IntArray
+    """Subflows[owner] that are allowed beyond one per flow."""
 
 
 class SpineShares(ArrayForm):
@@ -45,32 +63,46 @@ class SpineShares(ArrayForm):
             raise CapabilityError(
                 f"there are over {MAX_PATHS:,} shares; merge flows into `demands`"
             )
+
+        # By step: the candidate paths of its flows, the time of its NICs, and its repeats.
         self.steps = steps = [Routes(view.fabric, step.flows) for step in view.steps]
-        self.step = np.repeat(np.arange(len(steps)), [len(each.routed) for each in steps])
-        self.flow = np.concatenate([each.routed for each in steps])
-        self.size = np.concatenate([each.flows.size[each.routed] for each in steps])
         self.nic_time = np.array([nic_time(view, step) or 0.0 for step in view.steps])
         self.repeat = np.array([step.repeat for step in view.steps])
-        links = np.concatenate([each.every(each.routed) for each in steps], axis=1)
-        is_path, link_count = links[0] != NO_PATH, len(self.routes.rate)
-        self.link_loads = _incidence(
-            self.step[:, None] * link_count + links,
-            len(steps) * link_count,
-            self.size[:, None] * is_path,
+
+        # By row: the step, the flow's number within that step, and the flow's size.
+        self.step = np.repeat(np.arange(len(steps)), [len(routes.routed) for routes in steps])
+        self.flow = np.concatenate([routes.routed for routes in steps])
+        self.size = np.concatenate([routes.flows.size[routes.routed] for routes in steps])
+
+        # links[tier, row, route] is the link that a path uses in each tier of the fabric. A route
+        # that the flow cannot take has the placeholder NO_PATH in tier 0, and adds no load.
+        links = np.concatenate([routes.every(routes.routed) for routes in steps], axis=1)
+        path_size = self.size[:, None] * (links[0] != NO_PATH)
+
+        # Each step has its own copy of the links, so the matrix is [path, (step, link)].
+        link_count = len(self.routes.rate)
+        link_of_step = self.step[:, None] * link_count + links
+        self.link_loads = _incidence(link_of_step, len(steps) * link_count, path_size)
+
+        # is_barred[row, route] marks the routes that do not exist or that a pin rules out.
+        pinned = (Routes(view.fabric, routes.flows, keeps_pins=True) for routes in steps)
+        self.is_barred = np.concatenate(
+            [routes.every(routes.routed)[0] == NO_PATH for routes in pinned]
         )
-        pinned = (Routes(view.fabric, each.flows, keeps_pins=True) for each in steps)
-        self.is_barred = np.concatenate([each.every(each.routed)[0] == NO_PATH for each in pinned])
         self.budgets = list(self._budgets())
         self.next_hops = self._next_hops(links) if view.per_target else None
+
         labels = Labels(instance)
         self.axes = {"flow": list(self._flow_names(labels)), "spine": labels.routes(self.routes)}
         self.work_size = max(self.link_loads.shape)
 
     def score(self, plans: FloatArray) -> Scores:
-        """Evaluate shares [plan, flow, route]; traffic on a failed link leaves no value."""
+        """Evaluate shares[plan, row, route]; the time is NaN if a failed link carries traffic."""
         loads = plans.reshape(len(plans), -1) @ self.link_loads
-        theta = self.routes.times(loads.reshape(len(plans), len(self.steps), -1)).max(axis=2)
-        time = np.maximum(theta, self.nic_time) @ self.repeat
+        loads = loads.reshape(len(plans), len(self.steps), -1)  # [plan, step, link]
+        link_time = self.routes.times(loads).max(axis=2)
+        time = np.maximum(link_time, self.nic_time) @ self.repeat
+
         feasible = np.isfinite(time)
         for is_violated in self._violations(plans):
             feasible &= ~is_violated.any(axis=1)
@@ -84,13 +116,16 @@ class SpineShares(ArrayForm):
         columns["size"] = self.size[row] * array[row, route]
         if self.routes.fabric.lanes > 1:
             columns |= {"up_lane": up, "down_lane": down}
-        is_tiered = self.routes.fabric.is_tiered
-        return TieredPlan(core=core, **columns) if is_tiered else ExplicitPlan(**columns)
+
+        if self.routes.fabric.is_tiered:
+            return TieredPlan(core=core, **columns)
+        return ExplicitPlan(**columns)
 
     def array(self, plan: FlowPlan) -> FloatArray:
-        """Return the shares of a plan; raises `CapabilityError`."""
+        """Return share[row, route] of a plan; raises `CapabilityError` if it has no such array."""
         if not isinstance(plan, FabricPlan):
             raise CapabilityError("this is a plan for a graph, and the instance has a fabric")
+
         shares = []
         for routes, subflows in zip(self.steps, list_subflows(self.view, plan), strict=True):
             flow, route, size = subflows.routed(routes)
@@ -104,42 +139,60 @@ class SpineShares(ArrayForm):
     def _violations(self, plans: FloatArray) -> Iterator[BoolArray]:
         """Yield is_violated[plan, constraint] for each family of constraints."""
         is_used = plans > 0
-        extra_subflows = is_used.sum(axis=2) - 1
+        extra_subflows = is_used.sum(axis=2) - 1  # [plan, row]
+
+        # Every flow is sent in full, on routes that it may take.
         yield np.abs(plans.sum(axis=2) - 1) > DEMAND_TOLERANCE
         yield is_used[:, self.is_barred]
+
         if self.view.splitting == "whole":
             yield extra_subflows > 0
         if self.view.splitting == "equal":
+            # The batch is checked at once, by treating each (plan, row) as a flow of its own.
             is_unequal = np.zeros(extra_subflows.shape, dtype=bool)
-            flow = np.flatnonzero(is_used) // self.routes.count
-            is_unequal.flat[unequal_flows(flow, plans[is_used], is_unequal.size)] = True
+            batch_flow = np.flatnonzero(is_used) // self.routes.count
+            unequal = unequal_flows(batch_flow, plans[is_used], is_unequal.size)
+            is_unequal.flat[unequal] = True
             yield is_unequal
-        for rows, owners, spare in self.budgets:
-            yield extra_subflows[:, rows] @ owners > spare
-        if self.next_hops is not None:
-            hops, table_entries = self.next_hops
-            yield (is_used.reshape(len(plans), -1) @ hops > 0) @ table_entries > 1
 
-    def _budgets(self) -> Iterator[tuple[BoolArray, Any, IntArray]]:
-        """Yield each budget's rows, their incidence [row, owner], and extra subflows[owner]."""
+        for budget in self.budgets:
+            yield extra_subflows[:, budget.in_step] @ budget.row_owners > budget.allowed_extra
+
+        # With routes per target, each forwarding table entry has at most one next hop.
+        if self.next_hops is not None:
+            path_hops, hop_entries = self.next_hops
+            is_hop_used = is_used.reshape(len(plans), -1) @ path_hops > 0
+            hops_per_entry = is_hop_used @ hop_entries
+            yield hops_per_entry > 1
+
+    def _budgets(self) -> Iterator[_RowBudget]:
+        """Yield each subflow budget of the instance once for every step."""
         for step, routes in enumerate(self.steps):
-            for _, owner, spare in budgets(self.view.limits, routes.flows):
-                yield self.step == step, _incidence(owner[None, routes.routed], len(spare)), spare
+            for budget in budgets(self.view.limits, routes.flows):
+                owner = budget.owner[None, routes.routed]
+                row_owners = _incidence(owner, len(budget.allowed_extra))
+                yield _RowBudget(self.step == step, row_owners, budget.allowed_extra)
 
     def _next_hops(self, links: IntArray) -> tuple[Any, Any]:
-        """Return the incidences [path, hop] and [hop, forwarding table entry].
+        """Return the incidences [path, hop] and [hop, entry], given links[tier, row, route].
 
-        A hop is a target with a link, and an entry is a target with a switch.
+        A hop is a pair (target, link). A forwarding table entry is a pair (target, switch), and a
+        hop belongs to the entry of the switch that sends on its link.
         """
-        target = np.concatenate([targets(each)[each.routed] for each in self.steps])
-        tail = link_tails(self.routes)
-        hops, hop = np.unique(target[:, None] * len(tail) + links, return_inverse=True)
-        hop_target, hop_link = np.divmod(hops, len(tail))
-        entries, entry = np.unique([hop_target, tail[hop_link]], axis=1, return_inverse=True)
+        target = np.concatenate([targets(routes)[routes.routed] for routes in self.steps])
+        sender = link_tails(self.routes)
+        link_count = len(sender)
+
+        # Number the distinct hops, each encoded as target * link_count + link.
+        hops, hop = np.unique(target[:, None] * link_count + links, return_inverse=True)
+        hop_target, hop_link = np.divmod(hops, link_count)
+
+        # Number the distinct entries.
+        entries, entry = np.unique([hop_target, sender[hop_link]], axis=1, return_inverse=True)
         return _incidence(hop, len(hops)), _incidence(entry.reshape(1, -1), entries.shape[1])
 
     def _flow_names(self, labels: Labels) -> Iterator[str]:
-        """Yield a flow's name or `source -> target`, after its step; repeats are numbered."""
+        """Yield a unique label for each row: its step, and the flow's name or its two ends."""
         seen = Counter[str]()
         for step, flow in zip(self.step.tolist(), self.flow.tolist(), strict=True):
             flows = self.steps[step].flows
@@ -151,7 +204,12 @@ class SpineShares(ArrayForm):
 
 
 def _incidence(group: IntArray, groups: int, weight: ArrayLike = 1.0) -> Any:
-    """Return the sparse matrix [item, group] with an item's weight in each of group[:, *item]."""
+    """Return the sparse matrix [item, group] that holds an item's weight in each of its groups.
+
+    `group[k, ...]` is the k-th group of every item. The axes after the first enumerate the items in
+    C order, and `weight` is broadcast over them. `groups` is the number of columns.
+    """
     items = group[0].size
-    cells = np.tile(np.arange(items), len(group)), group.ravel()
-    return csr_array((np.broadcast_to(weight, group.shape).ravel(), cells), shape=(items, groups))
+    row = np.tile(np.arange(items), len(group))
+    values = np.broadcast_to(weight, group.shape).ravel()
+    return csr_array((values, (row, group.ravel())), shape=(items, groups))

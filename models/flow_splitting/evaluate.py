@@ -1,14 +1,20 @@
 """The evaluator: completion time or maximum link utilisation of a plan, and its violations.
 
-Each step is evaluated by the module of `evaluation/` for the plan's kind. Its time is the larger of
-the NIC time and theta, the maximum of load / rate over the links. The completion time is the sum
-over steps, weighted by their repeats. Where flows are left to ECMP, times are means over hashes.
+A workload is a sequence of steps, each a set of concurrent flows. `evaluate` first checks that the
+plan suits the topology and is well formed. Each step is then evaluated by the module of
+`evaluation/` for the plan's kind, which gives its subflow counts, its violations and theta, the
+maximum of load / rate over the links. Constraints that span the steps are checked last.
+
+The time of a step is the larger of theta and the time of its busiest NIC. The completion time is
+the sum over the steps, weighted by their repeats. Where flows are left to ECMP, times are means
+over random hashes. On a graph without hosts or with steady rates, the objective is theta itself.
+In stored keys and codes, subflows are called `parts`.
 """
 
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from itertools import islice
+from itertools import chain, islice
 
 import numpy as np
 
@@ -83,27 +89,24 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
     determine it, or if traffic on a missing link leaves it undefined.
     """
     context = EvaluationContext(instance)
-    on_graph = isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan)
-    fabric = instance.view.fabric
-    is_tiered = fabric is not None and fabric.is_tiered
-    if on_graph != (fabric is None) or is_tiered != isinstance(plan, TieredPlan):
-        where = f"a plan of kind {plan.kind} on a topology of kind {instance.topology.kind}"
-        violation = Violation(code="plan-kind", constraint="plan.kind", where=where)
-        return _malformed(context, violation)
-    shape = list(shape_violations(plan))
-    if not shape and uses_ecmp(plan):
-        shape = hashed_violations(context, plan)
-    if shape:
-        return _malformed(context, *shape)
-    plan_violations, steps = _outcomes(context, plan)
-    if not on_graph:
+    structural_violations = _structural_violations(instance, context, plan)
+    if structural_violations:
+        return _malformed(context, *structural_violations)
+
+    plan_violations, lazy_outcomes = _outcomes(context, plan)
+    if not isinstance(plan, GraphPlan):
         # The loads of thousands of steps would fill the memory.
-        steps = (replace(each, busiest=replace(each.busiest, all_loads=None)) for each in steps)
-    outcomes = list(steps)
-    violations = (*plan_violations, *(each for outcome in outcomes for each in outcome.violations))
+        lazy_outcomes = map(_without_loads, lazy_outcomes)
+    outcomes = list(lazy_outcomes)
+
+    violations = (*plan_violations, *chain.from_iterable(step.violations for step in outcomes))
     if isinstance(plan, ExplicitPlan | ExplicitPathsPlan) and plan.hashed:
         # A hash may send several subflows of a flow along the same path.
-        violations = tuple(each for each in violations if each.code != "part-repeated")
+        violations = tuple(
+            violation for violation in violations if violation.code != "part-repeated"
+        )
+
+    # Pins, next hops and budgets can only be checked on a plan that is otherwise valid.
     violations = violations or pin_violations(context, plan) or _next_hop_conflicts(context, plan)
     if context.view.objective == "max_utilisation":
         evaluation = _utilisation_evaluation(instance, context, outcomes[0], violations)
@@ -111,32 +114,68 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
         evaluation = _completion_time_evaluation(
             instance, context, outcomes, violations or _over_budget(instance, context, plan)
         )
-    if violations or not (instance.workload.fluid or instance.workload.jobs):
-        return evaluation
+
+    needs_simulation = instance.workload.fluid or instance.workload.jobs
+    if needs_simulation and not violations:
+        return _with_fluid_metrics(instance, plan, evaluation)
+    return evaluation
+
+
+def _structural_violations(
+    instance: FlowSplitting, context: EvaluationContext, plan: FlowPlan
+) -> list[Violation]:
+    """Return the violations that prevent any evaluation: a wrong kind, or malformed columns."""
+    fabric = instance.view.fabric
+    needs_graph_plan = fabric is None
+    needs_tiered_plan = fabric is not None and fabric.is_tiered
+    is_graph_plan = isinstance(plan, GraphPlan)
+    if is_graph_plan != needs_graph_plan or isinstance(plan, TieredPlan) != needs_tiered_plan:
+        where = f"a plan of kind {plan.kind} on a topology of kind {instance.topology.kind}"
+        return [Violation(code="plan-kind", constraint="plan.kind", where=where)]
+
+    violations = list(shape_violations(plan))
+    if not violations and uses_ecmp(plan):
+        return hashed_violations(context, plan)
+    return violations
+
+
+def _without_loads(outcome: StepOutcome) -> StepOutcome:
+    return replace(outcome, busiest=replace(outcome.busiest, all_loads=None))
+
+
+def _with_fluid_metrics(
+    instance: FlowSplitting, plan: FlowPlan, evaluation: Evaluation
+) -> Evaluation:
+    """Add the simulated flow and job completion times, or a note on why there are none."""
     try:
-        return evaluation.model_copy(
-            update={"metrics": {**evaluation.metrics, **fluid_metrics(instance, plan)}}
-        )
+        metrics = {**evaluation.metrics, **fluid_metrics(instance, plan)}
     except CapabilityError as error:
-        return evaluation.model_copy(
-            update={"notes": (f"Flow and job completion times were not computed: {error}.",)}
-        )
+        note = f"Flow and job completion times were not computed: {error}."
+        return evaluation.model_copy(update={"notes": (note,)})
+    return evaluation.model_copy(update={"metrics": metrics})
 
 
 def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Violation, ...]:
-    """Return the violations of `routes: per_target` in an otherwise valid plan."""
-    if not (context.view.per_target and isinstance(plan, FabricPlan)) or is_mod_k(plan):
+    """Return a violation for each switch with two next hops for a target, if that is forbidden."""
+    if not context.view.per_target or not isinstance(plan, FabricPlan):
         return ()
+    if is_mod_k(plan):  # Under destination-mod-k, the target alone decides the spine.
+        return ()
+
     try:
-        hops, labels = next_hops(context.view, plan), context.labels
+        hops = next_hops(context.view, plan)
     except CapabilityError as error:
         return (Violation(code="plan-kind", constraint="workload.routes", where=str(error)),)
-    routes, names = Routes(context.fabric), [*labels.hosts, *labels.ends]
+
+    labels = context.labels
+    routes = Routes(context.fabric)
+    target_names = [*labels.hosts, *labels.ends]
 
     def where(row: int) -> str:
+        # The two conflicting next hops are consecutive rows.
         links = [labels.link(routes, link) for link in hops.link[row : row + 2]]
-        both = " and ".join(f"{neighbour} (lane {lane})" for _, neighbour, lane in links)
-        return f"{links[0][0]} sends {names[hops.target[row]]}'s traffic to {both}"
+        both = " and ".join(f"{link.head} (lane {link.lane})" for link in links)
+        return f"{links[0].tail} sends {target_names[hops.target[row]]}'s traffic to {both}"
 
     return tuple(name_each("next-hop-conflict", "workload.routes", hops.conflicts, where))
 
@@ -144,21 +183,25 @@ def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Vio
 def _over_budget(
     instance: FlowSplitting, context: EvaluationContext, plan: FlowPlan
 ) -> tuple[Violation, ...]:
+    """Return a violation for each subflow budget of `limits` that a step exceeds."""
     if uses_ecmp(plan) and plan.queue_pairs > (instance.limits.parts_per_flow or math.inf):
-        field, where = "limits.parts_per_flow", f"{plan.queue_pairs} queue pairs per connection"
+        field = "limits.parts_per_flow"
+        where = f"{plan.queue_pairs} queue pairs per connection"
         return (Violation(code="parts-over-budget", constraint=field, where=where),)
     if context.view.limits is None or isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):
         return ()
-    return tuple(
-        Violation(
-            code="parts-over-budget",
-            constraint=f"limits.{field}",
-            where=context.labels.flow(step, flow),
-            amount=float(excess),
-        )
-        for step, subflows in enumerate(list_subflows(context.view, plan))
-        for field, flow, excess in overruns(context.view.limits, subflows.flows, subflows.flow)
-    )
+
+    violations = []
+    for step, subflows in enumerate(list_subflows(context.view, plan)):
+        for field, flow, excess in overruns(context.view.limits, subflows.flows, subflows.flow):
+            violation = Violation(
+                code="parts-over-budget",
+                constraint=f"limits.{field}",
+                where=context.labels.flow(step, flow),
+                amount=float(excess),
+            )
+            violations.append(violation)
+    return tuple(violations)
 
 
 def heaviest_step(instance: FlowSplitting, plan: FlowPlan) -> tuple[int, BusiestLink]:
@@ -182,25 +225,34 @@ def busiest_in_step(instance: FlowSplitting, plan: FlowPlan, step: int) -> Busie
 def _outcomes(
     context: EvaluationContext, plan: FlowPlan
 ) -> tuple[list[Violation], Iterable[StepOutcome]]:
-    """Return the violations of the plan as a whole, and the outcome of each step."""
+    """Return the violations of the plan as a whole, and the outcome of each step.
+
+    For most kinds of plan, a step is evaluated only when its outcome is requested.
+    """
     steps = context.steps
     if uses_ecmp(plan):
         return [], evaluate_hashed(context, plan)
+
     if isinstance(plan, GraphPlan):
         violations: list[Violation] = []
         if isinstance(plan, PathsByStepPlan):
             violations, _ = rows_by_step(context, plan)
         return violations, [_evaluate_on_graph(context, plan, step) for step in range(len(steps))]
+
     if isinstance(plan, RulePlan):
         violations = list(rule_count_violations(context, plan))
-        rules = [*plan.rules, *[None] * len(steps)][: len(steps)]
+        rules: list[Rule | None] = list(plan.rules[: len(steps)])
+        rules += [None] * (len(steps) - len(rules))  # Steps for which the plan has no rule.
         return violations, (_evaluate_rule(context, step, rule) for step, rule in enumerate(rules))
-    violations, rows = rows_by_step(context, plan)
+
+    violations, rows_of_steps = rows_by_step(context, plan)
+    numbered = enumerate(rows_of_steps)
     if isinstance(plan, TieredPlan):
-        return violations, [evaluate_tiered(context, plan, *step) for step in enumerate(rows)]
+        return violations, [evaluate_tiered(context, plan, step, rows) for step, rows in numbered]
     if isinstance(plan, AggregatedPlan):
-        return violations, (evaluate_aggregated(context, plan, *step) for step in enumerate(rows))
-    return violations, (_evaluate_listed(context, plan, *step) for step in enumerate(rows))
+        outcomes = (evaluate_aggregated(context, plan, step, rows) for step, rows in numbered)
+        return violations, outcomes
+    return violations, (_evaluate_listed(context, plan, step, rows) for step, rows in numbered)
 
 
 def _listed(traffic: Traffic) -> Flows:
@@ -208,7 +260,7 @@ def _listed(traffic: Traffic) -> Flows:
 
 
 def _unlistable(context: EvaluationContext, step: int) -> StepOutcome | None:
-    """Return the outcome of a plan that lists flows, if the step has too many for that."""
+    """Return a failed outcome if the step has too many flows for a plan to list, else `None`."""
     traffic = context.steps[step].traffic
     if not isinstance(traffic, AllPairs) or len(traffic) <= LISTABLE:
         return None
@@ -220,12 +272,14 @@ def _unlistable(context: EvaluationContext, step: int) -> StepOutcome | None:
 def _evaluate_listed(
     context: EvaluationContext, plan: ExplicitPlan, step: int, rows: IntArray
 ) -> StepOutcome:
+    """Evaluate one step of an explicit plan, whose subflows are the given `rows` of the plan."""
     return _unlistable(context, step) or evaluate_explicit(
         context, plan, step, rows, _listed(context.steps[step].traffic)
     )
 
 
 def _evaluate_on_graph(context: EvaluationContext, plan: GraphPlan, number: int) -> StepOutcome:
+    """Evaluate step `number` of a plan on a graph."""
     step = context.steps[number]
     step_plan = plan_of_step(plan, number)
     if isinstance(step_plan, AggregatedArcsPlan):
@@ -236,17 +290,20 @@ def _evaluate_on_graph(context: EvaluationContext, plan: GraphPlan, number: int)
         )
     if len(context.steps) == 1:
         return outcome
-    # Entries and nodes are named without their step.
+
+    # Some violations name their step already, and others do not. Make each name it once.
     label = context.labels.step(number)
-    violations = (
-        each.model_copy(update={"where": f"{label}, {each.where.removeprefix(label + ', ')}"})
-        for each in outcome.violations
-    )
+    violations = []
+    for violation in outcome.violations:
+        place = violation.where.removeprefix(label + ", ")
+        violations.append(violation.model_copy(update={"where": f"{label}, {place}"}))
     return replace(outcome, violations=tuple(violations))
 
 
 def _evaluate_rule(context: EvaluationContext, step: int, rule: Rule | None) -> StepOutcome:
-    fabric, traffic = context.fabric, context.steps[step].traffic
+    """Evaluate one step under a static routing rule, without listing its flows."""
+    fabric = context.fabric
+    traffic = context.steps[step].traffic
     reason = "there is no rule" if rule is None else why_inapplicable(rule, fabric, traffic)
     if rule is None or reason is not None:
         violation = Violation(
@@ -255,6 +312,7 @@ def _evaluate_rule(context: EvaluationContext, step: int, rule: Rule | None) -> 
             where=f"{context.labels.step(step)}: {reason}",
         )
         return StepOutcome(BusiestLink(theta=None, link=None, load=0.0), UNKNOWN, (violation,))
+
     up, down = rule_loads(rule, fabric, traffic)
     busiest = busiest_link(fabric, shared_loads(fabric, up, down), context.labels)
     violations = tuple(context.absent_violations(up, down))
@@ -289,7 +347,8 @@ def _utilisation_evaluation(
     violations: tuple[Violation, ...],
 ) -> Evaluation:
     """Return the evaluation of a single step by its maximum link utilisation."""
-    busiest, subflows = outcome.busiest, outcome.parts
+    busiest = outcome.busiest
+    subflows = outcome.parts
     metrics: dict[str, Metric] = {
         "theta": busiest.theta,
         "nic_time": None,
@@ -299,10 +358,12 @@ def _utilisation_evaluation(
         "fabric_load_max": busiest.load,
         "alpha_beta_time": None,
     }
+
     view = context.view
     if view.network is not None and view.has_latency and isinstance(busiest.all_loads, np.ndarray):
         flows = view.steps[0].flows
-        if traffic := flows.size[flows.crosses].sum():
+        traffic = flows.size[flows.crosses].sum()
+        if traffic:
             metrics["mean_latency"] = float(busiest.all_loads @ view.network.latency / traffic)
 
     warnings = tuple(overload_warnings(instance, busiest))
@@ -315,6 +376,16 @@ def _utilisation_evaluation(
     )
 
 
+def _step_time(outcome: StepOutcome, nic: float | None) -> float | None:
+    """Return the time of a step whose NICs need `nic`; `None` if its link time is undefined."""
+    theta = outcome.busiest.theta
+    if theta is None:
+        return None
+    if outcome.mean_time:  # The step has hashed flows.
+        return outcome.mean_time
+    return max(theta, nic or 0.0)
+
+
 def _completion_time_evaluation(
     instance: FlowSplitting,
     context: EvaluationContext,
@@ -324,16 +395,18 @@ def _completion_time_evaluation(
     """Return the evaluation by completion time, summed over the steps."""
     steps = context.steps
     thetas = [outcome.busiest.theta for outcome in outcomes]
-    nics = [nic_time(context.view, step) for step in steps]
-    times = [
-        None if theta is None else outcome.mean_time or max(theta, nic or 0.0)
-        for outcome, theta, nic in zip(outcomes, thetas, nics, strict=True)
-    ]
-    total, theta, nic = (weighted_sum(steps, values) for values in (times, thetas, nics))
-    subflows = sum_counts([outcome.parts for outcome in outcomes])
-    busiest = max((outcome.busiest for outcome in outcomes), key=lambda link: link.theta or 0.0)
+    nic_times = [nic_time(context.view, step) for step in steps]
+    times = [_step_time(outcome, nic) for outcome, nic in zip(outcomes, nic_times, strict=True)]
+
+    # A sum is `None` if any step's value is unknown.
+    total = weighted_sum(steps, times)
+    theta = weighted_sum(steps, thetas)
+    nic = weighted_sum(steps, nic_times)
     startup = startup_time(instance, nic or 0.0)
     alpha_beta = None if startup is None or total is None else startup + total
+
+    subflows = sum_counts([outcome.parts for outcome in outcomes])
+    busiest = max((outcome.busiest for outcome in outcomes), key=lambda link: link.theta or 0.0)
     metrics: dict[str, Metric] = {
         "theta": theta,
         "nic_time": nic,
@@ -346,6 +419,7 @@ def _completion_time_evaluation(
     }
     if None not in times:
         metrics["step_times"] = [time for time in times if time is not None]
+
     objectives = _objectives(context, "completion_time", total, subflows)
     warnings = (*naming_warnings(instance.topology), *omission_warnings(instance, total, startup))
     return Evaluation(

@@ -1,4 +1,12 @@
-"""The instance of flow splitting: a fabric and a workload."""
+"""The instance of flow splitting: a network, the traffic on it, and restrictions on the routing.
+
+Besides holding the user's fields, the instance compiles them into arrays (`view`), validates them
+together (`cross_check`), and adds NCCL's behaviour before a new solve (`corrected`).
+
+A host is one NIC. On a fabric with planes, each NIC has one port in every plane. A flow is then
+either striped, that is divided equally among the ports as NCCL does, or the plan chooses its ports.
+A bond (`planes.striped: false`) hashes each queue pair onto one port instead of striping.
+"""
 
 import functools
 from collections.abc import Iterator, Mapping
@@ -63,16 +71,17 @@ class FlowSplitting(Instance):
     )
 
     def _own_defaults(self) -> tuple[Default, ...]:
-        jobs = enumerate(self.workload.jobs)
-        return self._defaults + tuple(
+        """Return `_defaults`, and the ring as the default algorithm of the jobs' collectives."""
+        job_defaults = tuple(
             Default(
-                path=f"workload.jobs[{at}].collective.algorithm",
+                path=f"workload.jobs[{number}].collective.algorithm",
                 value=lambda _: "ring",
                 meaning="NCCL's ring",
             )
-            for at, job in jobs
+            for number, job in enumerate(self.workload.jobs)
             if job.collective and nccl_algorithm(job.collective.operation) == "ring"
         )
+        return self._defaults + job_defaults
 
     @functools.cached_property
     def view(self) -> View:
@@ -80,6 +89,7 @@ class FlowSplitting(Instance):
         if self.pin and (self.workload.collective or self.workload.training):
             message = "the flows of a `collective` or of `training` have no names to pin"
             raise pin_error(message, "List the messages in `workload.flows`, or remove `pin`.")
+
         view = compile_view(
             self.topology, self.workload, normalised=self.is_normalised, limits=self.limits
         )
@@ -87,6 +97,8 @@ class FlowSplitting(Instance):
             view = with_pins(view, self.topology, self.pin)
         if isinstance(self.topology, LeafSpine) and self.planes and not self.chooses_ports:
             view = with_stripes(view, self.topology)
+
+        # ECMP's queue pairs split flows, so only the bounds for splittable flows are then valid.
         if self.workload.routes == "per_target_or_ecmp" and self.why_not_hashed(view) is None:
             return replace(view, splitting="free", may_hash=True)
         return view
@@ -101,8 +113,10 @@ class FlowSplitting(Instance):
         """Whether there are planes, and a plan chooses among them instead of striping flows."""
         if self.planes is None:
             return False
+        if not self.planes.striped:
+            return True
         controls_paths = self.workload.routes == "per_flow" or bool(self.pin)
-        return (controls_paths and self.workload.chooses_ports) or not self.planes.striped
+        return controls_paths and self.workload.chooses_ports
 
     @property
     def under_nccl(self) -> Self:
@@ -116,7 +130,11 @@ class FlowSplitting(Instance):
         return self.model_copy(update={"workload": workload, "pin": {}})
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
-        """Yield the instance, and then with the other use of ports, which renumbers the flows."""
+        """Yield the variants of the instance for which a bare plan may be meant, likeliest first.
+
+        Striping renumbers the flows, so a plan with stripes does not fit an instance in which the
+        plan chooses ports, and vice versa.
+        """
         yield self
         if self.under_nccl is not self and not self.pin:
             yield self.under_nccl
@@ -157,6 +175,7 @@ class FlowSplitting(Instance):
         return self.model_copy(update={"topology": topology, "workload": workload})
 
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
+        """Yield the section and name of fields that change no plan, and so identify no instance."""
         if self.workload.routes != "per_target_or_ecmp":
             yield from super()._outside_identity()
         if self.workload.startup == Startup():
@@ -172,15 +191,16 @@ class FlowSplitting(Instance):
         """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
         topology, workload = self.topology, self.workload
         has_servers = topology.servers or topology.rails or topology.domains
-        if not (has_servers and any(each.per_nic is None for each in workload.collectives)):
+        is_undecided = any(collective.per_nic is None for collective in workload.collectives)
+        if not (has_servers and is_undecided):
             return self
         if any(find_issues(topology, workload, normalised=self.is_normalised)):
-            return self
+            return self  # The ranks of an invalid instance cannot be placed on servers.
 
         def updated(owner: Workload | Job) -> dict[str, Any]:
-            return {
-                "collective": owner.collective and with_nccl_traffic(owner.collective, topology)
-            }
+            if owner.collective is None:
+                return {"collective": None}
+            return {"collective": with_nccl_traffic(owner.collective, topology)}
 
         jobs = tuple(job.model_copy(update=updated(job)) for job in workload.jobs)
         workload = workload.model_copy(update=updated(workload) | {"jobs": jobs})
@@ -190,36 +210,41 @@ class FlowSplitting(Instance):
         """Return for example `16 leaves, 16 spines, 256 NICs; 256 flows in 1 step`."""
         steps = self.view.steps
         flows = sum(step.repeat * len(step.traffic) for step in steps)
-        times = counted(sum(step.repeat for step in steps), "step")
-        return f"{network_size(self.topology)}; {counted(flows, 'flow')} in {times}"
+        step_count = counted(sum(step.repeat for step in steps), "step")
+        return f"{network_size(self.topology)}; {counted(flows, 'flow')} in {step_count}"
 
     def _unused(self) -> Iterator[tuple[str, str]]:
+        """Yield the fields that have no effect on this instance, each with the reason."""
         workload = self.workload
         if workload.routes != "per_flow" and workload.splitting != "whole":
             yield "workload.splitting", "only `routes: per_flow` can split flows"
-        if not (self.planes and self.planes.striped) or not (
-            workload.routes == "per_flow" or self.pin
-        ):
+
+        has_striped_planes = self.planes and self.planes.striped
+        controls_paths = workload.routes == "per_flow" or self.pin
+        if not (has_striped_planes and controls_paths):
             yield "workload.chooses_ports", "it needs striped `planes`, and `per_flow` or `pin`"
+
         if not workload.collectives or self.is_normalised:
             yield "workload.startup", "it is for a `collective` with a size in bytes"
         if isinstance(self.topology, Graph):
             yield "workload.software_overhead", "start-up times are not computed on a graph"
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
-        """Yield how servers take part in the traffic, and if row 0 of a matrix is not node `0`."""
+        """Yield notes on how servers take part in the traffic, and on the order of a matrix."""
         for collective in self.workload.collectives:
             yield from traffic_notes(collective, self.topology)
         for training in (self.workload.training, *(job.training for job in self.workload.jobs)):
             if training is not None:
                 yield from job_notes(server_ports(self.topology), training)
+
+        # If the nodes are named 0, 1, ... but listed in another order, row 0 is not node `0`.
         demands = self.workload.demands
         if not isinstance(self.topology, Graph) or demands is None or demands.matrix is None:
             return
         names = list(self.topology.node_names())
         numbers = [str(number) for number in range(len(names))]
         if names != numbers and set(names) == set(numbers):
-            order = ", ".join(names[:6]) + (", ..." if names[6:] else "")
+            order = ", ".join(names[:6]) + (", ..." if len(names) > 6 else "")
             yield (
                 f"The demand matrix follows the order of the nodes ({order}), not their "
                 "numbers. To index it by number, list the nodes in ascending order."
@@ -231,12 +256,15 @@ class FlowSplitting(Instance):
         if self.chooses_ports and has_bundles(self.topology):
             issues.append(BUNDLES_NEED_STRIPES)
         yield from issues
-        if issues or not (self.pin or self.limits != Limits()):
+
+        # Pins and budgets are checked on the compiled view, which needs an otherwise valid input.
+        has_limits = self.limits != Limits()
+        if issues or not (self.pin or has_limits):
             return
         try:
             view = self.view
         except PinError as error:
             yield error.issue
             return
-        if self.limits != Limits():
+        if has_limits:
             yield from check_limits(self.limits, view)

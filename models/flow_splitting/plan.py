@@ -146,8 +146,11 @@ def uses_ecmp(plan: object) -> TypeGuard[ExplicitPlan]:
 
 
 def pinned_part(plan: ExplicitPlan) -> ExplicitPlan:
-    """Return the rows of a plan that name a spine."""
+    """Return the plan without the flows that it leaves to ECMP."""
     is_pinned = plan.spine != HASHED
-    names = ("step", "flow", "spine", "size", "up_lane", "down_lane")
-    columns = {name: getattr(plan, name) for name in names}
-    return ExplicitPlan(**{name: x[is_pinned] if len(x) else x for name, x in columns.items()})
+    columns = {}
+    for name in ("step", "flow", "spine", "size", "up_lane", "down_lane"):
+        column = getattr(plan, name)
+        # The columns of lanes are empty on a fabric without parallel links.
+        columns[name] = column[is_pinned] if len(column) else column
+    return ExplicitPlan(**columns)

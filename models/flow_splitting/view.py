@@ -1,7 +1,17 @@
 """Compiles a topology and a workload into the arrays that evaluators, bounds and solvers use.
 
-Every form of workload becomes a tuple of distinct steps. Their flows are then mapped to the
-switches at which they enter and leave the network, and traffic within a server is taken off it.
+`compile_view` works in three stages:
+
+1. Every form of workload (flows, demands, a collective, a training job or concurrent jobs) becomes
+   a tuple of distinct steps. A step is a set of concurrent flows with a number of repeats.
+2. Each flow is mapped to the switches at which it enters and leaves the network.
+3. Traffic within a server is taken off the network. It uses the scale-up links (NVLink) instead,
+   whose time is a lower bound on that of the step.
+
+A host is one NIC, and the host -1 marks a flow that starts or ends at a switch as a whole. Rail k
+connects the k-th NIC of every server. A flow's relay is the host of the sending server to which it
+is first handed over the scale-up links. A channel is one of NCCL's copies of a ring or tree. A flow
+whose source and target switch are equal loads no link of the fabric.
 """
 
 import functools
@@ -30,7 +40,7 @@ from planner.models.flow_splitting.input.workload import (
     Workload,
 )
 from planner.models.flow_splitting.network.striping import Striping
-from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Pins, Step
+from planner.models.flow_splitting.network.traffic import AllPairs, Flows, PerFlow, Pins, Step
 from planner.models.topologies.fabrics.arrays import (
     ArcNetwork,
     Fabric,
@@ -75,8 +85,8 @@ class View:
     is_steady: bool = False
     """Whether the traffic is rates instead of sizes."""
     plan_form: Literal["any", "paths", "amounts"] = "any"
-    """What a subproblem on a graph is asked for: `paths` to be joined with those of other steps,
-    or only `amounts`, for which saving subflows gains nothing."""
+    """The form of plan that a subproblem on a graph must return. `paths` can be joined with those
+    of other steps. With `amounts` only the arc loads are used, so the subflows need not be few."""
     per_target: bool = False
     """Whether a switch has one next hop per target; `splitting` is then `whole`."""
     may_hash: bool = False
@@ -137,6 +147,7 @@ def compile_view(
 ) -> View:
     """Return the array form of a validated topology and workload."""
     steps = _compile_steps(workload, topology, normalised=normalised)
+
     hosts = network = None
     if isinstance(topology, Graph) and topology.hosts:
         # Steady rates can overload the cable of a host like any other, so it stays an arc.
@@ -146,6 +157,7 @@ def compile_view(
         steps = tuple(_map_to_host_graph(step, hosts, is_listed=is_listed) for step in steps)
     elif isinstance(topology, Graph):
         network = compile_network(topology)
+
     if topology.rails:
         rails = compile_rails(topology, hosts)
         if workload.collective and runs_per_nic(workload.collective):
@@ -156,6 +168,7 @@ def compile_view(
         steps = tuple(
             _separate_intra_server(step, server, scale_up_rate(topology)) for step in steps
         )
+
     per_target = workload.routes != "per_flow"
     splitting = "whole" if per_target else workload.splitting
     return View(
@@ -172,102 +185,137 @@ def compile_view(
 
 
 def with_stripes(view: View, topology: LeafSpine) -> View:
-    """Return the view with striped flows; unchanged if a flow has no path, which it then proves."""
+    """Return the view in which each flow is divided equally among the planes of the fabric.
+
+    If some flow has no path, the view is returned unchanged, and infeasibility is proved on it.
+    """
     striping = Striping(topology)
     steps = []
     for step in view.steps:
-        if (striped := striping.of(step)) is None:
+        striped = striping.of(step)
+        if striped is None:
             return view
         steps.append(striped)
     return replace(view, fabric=striping.fabric, steps=tuple(steps), is_striped=True)
 
 
 def _map_to_host_graph(step: Step, hosts: HostNetwork, *, is_listed: bool) -> Step:
-    """Return the step in the network of a graph with hosts.
+    """Return the step with the ends of its flows mapped to vertices of `hosts.network`.
 
-    Each end of a flow is given as a host or, where that is -1, as a node of the graph.
+    `is_listed` forces all-pairs traffic to be listed flow by flow.
     """
+    # Large all-pairs traffic stays implicit if every rank sends and receives at the same vertex.
     traffic = step.traffic
     if isinstance(traffic, AllPairs) and not is_listed and len(traffic) > FEW_PAIRS:
         node = hosts.node[traffic.host]
         if (hosts.start[node] == hosts.end[node]).all():
             return replace(step, traffic=replace(traffic, leaf=hosts.start[node]))
+
+    # Each end of a flow is given as a host or, where the host is -1, as a node of the graph.
     flows = step.flows
-    source = np.where(flows.source_host < 0, flows.source, hosts.node[flows.source_host])
-    target = np.where(flows.target_host < 0, flows.target, hosts.node[flows.target_host])
-    host = np.full(len(hosts.start), -1)
-    host[hosts.node] = np.arange(len(hosts.node))
+    source_node = np.where(flows.source_host < 0, flows.source, hosts.node[flows.source_host])
+    target_node = np.where(flows.target_host < 0, flows.target, hosts.node[flows.target_host])
+
+    host_of_node = np.full(len(hosts.start), -1)
+    host_of_node[hosts.node] = np.arange(len(hosts.node))
     flows = replace(
         flows,
-        source=hosts.start[source],
-        target=hosts.end[target],
-        source_host=host[source],
-        target_host=host[target],
+        source=hosts.start[source_node],
+        target=hosts.end[target_node],
+        source_host=host_of_node[source_node],
+        target_host=host_of_node[target_node],
     )
     return replace(step, traffic=flows)
 
 
 def _map_to_rails(step: Step, rails: RailMap, rate: float) -> Step:
-    """Return the step with every flow starting at the leaf of the NIC that sends it."""
+    """Return the step with every flow starting at its relay's leaf; `rate` is the scale-up rate."""
     flows = step.flows
     relay = rails.relays(flows.source_host, flows.target_host, flows.target)
-    source = np.where(relay >= 0, rails.leaf[relay], flows.source)
-    source = np.where((relay >= 0) & (relay == flows.target_host), flows.target, source)
+    has_relay = relay >= 0
+    source = np.where(has_relay, rails.leaf[relay], flows.source)
+
+    # A flow that is handed directly to its target never enters the fabric.
+    is_inside = has_relay & (relay == flows.target_host)
+    source = np.where(is_inside, flows.target, source)
     return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
 
 
 def _separate_intra_server(step: Step, server: IntArray, rate: float) -> Step:
-    """Return the step with the flows within a server[host] taken off NICs and fabric."""
+    """Return the step with the flows within a server taken off the NICs and the fabric.
+
+    `server` is server[host], and `rate` is the scale-up rate.
+    """
+    # All-pairs traffic can stay implicit if each server lies below a single leaf, because its
+    # internal flows then load no fabric link anyway.
     traffic = step.traffic
     if isinstance(traffic, AllPairs):
-        traffic = replace(traffic, server=server[traffic.host])
-        server_leaves = np.unique(np.column_stack([server[traffic.host], traffic.leaf]), axis=0)
-        spans_leaves = len(server_leaves) > len(np.unique(server_leaves[:, 0]))
+        rank_server = server[traffic.host]
+        traffic = replace(traffic, server=rank_server)
+        server_leaf_pairs = np.unique(np.column_stack([rank_server, traffic.leaf]), axis=0)
+        spans_leaves = len(server_leaf_pairs) > len(np.unique(rank_server))
         if not spans_leaves or len(traffic) > MANY_PAIRS:
-            inside = (traffic.ranks_in_server().max() - 1) * traffic.size
-            return replace(step, traffic=traffic, scale_up_time=float(inside / rate))
+            bytes_inside = (traffic.ranks_in_server().max() - 1) * traffic.size
+            return replace(step, traffic=traffic, scale_up_time=float(bytes_inside / rate))
+
     flows = step.flows
     sender, receiver = flows.source_host, flows.target_host
     is_inside = (sender >= 0) & (receiver >= 0) & (server[sender] == server[receiver])
     if not is_inside.any():
         return step
+
     source = np.where(is_inside, flows.target, flows.source)
     relay = np.where(is_inside, receiver, sender)
     return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
 
 
 def _with_scale_up(step: Step, flows: Flows, rate: float) -> Step:
-    """Return the step with these flows, and the time that they need within servers."""
-    max_load = max(np.bincount(end + 1, flows.size)[1:].max(initial=0) for end in flows.scale_up())
-    return replace(
-        step, traffic=flows, scale_up_time=max(step.scale_up_time, float(max_load / rate))
-    )
+    """Return the step with these flows, and the time of their busiest scale-up link."""
+    # The shift by one collects the host -1 (no transfer within a server) in a bin that is dropped.
+    sent, received = (np.bincount(host + 1, flows.size)[1:] for host in flows.scale_up())
+    max_load = max(sent.max(initial=0), received.max(initial=0))
+    scale_up_time = max(step.scale_up_time, float(max_load / rate))
+    return replace(step, traffic=flows, scale_up_time=scale_up_time)
 
 
 def _merge_jobs(workload: Workload, topology: LeafSpine | Graph, *, normalised: bool) -> Step:
     """Merge concurrent jobs into one step, in which a flow has the bytes of all its repeats."""
-    rows, names, scale_up_time = [], list[str](), 0.0
-    connections: list[int] = []
+    steps: list[Step] = []
+    names: list[str] = []
+    job_of_flow: list[IntArray] = []
     for number, job in enumerate(workload.jobs):
-        first = len(names)
         alone = job.alone(workload.gpus_per_nic, workload.counts_connections)
+        first = 0  # Unnamed flows are numbered through all steps of their job.
         for step in _compile_steps(alone, topology, normalised=normalised):
-            job_flows = step.flows
-            hosts, size = (
-                (job_flows.source_host, job_flows.target_host),
-                job_flows.size * step.repeat,
-            )
-            rows.append(
-                (job_flows.source, job_flows.target, size, *hosts, np.full(len(job_flows), number))
-            )
-            connections += np.full(len(job_flows), step.connections).tolist()
-            indices = range(len(names) - first, len(names) - first + len(job_flows))
-            names += [f"{job.name}/{name}" for name in job_flows.names or indices]
-            scale_up_time = max(scale_up_time, step.repeat * step.scale_up_time)
-    source, target, size, sender, receiver, owner = map(np.concatenate, zip(*rows, strict=True))
-    flows = Flows(source, target, size, sender, receiver, tuple(names), owner)
-    per_flow = np.array(connections) if len(set(connections)) > 1 else max(connections, default=1)
-    return Step("flows", 1, flows, scale_up_time, per_flow)
+            count = len(step.flows)
+            steps.append(step)
+            job_of_flow.append(np.full(count, number))
+            flow_names = step.flows.names or range(first, first + count)
+            names += [f"{job.name}/{name}" for name in flow_names]
+            first += count
+
+    flows = Flows(
+        source=np.concatenate([step.flows.source for step in steps]),
+        target=np.concatenate([step.flows.target for step in steps]),
+        size=np.concatenate([step.flows.size * step.repeat for step in steps]),
+        source_host=np.concatenate([step.flows.source_host for step in steps]),
+        target_host=np.concatenate([step.flows.target_host for step in steps]),
+        names=tuple(names),
+        job=np.concatenate(job_of_flow),
+    )
+    scale_up_time = max(0.0, *(step.repeat * step.scale_up_time for step in steps))
+    return Step("flows", 1, flows, scale_up_time, _merged_connections(steps))
+
+
+def _merged_connections(steps: Sequence[Step]) -> PerFlow:
+    """Return the connections[flow] of the concatenated steps, or one count if all are equal."""
+    connections: list[int] = []
+    for step in steps:
+        connections += np.full(len(step.flows), step.connections).tolist()
+
+    if len(set(connections)) > 1:
+        return np.array(connections)
+    return max(connections, default=1)
 
 
 def _compile_steps(
@@ -275,8 +323,7 @@ def _compile_steps(
 ) -> tuple[Step, ...]:
     """Return the distinct steps of the workload; equal steps are one with a `repeat`.
 
-    Both have passed their checks. Flows and demands are a single step. Zero entries and
-    the diagonal of a demand matrix are no flows.
+    The workload and the topology must be valid. Listed flows and demands are a single step.
     """
     if workload.collective is not None:
         ranks_per_host = workload.ranks_per_host(workload.collective)
@@ -285,6 +332,7 @@ def _compile_steps(
         return _training_steps(workload, topology)
     if workload.jobs:
         return (_merge_jobs(workload, topology, normalised=normalised),)
+
     if workload.flows:
         traffic = _flows_from_records(workload.flows, topology)
     elif workload.flow_table is not None:
@@ -299,62 +347,92 @@ def _compile_steps(
 def _collective_steps(
     collective: Collective, topology: LeafSpine | Graph, ranks_per_host: float
 ) -> tuple[Step, ...]:
-    hosts, leaf = rank_hosts(collective, topology), host_switches(topology)
-    ports = hosts[:, None]  # Host[member of the ring or tree, channel].
-    nics = 1  # Of one member.
+    """Return the distinct steps of a collective in which `ranks_per_host` GPUs share each NIC."""
+    hosts = rank_hosts(collective, topology)
+    leaf = host_switches(topology)
+
+    # ports[member, channel] is the host through which a member of the ring or tree sends. If NCCL
+    # runs one channel per NIC, the members are whole servers; otherwise they are single NICs.
+    ports = hosts[:, None]
+    nics_per_member = 1
     if runs_per_nic(collective):
         servers = rank_ports(collective, topology)
         if len(servers) > 1:
-            ports, nics = channel_ports(servers, topology), max(map(len, servers))
+            ports = channel_ports(servers, topology)
+            nics_per_member = max(map(len, servers))
     members, channels = ports.shape
-    gpus_per_nic = max(ranks_per_host, 1)
-    hops_inside = 1 - 1 / (nics * gpus_per_nic)  # Hops of a channel within a server, per GPU.
-    # Of the other algorithms, only a direct exchange sends more when GPUs share a NIC.
-    ranks = round(len(hosts) * gpus_per_nic) if collective.algorithm == "ring" else len(hosts)
-    gpu_pairs = max(1, round(ranks_per_host**2))  # Behind two NICs; each has its own connection.
-    connections = {"ring": 2, "direct": gpu_pairs}.get(collective.algorithm, 1)
 
-    def step(phase: Phase) -> Step:
+    # A channel visits all n GPUs of a member, and n - 1 of their n hops stay within the server.
+    gpus_per_nic = max(ranks_per_host, 1)
+    share_inside = 1 - 1 / (nics_per_member * gpus_per_nic)
+
+    ranks = len(hosts)
+    connections = 1
+    if collective.algorithm == "ring":
+        ranks = round(len(hosts) * gpus_per_nic)  # Every GPU adds steps to a ring.
+        connections = 2  # NCCL duplicates every ring.
+    elif collective.algorithm == "direct":
+        # Each pair of the GPUs behind two NICs has its own connection.
+        connections = max(1, round(ranks_per_host**2))
+
+    def step_of(phase: Phase) -> Step:
         if phase.pattern == "all_pairs":
             pairs = AllPairs(hosts, leaf[hosts], phase.size * ranks_per_host)
             return Step(phase.label, phase.times, pairs, connections=connections)
-        bytes_inside = hops_inside * phase.size
+
+        bytes_inside = share_inside * phase.size
         if phase.pattern == "trees":
             sender, receiver = tree_messages(members)
             bytes_inside *= 4  # Two trees, each up and down the chain of a server's GPUs.
         else:
-            sender, receiver = np.arange(members), phase.targets(members)
-        source, target = ports[sender].ravel(), ports[receiver].ravel()
+            sender = np.arange(members)
+            receiver = phase.targets(members)
+
+        # Each message is divided equally among the channels.
+        source = ports[sender].ravel()
+        target = ports[receiver].ravel()
         sizes = np.full(len(source), phase.size / channels)
         flows = Flows(leaf[source], leaf[target], sizes, source, target)
         scale_up_time = bytes_inside / scale_up_rate(topology)
         return Step(phase.label, phase.times, flows, scale_up_time, connections)
 
-    return tuple(map(step, distinct_phases(collective, ranks)))
+    return tuple(map(step_of, distinct_phases(collective, ranks)))
 
 
 def _training_steps(workload: Workload, topology: LeafSpine | Graph) -> tuple[Step, ...]:
-    """Return a step per phase, in which port k sends to port k of a partner, or `across_rails`."""
+    """Return one step for each communication phase of a training job.
+
+    Port k of a server sends to port k of its partner. With `training.across_rails`, each port of
+    an all-to-all instead sends an equal share to every port of the partner.
+    """
     training = workload.training
     assert training is not None
-    servers, ports = job_ports(server_ports(topology), training)
+    servers, ports = job_ports(server_ports(topology), training)  # ports is host[server, rail].
     leaf = host_switches(topology)
-    rings = {"data", *(each.name for each in training.other if each.pattern == "ring")}
+
+    # Classify the phases by name.
+    rings = {"data", *(other.name for other in training.other if other.pattern == "ring")}
+    listed_rings = RINGS & training.flows.keys()
     # A context ring consists of sends, which keep to the NICs of their own GPUs.
-    collectives = (rings | (RINGS & training.flows.keys())) - {"context"}
-    all_to_alls = {"experts", *(each.name for each in training.other)} - rings
-    duplicated = rings | collectives if workload.counts_connections else rings
+    ring_collectives = (rings | listed_rings) - {"context"}
+    all_to_alls = {"experts", *(other.name for other in training.other)} - rings
+    duplicated = rings | ring_collectives if workload.counts_connections else rings
+
     steps = []
     for between_nodes in phases(training, training.nodes or len(servers)):
         phase = between_nodes
-        if topology.domains and phase.name in collectives:
-            phase = spread_rings(phase, host_domains(topology)[ports[:, 0]])
+        if topology.domains and phase.name in ring_collectives:
+            domain_of_server = host_domains(topology)[ports[:, 0]]
+            phase = spread_rings(phase, domain_of_server)
+
+        # The first `rails` ports of a server send, each to `peers` ports of the partner.
         weights = phase.rail_weights(ports.shape[1])
         rails = np.count_nonzero(weights)
         peers = rails if training.across_rails and phase.name in all_to_alls else 1
         source = ports[phase.source, :rails].repeat(peers)
         target = np.tile(ports[phase.target, :rails], peers).ravel()
         sizes = np.repeat(phase.size * weights.max() / peers, rails * peers)
+
         flows = Flows(leaf[source], leaf[target], sizes, source, target)
         steps.append(Step(phase.name, 1, flows, connections=2 if phase.name in duplicated else 1))
     return tuple(steps)
@@ -364,7 +442,8 @@ def _flows_from_records(flows: Sequence[Flow], topology: LeafSpine | Graph) -> F
     find = _end_finder(topology)
     ends = np.array([(*find(flow.source), *find(flow.target)) for flow in flows], dtype=np.int64)
     source, source_host, target, target_host = ends.T
-    named = any(flow.name for flow in flows)
+
+    has_names = any(flow.name for flow in flows)
     names = tuple(flow.name or f"flow{number}" for number, flow in enumerate(flows))
     return Flows(
         source=source,
@@ -372,7 +451,7 @@ def _flows_from_records(flows: Sequence[Flow], topology: LeafSpine | Graph) -> F
         size=np.array([flow.size for flow in flows]),
         source_host=source_host,
         target_host=target_host,
-        names=names if named else None,
+        names=names if has_names else None,
     )
 
 
@@ -381,15 +460,17 @@ def _end_finder(topology: LeafSpine | Graph) -> Callable[[str], tuple[int, int]]
     if not isinstance(topology, LeafSpine):
         nodes = topology.node_names()
         return lambda name: (_require_known(nodes.find(name)), -1)
-    hosts, leaves = topology.host_names(), topology.leaf_names()
+
+    hosts = topology.host_names()
+    leaves = topology.leaf_names()
     leaf = host_leaves(topology)
 
     @functools.cache
     def find(name: str) -> tuple[int, int]:
         host = hosts.find(name)
-        return (
-            (int(leaf[host]), host) if host is not None else (_require_known(leaves.find(name)), -1)
-        )
+        if host is not None:
+            return int(leaf[host]), host
+        return _require_known(leaves.find(name)), -1
 
     return find
 
@@ -411,17 +492,20 @@ def _flows_from_demands(
     names = topology.leaf_names() if isinstance(topology, LeafSpine) else topology.node_names()
     if demands.pairs:
         ends = [
-            (_require_known(names.find(d.source)), _require_known(names.find(d.target)))
-            for d in demands.pairs
+            (_require_known(names.find(pair.source)), _require_known(names.find(pair.target)))
+            for pair in demands.pairs
         ]
         source, target = np.array(ends, dtype=np.int64).T
-        size = np.array([d.size if d.size is not None else d.rate for d in demands.pairs])
+        size = np.array([pair.rate if pair.size is None else pair.size for pair in demands.pairs])
         return _between_nodes(source, target, size.astype(np.float64))
+
     if demands.table is not None:
-        loc, kind = ("workload", "demands", "table"), "leaf" if is_fabric else "node"
+        loc = ("workload", "demands", "table")
+        kind = "leaf" if is_fabric else "node"
         rates = demands._rate_column
         rows = read_rows(demands.table, loc, names, kind, normalised=normalised, rates=rates)
         return _between_rows(rows)
+
     if demands.matrix is not None:
         matrix = np.array(demands.matrix, dtype=np.float64)
     else:
@@ -430,6 +514,7 @@ def _flows_from_demands(
 
 
 def _between_matrix(matrix: FloatArray) -> Flows:
+    """Return a flow for each positive entry of amount[source, target] off the diagonal."""
     sends = matrix > 0
     np.fill_diagonal(sends, val=False)
     source, target = np.broadcast_arrays(*np.indices(matrix.shape, sparse=True))
@@ -437,11 +522,13 @@ def _between_matrix(matrix: FloatArray) -> Flows:
 
 
 def _between_rows(rows: Rows) -> Flows:
+    """Return a flow for each row with a positive amount between two different nodes."""
     keep = (rows.size > 0) & (rows.source != rows.target)
     return _between_nodes(rows.source[keep], rows.target[keep], rows.size[keep])
 
 
 def _between_nodes(source: IntArray, target: IntArray, size: FloatArray) -> Flows:
+    """Return flows that start and end at leaves or nodes as a whole, not at hosts."""
     no_host = np.broadcast_to(-1, len(size))
     return Flows(source, target, size, source_host=no_host, target_host=no_host)
 
