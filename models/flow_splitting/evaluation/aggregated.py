@@ -107,7 +107,7 @@ def _sorted_entries(
     repeated = order[1:][path[order[1:]] == path[order[:-1]]]
     violations += _bad_entries(context, step, rows[valid[repeated]], "part-repeated", "spine")
 
-    lane = np.zeros(len(valid), dtype=np.int64)  # Parallel links are not yet told apart.
+    lane = np.zeros(len(valid), dtype=np.int64)  # `with_lanes` chooses parallel links later.
     return Entries(pair[valid], spine[valid], size[valid], lane, lane), violations
 
 

@@ -18,7 +18,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Metric
-from planner.models.base.grouping import rank_by
+from planner.models.base.grouping import rank_by, sum_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.plan import (
@@ -184,7 +184,7 @@ class FluidSimulation:
 
 def _link_sums(links: IntArray, speed: FloatArray, link_count: int) -> FloatArray:
     """Return the total speed[link] of subflows with the given links[hop, subflow]."""
-    return np.asarray(np.bincount(links.ravel(), np.tile(speed, len(links)), link_count))
+    return sum_by(links.ravel(), np.tile(speed, len(links)), link_count)
 
 
 def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:

@@ -136,7 +136,7 @@ def format_percentage(share: float) -> str:
 
 def _rate_fields(topology: Graph) -> list[str]:
     """Return the field that sets the rate of each arc, in the order of `compile_network`."""
-    fields = []
+    fields: list[str] = []
     for index in topology.working_links():
         fields += [f"topology.links[{index}].rate"] * 2  # One arc for each direction.
     return fields + [f"topology.arcs[{index}].rate" for index in topology.working_arcs()]
