@@ -136,13 +136,15 @@ class FlowSplitting(Instance):
         plan chooses ports, and vice versa.
         """
         yield self
+
         if self.under_nccl is not self and not self.pin:
             yield self.under_nccl
         elif self.view.is_striped and plan.kind == "tiered" and not has_bundles(self.topology):
+            # A tiered plan may choose ports, which is possible only without parallel links.
             yield self._with_striping(striped=False)
 
     def why_not_hashed(self, view: View) -> str | None:
-        """Return what makes `per_target_or_ecmp` pin every target, or `None`."""
+        """Return why `routes: per_target_or_ecmp` cannot use ECMP here, or `None` if it can."""
         if self.is_infiniband:
             return "InfiniBand has no ECMP"
         if self.topology.kind != "leaf_spine":
@@ -152,7 +154,7 @@ class FlowSplitting(Instance):
         if self.pin or self.limits.parts_per_step or self.limits.parts_per_host:
             return "ECMP is not planned beside `pin`, or `limits` per host or step"
         if self.planes and not (self.chooses_ports or view.is_striped):
-            return "a flow has no path"
+            return "a flow has no path"  # Nothing else keeps the flows from being striped.
         if any(len(step.traffic) > LISTABLE for step in view.steps):
             return "there are too many flows to plan with ECMP"
         return None
@@ -160,8 +162,9 @@ class FlowSplitting(Instance):
     @property
     def is_infiniband(self) -> bool:
         """Whether the switches forward by destination LID, so that there is no hash to steer."""
-        topology = self.topology
-        return topology.protocol == "ib" or (not topology.protocol and bool(topology.forwarding))
+        if self.topology.protocol:
+            return self.topology.protocol == "ib"
+        return bool(self.topology.forwarding)  # Imported forwarding tables imply InfiniBand.
 
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic, connections, striping and start-up costs."""
@@ -176,6 +179,7 @@ class FlowSplitting(Instance):
 
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
         """Yield the section and name of fields that change no plan, and so identify no instance."""
+        # The base class yields `topology.protocol`, which does matter if ECMP may be used.
         if self.workload.routes != "per_target_or_ecmp":
             yield from super()._outside_identity()
         if self.workload.startup == Startup():
