@@ -97,7 +97,7 @@ def _cyclic_starts(fits: Mask, period: int, slack: int) -> IntArray | None:
         return None
 
     feasible_starts = np.flatnonzero(fits_twice)
-    return feasible_starts[np.searchsorted(feasible_starts, opens[releases[0]])]
+    return np.asarray(feasible_starts[np.searchsorted(feasible_starts, opens[releases[0]])])
 
 
 def _absolute_starts(offsets: IntArray, period: int) -> IntArray:
