@@ -13,6 +13,12 @@ slots. The tokens that stay are <C, Y>, the sum of the entrywise product. There 
 - `eigenvalue_bound` is the spectral bound of Donath and Hoffman (1973), projected onto the balance
   constraints. With multipliers added to C, it is the dual of a semidefinite relaxation.
 
+A certificate's `Window` selects the bound: `prices` are the duals of the first, and `multipliers`,
+in units of `scale`, are added to C in the second. With neither, the plain spectral bound applies.
+
+The objective `affinity` is the total cost of the tokens that change GPU between layers. `max_link`
+sums the cost on the worst link after each layer, and `fan_out` counts the parts that tokens reach.
+
 `chain_bound` adds up the windows for the objectives `affinity` and `max_link`. `fan_out_bound`
 applies the same two bounds to the pairs of experts that a token chooses within one layer.
 `lower(x, k)` rounds x down by the error of k floating-point operations.
@@ -85,7 +91,11 @@ def levels(view: View) -> tuple[Level, Level]:
 
 
 def _parallel_link_cost(link_costs: FloatArray) -> float:
-    """Return the worst link's cost per token, if tokens are spread optimally over the links."""
+    """Return the worst link's cost per token, if tokens are spread optimally over the links.
+
+    If no link's total cost exceeds z, a link of cost d per token carries at most z / d tokens. So
+    z is at least the number of all tokens divided by the sum of 1 / d.
+    """
     if not link_costs.size or not link_costs.all():
         return 0.0
     return float(1 / (1 / link_costs).sum())

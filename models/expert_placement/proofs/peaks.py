@@ -10,6 +10,10 @@ plus the lightest replicas that can fill the other slots of its GPU. Three funct
 2. `layer_bounds` applies it to each time step, if the objective sums the peaks of several steps.
 3. `load_bound` adds up the layers, and accounts for a price or a limit on *moves*. A move copies an
    expert to a GPU that does not hold it in the current placement.
+
+A layer's *spare* slots are the G c - E slots (`view.width` is G c) that can hold extra replicas. A
+*step* is one recorded batch or time window. A *pin* restricts an expert to some GPUs. Replicas take
+equal shares, unless the plan chooses them or the serving engine's `view.planning_rule` sets them.
 """
 
 import math
@@ -59,10 +63,11 @@ def counting_bound(view: View, weights: FloatArray, speed: FloatArray) -> FloatA
 
     The experts and their replicas fill all slots of the GPUs with these speeds.
 
-    Greedy replication gives each spare slot to the expert whose replicas are heaviest. A placement
-    whose heaviest replica is lighter than before greedy round j must contain the replicas of the
-    first j rounds. Only the remaining spare slots can then lighten the other replicas on that GPU.
-    The bound is the minimum over all j.
+    Each round of greedy replication gives a spare slot to the expert whose replicas are heaviest.
+    Let h[j] be the heaviest replica after j rounds. Suppose that a placement has the replicas of
+    the first j rounds, but not that of the next. It then has a replica of at least h[j], and only
+    the remaining spare slots can lighten the c - 1 other replicas on that replica's GPU. This
+    bounds the load of that GPU. As j is unknown, the bound is the minimum over all j.
     """
     slots = view.slots
     distinct_gpus = view.fields.limits.distinct_gpus
@@ -115,8 +120,9 @@ def _unreplicated_bound(weights: FloatArray, speed: FloatArray, slots: int) -> F
     load_of_k_gpus = descending.cumsum(axis=1)[:, last_heavy] + light_sums[:, last_light]
     bound = (load_of_k_gpus / fastest_first.cumsum()).max(axis=1)
 
-    # One of the k heaviest experts also shares its GPU with an expert that is at least as heavy as
-    # the k (c - 1)-th lightest. The other c - 2 slots hold at least the lightest experts.
+    # The k heaviest experts have k (c - 1) neighbours, unless two of them share a GPU. Either way,
+    # one of them shares its GPU with an expert at least as heavy as the k (c - 1)-th lightest. The
+    # other c - 2 slots of that GPU hold at least the lightest experts.
     gpu_load = (descending[:, last_heavy] + ascending[:, last_light]).max(axis=1)
     if slots > 2:
         gpu_load = gpu_load + light_sums[:, slots - 3]
@@ -174,7 +180,8 @@ def assignment_bounds(view: View, assignments: IntArray) -> FloatArray:
     bounds = np.stack([counting_bound(view, weights, speed) for speed in node_types], axis=1)
     table = bounds.reshape(view.layers, len(group_sets), len(node_types))
 
-    node_bounds = table[:, set_of_node.reshape(assignments.shape[:2]), type_of_node.ravel()]
+    set_by_assignment = set_of_node.reshape(assignments.shape[:2])  # [A, nodes]
+    node_bounds = table[:, set_by_assignment, type_of_node.ravel()]  # [L, A, nodes]
     worst_node_bounds = node_bounds.max(axis=2)
     if view.allowed is not None:
         worst_node_bounds[~feasible_assignments(view, assignments)] = np.inf
@@ -333,12 +340,16 @@ def _peaks_by_moves(view: View) -> FloatArray:
     loads = slot_loads(view.profile.weights, current).sum(axis=2) / view.speed  # [L, G]
     k = np.arange(1, view.gpus + 1)
     for layer, busiest_first in enumerate(np.argsort(-loads, axis=1)):
-        # Among the k busiest GPUs, a move relieves its target and the holders of its expert.
-        max_holders = view.held[layer, busiest_first].cumsum(axis=0).max(axis=1)
+        # A move relieves the GPU on which it replaces an expert. With spare slots, it may add a
+        # replica, and then also relieves every GPU that already holds the copied expert.
+        holders = view.held[layer, busiest_first].cumsum(axis=0)  # [k, E] among the k busiest
+        max_holders = holders.max(axis=1)
         relieved_per_move = 1 + max_holders if has_spare_slots else 1
 
-        # To relieve all k takes k / relieved_per_move moves, rounded up.
+        # To relieve the k busiest GPUs takes k / relieved_per_move moves, rounded up.
         moves_to_relieve = np.maximum.accumulate(-(-k // relieved_per_move))
+
+        # For each m, find the busiest GPU that m moves cannot reach; the 0 applies if none is left.
         first_unrelieved = np.searchsorted(moves_to_relieve, np.arange(view.gpus), side="right")
         bounds[layer, :-1] = np.append(loads[layer, busiest_first], 0.0)[first_unrelieved]
     return bounds

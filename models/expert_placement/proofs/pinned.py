@@ -175,7 +175,9 @@ def group_nodes(view: View, layer: int) -> BoolArray:
     """Return [nodes, groups]: whether a node has an allowed GPU for every expert of a group."""
     assert view.allowed is not None
     shape = (view.nodes, -1, view.groups, view.experts // view.groups)
-    return np.asarray(view.allowed[layer].reshape(shape).any(axis=1).all(axis=2))
+    allowed = view.allowed[layer].reshape(shape)  # [nodes, GPUs of a node, groups, members]
+    node_allows = allowed.any(axis=1)  # [nodes, groups, members]
+    return np.asarray(node_allows.all(axis=2))
 
 
 def feasible_assignments(view: View, assignments: IntArray) -> BoolArray:
@@ -186,8 +188,9 @@ def feasible_assignments(view: View, assignments: IntArray) -> BoolArray:
     """
     # Sorting finds the position of each group in an assignment, and thus its node [A, groups].
     groups_per_node = assignments.shape[2]
-    node_of_group = assignments.reshape(len(assignments), -1).argsort(axis=1) // groups_per_node
-    are_together = node_of_group[:, :, None] == node_of_group[:, None]
+    position_of_group = assignments.reshape(len(assignments), -1).argsort(axis=1)
+    node_of_group = position_of_group // groups_per_node
+    are_together = node_of_group[:, :, None] == node_of_group[:, None]  # [A, groups, groups]
 
     is_feasible = []
     for layer in range(view.layers):
@@ -233,12 +236,12 @@ def _load_range(
     confined_load = float(weights[is_confined].sum())
     optional_weights = np.sort(weights[allowed[gpus].any(axis=0) & ~is_confined])
 
-    # At most, the heaviest optional experts fill the free slots.
+    # The load is highest if the heaviest optional experts fill the free slots.
     free_slots = max(int(gpus.sum()) * view.slots - confined_count, 0)
     max_load = confined_load + float(optional_weights[::-1][:free_slots].sum())
 
-    # At least, the lightest ones fill them, except for the layer's spare slots, which can hold
-    # replicas or stay empty.
+    # The load is lowest with the lightest optional experts. The layer has only `spare_slots` more
+    # slots than experts, so at least `forced_count` optional experts must be on these GPUs.
     spare_slots = view.width - view.experts
     forced_count = max(free_slots - spare_slots, 0)
     if not view.has_replicas:
@@ -248,7 +251,8 @@ def _load_range(
     if not view.splits_evenly:
         return confined_load, max_load
 
-    # With equal shares, it leaves at least the share of one replica here.
+    # With equal shares, an optional expert that is here brings at least 1 / `max_replicas` of its
+    # load. With `distinct_gpus`, even one GPU needs as many different experts as it has slots.
     max_replicas = spare_slots + 1
     if view.fields.limits.distinct_gpus:
         forced_count = max(forced_count, view.slots - confined_count)

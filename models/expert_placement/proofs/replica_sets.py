@@ -5,8 +5,9 @@ makes a replica's share depend on which of the G GPUs hold the other replicas, s
 interchangeable. The search therefore picks a *replica set* for each expert: its number of replicas
 on each GPU. All replica sets and their shares are enumerated beforehand.
 
-`view.width` is the number of slots of a layer, and all of them must be filled. If `view.groups` is
-set, expert groups stay on nodes, so all replicas of an expert are in one node.
+`view.width` is the number of slots of a layer, and all of them must be filled. *Spare* slots are
+those left over when each expert has one. If `view.groups` is set, expert groups stay on nodes, so
+all replicas of an expert are in one node.
 """
 
 import functools
@@ -181,8 +182,9 @@ class ReplicaSetSearch:
                 if self.steps > MAX_STEPS:
                     raise SpentError
 
-                # Equivalent states should share a cache entry. So a full GPU gets the capacity 0,
-                # and the GPUs are sorted unless the rule still has replicas to divide tokens among.
+                # Equivalent states should share a cache entry, so a full GPU gets the capacity 0.
+                # Once no spare slot is left, every later expert has one replica and the rule has no
+                # effect. The GPUs are then interchangeable, as in the relaxation, and are sorted.
                 open_capacity = np.where(slots_after[option] > 0, capacity_after[option], 0.0)
                 next_states = zip(open_capacity.tolist(), slots_after[option].tolist(), strict=True)
                 order_matters = spare_slots[option] > 0 and not self.relaxed

@@ -13,6 +13,10 @@ choice of S replicas must serve all steps. The bound is derived as follows:
 3. A placement has at most S of the wanted replicas, and loses at least the credits of the others.
    So it costs at least the peaks with all savings, plus the smallest credits that must be absent.
 
+For example, let a step want replicas a and b, whose rounds save 6 and 4. With equal multipliers,
+a has the credit 6 + 2 and b the credit 2. A placement without a loses 10, and one without b loses
+4; both losses are at least the credit.
+
 This is the dual of the LP relaxation of a maximum-weight closure problem with a budget. The solver
 tunes the multipliers, and the certificate stores them.
 """
@@ -46,7 +50,7 @@ class ReplicaDemand:
     steps
         [T, L, E] tokens of each expert.
     light_divisors
-        With at most r replicas, each carries at least the expert's tokens over entry r - 1.
+        With at most r replicas, each carries at least the expert's tokens divided by entry r - 1.
     heaviest
         [S + 1, T, L] load of the heaviest replica after 0 to S greedy rounds.
     max_extra
@@ -89,14 +93,16 @@ class ReplicaDemand:
         columns = int(self.max_extra.sum(axis=1).max())
         self.shape = view.layers, columns
         first_column = self.max_extra.cumsum(axis=1) - self.max_extra
-        column = first_column[layer, np.array(chosen_experts)] + np.array(extra_before)
+        expert_column = first_column[layer, np.array(chosen_experts)]  # [S, T, L]
+        column = expert_column + np.array(extra_before)
         self.wanted: IntArray = layer * columns + column
 
     def peaks(self, unwanted: int) -> FloatArray:
         """Return lower bounds [S + 1, T, L] on a step's peak load after 0 to S greedy rounds.
 
-        The GPU with the heaviest replica has at least the lightest replica in each other slot.
-        The placement may have up to `unwanted` replicas that no step wants, which lighten those.
+        The GPU with the heaviest replica has at least the lightest possible replica in each other
+        slot. An expert's replicas are lightest if it gets all the extra replicas that steps want,
+        and also the `unwanted` ones, which the placement may have although no step wants them.
         """
         divisors = self.light_divisors.take(self.max_extra + unwanted, mode="clip")
         other_slots_load = (self.view.slots - 1) * (self.steps / divisors).min(axis=2)
@@ -115,7 +121,8 @@ class ReplicaDemand:
         round_multipliers = multipliers.take(self.wanted)  # [S, T, L]
         savings = peaks[:-1] - peaks[1:]
         saving_rates = savings / round_multipliers.cumsum(axis=0)
-        round_credits = round_multipliers * saving_rates[::-1].cumsum(axis=0)[::-1]
+        rates_from_round = saving_rates[::-1].cumsum(axis=0)[::-1]  # The sum over k >= j.
+        round_credits = round_multipliers * rates_from_round
 
         # Add up the credits of each replica over the steps.
         totals = np.bincount(self.wanted.ravel(), round_credits.ravel(), multipliers.size)
@@ -126,17 +133,18 @@ class ReplicaDemand:
         _, wanted_count = self.shape
         bounds = np.full(self.view.layers, np.inf)
 
-        # A placement may spend spare slots on unwanted replicas. Take the minimum over ranges of
-        # their number, which grow geometrically. With one slot per GPU they lighten no other slot,
-        # so one range covers all cases.
+        # A placement may spend 0 to S spare slots on unwanted replicas. Take the minimum over the
+        # ranges 0, 1, 2-3, 4-6, ... of that number, each bounded by its most favourable ends. With
+        # one slot per GPU, `peaks` does not depend on the number, so one range is enough.
         min_unwanted = 0
         while min_unwanted <= self.spare:
             max_unwanted = min_unwanted * 3 // 2 if self.view.slots > 1 else self.spare
             peaks = self.peaks(max_unwanted)
 
-            # Each unwanted replica displaces a wanted one.
+            # At most S - `min_unwanted` wanted replicas are present; the others lose their credits.
             absent_count = wanted_count - self.spare + min_unwanted
-            lost_credits = np.sort(self.credits(peaks, multipliers))[:, :absent_count].sum(axis=1)
+            ascending_credits = np.sort(self.credits(peaks, multipliers))  # [L, wanted replicas]
+            lost_credits = ascending_credits[:, :absent_count].sum(axis=1)
             bounds = np.minimum(bounds, peaks[-1].sum(axis=0) + lost_credits)
             min_unwanted = max_unwanted + 1
 
