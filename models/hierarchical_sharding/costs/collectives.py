@@ -11,7 +11,8 @@ once. For the ring costs, see Thakur, Rabenseifner and Gropp 2005, "Optimization
 communication operations in MPICH".
 
 In the code, s is a row of `vectors.table`, s_1 ... s_{l-1} is `vectors.inner`, and the group size
-is `vectors.product`. A unit of a level is one of its children, such as a node of a rack.
+is `vectors.product`. A unit of a level is one of its children, such as a node of a rack. The
+`machine.uplinks`, if any, are the oversubscribed switches of the outermost level.
 """
 
 import numpy as np
@@ -156,7 +157,8 @@ def _ring_rate(
 
         if machine.uplinks and level == len(machine.fanout) - 1:
             # `filled` gives the uplinks' seconds per byte if every device sends to another unit.
-            # Only `rings` of the `devices` do, and the rate drops if the uplinks are still slower.
+            # Only `rings` of a unit's `devices` do, which shortens that time in proportion.
+            # `slowdown` is the result divided by 1 / rate, the time on the unit's own links.
             rank_stride = np.reshape(strides, (-1, 1)) * devices
             seconds_if_all_send = machine.uplinks.filled(0, "ring", degree, rank_stride)
             slowdown = rate * seconds_if_all_send * rings / devices

@@ -8,6 +8,9 @@ A degree vector gives a state's number of shards at each level. A sharding, also
 has one for the parameters (p), their secondary copy (q), the gradients (g) and the optimizer state
 (o). A `PlanBatch` holds them as indices, where 0 means replicated and the last index fully sharded.
 `keep` means that gathered parameters stay in memory for the backward pass.
+
+The policy is the user's restrictions on the plans. One of them, `view.communicators`, limits the
+number of distinct process groups.
 """
 
 import functools
@@ -85,8 +88,9 @@ class PlanFamily:
         p, q, g, o = plans.states
         unsharded = np.zeros_like(p)
         all_ranks = np.full_like(p, len(self.costs.vectors) - 1)
-        # With hybrid rings, replicated weights are first gathered down to the gradients' sharding.
-        # The second step reuses the groups of the gradients' reduce-scatter.
+        # After the optimizer step, updated weights are all-gathered from o to p. With hybrid rings
+        # (HSDP), replicated weights go in two steps: from o to g, and then from g to unsharded.
+        # The second step has the groups of the gradients' reduce-scatter, so it needs no entry.
         update_target = np.where(self.view.hybrid_rings & (p == 0), g, p)
 
         all_gathers = [(unsharded, p)]
@@ -151,10 +155,10 @@ def _group_counts(vectors: DegreeVectors, spans: Sequence[tuple[IntArray, IntArr
     Two collectives share their groups if they span the same levels, with the same inner and outer
     degrees there. That information is packed into one integer key per collective and plan.
     """
-    # A vector's index is a sum of one term per level. Shape (levels, vectors).
+    # A vector's index is a mixed-radix number: the sum over the levels of digit times stride.
     radix = [len(degrees) for degrees in vectors.digits]
-    digits = np.arange(len(vectors))[:, None] // vectors.stride % radix
-    index_terms = (digits * vectors.stride).T
+    digits = np.arange(len(vectors))[:, None] // vectors.stride % radix  # (vectors, levels)
+    index_terms = (digits * vectors.stride).T  # (levels, vectors)
 
     # The key is inner + len(vectors) * outer, with only the terms of the levels that are spanned.
     # Groups of a single device span no level, and so have the key 0.
@@ -167,6 +171,7 @@ def _group_counts(vectors: DegreeVectors, spans: Sequence[tuple[IntArray, IntArr
         keys.append(key)
 
     # Among a plan's sorted keys, each increase marks another distinct non-zero key.
-    increases = np.diff(np.sort(keys, axis=0), axis=0, prepend=0)
+    sorted_keys = np.sort(keys, axis=0)  # (collectives, plans)
+    increases = np.diff(sorted_keys, axis=0, prepend=0)
     counts: IntArray = np.count_nonzero(increases, axis=0)
     return counts

@@ -8,7 +8,8 @@ copy, s_q = s_p. The order of enumeration breaks ties between plans.
 Divisibility holds level by level, so the chains of a machine are the Cartesian product of those of
 its levels. A vector is stored as its mixed-radix index in `DegreeVectors`, which is a sum of one
 term per level. Chains of different levels are therefore combined by adding them. A set of chains is
-an array of shape (fields, chains), with one row for each field of `PlanBatch`.
+an array of shape (fields, chains), with one row for each field of `PlanBatch`: s_p, s_q, s_g, s_o,
+and the quotients s_o / s_g and s_o / s_p.
 """
 
 import functools
@@ -123,8 +124,9 @@ def undominated_chains(vectors: DegreeVectors, gather_time: FloatArray) -> Itera
 
     for batch in all_chains(vectors.fanout, secondary=False):
         for plans in split_batch(batch, EXPANSION_SIZE):
-            # Repeat each plan once per useful copy. Its repeats end before `cumsum(repeats)`, so
-            # `shift` maps their positions in the result to the plan's list in `all_copies`.
+            # Repeat each plan once per useful copy; `shift` maps a row to its entry of
+            # `all_copies`. If a plan gets the rows 3 and 4, and its list is the entries 10 and 11,
+            # these ranges end before 5 and 12, and the shift is 7.
             repeats = copy_counts[plans.parameters]
             rows = np.repeat(np.arange(len(plans)), repeats)
             shift = list_ends[plans.parameters] - np.cumsum(repeats)
@@ -178,7 +180,7 @@ def _mesh_plans(vectors: DegreeVectors) -> PlanBatch:
         degrees = vectors.table[:, level]
         for digit, divisor in enumerate(vectors.digits[level]):
             divisible = np.flatnonzero((degrees % divisor == 0) & (degrees > divisor))
-            levels_below = divisible % stride
+            levels_below = divisible % stride  # The index with only the digits of lower levels.
             meshes.append(divisible)
             copies.append(levels_below + digit * stride)
 

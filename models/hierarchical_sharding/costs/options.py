@@ -153,13 +153,15 @@ def join_options(layer: Layers, batches: Sequence[LayerOptions]) -> LayerOptions
 def process_groups(options: LayerOptions, option: int) -> frozenset[Hashable]:
     """Return keys of an option's groups of more than one device, comparable between classes.
 
-    A key holds the group's stride and extent at each level, in children. Both are multiplied by
-    the expert-parallel degree, because the ranks of other experts lie in between.
+    A key holds a pair (stride, extent) for each level: the group has every stride-th child of a
+    block of `extent` children. For example, (2, 8) stands for the GPUs 0, 2, 4 and 6 of a node.
+    Both numbers include the expert-parallel degree, as the ranks of other experts lie in between.
     """
     vectors = vectors_of(options.layer.fanout)
     plan = options.plans.take(slice(option, option + 1))
 
-    # Each collective moves data between an inner and an outer sharding, in any family.
+    # Each collective moves data between an inner and an outer sharding, its span. Spans do not
+    # depend on the family, so the first one will do.
     keys = set()
     for span in options.families[0].spans(plan, bool(options.keep[option])):
         inner, outer = (vectors.vector(index.item()) for index in span)

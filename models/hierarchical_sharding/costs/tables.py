@@ -10,11 +10,17 @@ bytes and A micro-batches, an optimizer step runs
     gradients  A times reduce-scatter  of w_g Psi         over s_g
     sync       once reduce-scatter     of w_g Psi / S_g   over s_o / s_g
                and  all-reduce         of w_g Psi / S_o   over n / s_o
-    update     once all-gather         of w_p Psi / S_p   over s_o / s_p   (or through s_g)
+    update     once all-gather         of w_p Psi / S_p   over s_o / s_p
 
 each scaled by its bit width. A collective thus depends on one shard count and one vector, so it is
 tabulated over those. `keep` means that gathered parameters stay until the backward pass. A
 `PlanBatch` holds the vectors as indices p, q, g and o, where 0 means replicated.
+
+Three settings of the view change these costs:
+
+- `hybrid_rings`: as in HSDP, collectives use separate rings inside and between shard groups.
+- `buckets`: the ZeRO stages below `bucket_stages` send gradient buckets instead of single layers.
+- `overlap` and `exposed`: compute hides some of the communication; see `objective_time`.
 """
 
 import functools
@@ -78,8 +84,8 @@ class CostTables:
         self.backward = self._tabulate("backward", "all_gather", unsharded)[:, 0]
         self.gradients = self._tabulate("gradients", "reduce_scatter", unsharded)[:, 0]
 
-        # The others move one shard. Vectors with the same shard count share a row, except below
-        # oversubscribed switches, where it also matters on which devices the shards lie.
+        # `sync` and `update` move one shard. Vectors with the same shard count share a row, except
+        # below oversubscribed switches (`uplinks`), where the position of the shards matters too.
         self._shard_row = np.arange(len(vectors)) if view.machine.uplinks else vectors.size_index
         _, first_of_row = np.unique(self._shard_row, return_index=True)
         sharded = vectors.table[first_of_row]
@@ -200,7 +206,12 @@ def optimizer_seconds(view: View, shard_counts: FloatArray) -> FloatArray:
 
 
 def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArray:
-    """Return the objective of each plan: seconds of communication, or of the whole step."""
+    """Return the objective of each plan: seconds of communication, or of the whole step.
+
+    The step time depends on `training.overlap`. With `none`, compute and collectives add up. With
+    `prefetch`, a pass overlaps with its own collectives. With `all`, the only mode that sets
+    `view.exposed`, the collectives that run once per step can overlap too.
+    """
     microbatches = schedule.microbatches
     per_microbatch = times.forward + times.backward + times.gradients
     communication = microbatches * per_microbatch + times.sync + times.update
@@ -223,7 +234,8 @@ def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArr
 
     # `overlap: all` also hides `sync` in the last backward pass, and the `update` of sharded
     # parameters in the first forward pass.
-    update = np.where((times.forward > 0) | times.overlaps_update, times.update, 0.0)
+    gathers_parameters = times.forward > 0
+    update = np.where(gathers_parameters | times.overlaps_update, times.update, 0.0)
     hidden = view.hidden_seconds(
         schedule.forward, microbatches, times.forward, update, times.rings_apart
     )
