@@ -4,7 +4,11 @@ Collective times come from counting bytes over explicit process groups (`evaluat
 micro-batch all-gathers parameters (`forward`, `backward`) and reduce-scatters `gradients`. Once per
 step, `sync` reduces the gradients between replicas, and `update` all-gathers the new parameters.
 These times are combined with the compute times of the plan's schedule (its micro-batch size and
-recomputation) according to `training.overlap`.
+recomputation) according to `training.overlap`:
+
+- `none`: compute and collectives add up.
+- `prefetch`: each pass overlaps with its own collectives.
+- `all`: `sync` and `update` can overlap with a pass too. Only this mode sets `view.exposed`.
 
 Every plan is evaluated as a list of shares. A `Share` is some layers of one class with their
 sharding.
@@ -148,6 +152,8 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> di
     layer = next(layer for layer in view.layers if layer.name == share.layer)
     vectors = vectors_of(layer.fanout)
     batch = as_batch(vectors, share.sharding)
+    # Megatron-FSDP overlaps the `update` of unsharded parameters. `margin` is the fraction that is
+    # added to the step time of a plan that only this framework runs.
     overlaps_update, margin = megatron_terms(view, vectors, batch, share.sharding.keep)
 
     seconds = costs.seconds
@@ -163,6 +169,7 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> di
         # `overlap: all`. The first forward pass also hides `update`, if parameters are gathered
         # layer by layer or the framework overlaps it. The last backward pass also hides `sync`.
         update = seconds["update"] if seconds["forward"] or overlaps_update.item() else 0.0
+        # Rings inside and between shard groups can run concurrently if they share no level.
         rings_apart = vectors.has_rings_apart(batch)
         hidden = view.hidden_seconds(
             schedule.forward, microbatches, seconds["forward"], update, rings_apart

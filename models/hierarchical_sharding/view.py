@@ -6,7 +6,8 @@ view with `dataclasses.replace`.
 
 A layer class is a set of equally sized layers. A schedule is a choice of micro-batch size and
 activation recomputation. A unit is a set of parameters that is all-gathered at once, usually one
-layer.
+layer. A shard group is a set of devices that together hold one copy of a state. An export is a
+configuration file that the planner writes for a framework.
 """
 
 import math
@@ -170,7 +171,8 @@ class View:
         window = self.covering * compute
         hidden_per_pass = np.minimum(window, self.coverable * per_microbatch)
 
-        # The single collective gets the rest of one window, or all of it on links of its own.
+        # The collective that runs once gets the part of one pass's window that the others leave
+        # free. If it uses other links than they do, it gets the whole window.
         has_own_links = self.hybrid_rings & rings_apart
         window_for_once = np.where(has_own_links, window, window - hidden_per_pass)
         return microbatches * hidden_per_pass + np.minimum(window_for_once, self.coverable * once)

@@ -5,9 +5,13 @@ optimizer state, the activations, and minimal communication buffers. A framework
 buffers of its own. Each `_*_peak` function models one framework's peak, and `overhead` returns its
 excess over the planned memory.
 
-`terms` is always the planned bytes per device by kind. A unit is a set of parameters that is
-gathered at once, usually a layer. The formulas are those of DeepSpeed 0.20.3, PyTorch 2.13 and
-Megatron-Core 0.21; `tests/peers` measures them.
+`terms` is always the planned bytes per device by kind. Among its keys, `secondary` is the second
+parameter copy of ZeRO++ (hpZ), `kept` the parameters that stay gathered for the backward pass, and
+`reserve` the memory that the user sets aside. A unit is a set of parameters that is gathered at
+once, usually a layer. With `view.separate_output`, an untied output layer is a unit of its own.
+
+The formulas are those of DeepSpeed 0.20.3, PyTorch 2.13 and Megatron-Core 0.21; `tests/peers`
+measures them.
 """
 
 import math
@@ -63,8 +67,9 @@ def fsdp2_saving(view: View, terms: Mapping[str, float]) -> float:
     """Return the bytes by which FSDP2's peak stays below the planned memory of a sharded plan.
 
     With float32 gradients, FSDP2 stores only float32 weights and casts them when it gathers, so it
-    lacks the 16-bit weight shard that the plan counts. The saving is credited only if the policy
-    is restricted to named frameworks, FSDP2 among them, and prices plans by framework.
+    lacks the 16-bit weight shard that the plan counts. The saving is credited only if
+    `policy.frameworks` lists FSDP2 but not `any`, and `policy.as_exported` and
+    `policy.by_framework` are on. Mixed plans, with a sharding per layer, never get it.
     """
     is_restricted = view.counts_framework_memory and "any" not in view.priced_frameworks
     is_credited = is_restricted and "fsdp2" in view.priced_frameworks
@@ -170,7 +175,8 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     # holds the unsharded gradients that wait for their reduce-scatter.
     backward = terms["activations"] + view.parameter_bytes * max(unit, one_matrix)
     if stage == 2 and not view.separate_output:
-        # In this setting the reduction queue has its greatest length, not that of one bucket.
+        # Without `separate_output`, the queue of reductions is counted at its greatest length,
+        # `LONGEST_QUEUE` parameters. With it, `gradient_buckets` models the buckets instead.
         waiting = min(LONGEST_QUEUE, view.parameters) + 2 * unit + one_matrix
         backward += view.gradient_bytes * float(waiting)
     elif stage >= 2:

@@ -138,7 +138,8 @@ def megatron_terms(
 ) -> tuple[Mask, NDArray[np.float64]]:
     """Return the two corrections of the step time for plans that only Megatron-FSDP runs.
 
-    Both are off unless the policy prices plans by framework (`view.priced_frameworks`).
+    `view.priced_frameworks` lists the allowed frameworks if `policy.by_framework` makes costs
+    depend on which of them runs a plan. Otherwise it is empty, and both corrections are off.
 
     Returns
     -------
@@ -153,6 +154,7 @@ def megatron_terms(
     if "any" in (*priced, *view.frameworks):
         return np.full(len(plans), bool(priced)), np.zeros(len(plans))
 
+    # A plan needs Megatron-FSDP if none of the other allowed frameworks can run it unquantised.
     needs_megatron = _megatron_fsdp(vectors, plans, keep) & ("megatron_fsdp" in priced)
     for other in set(priced) - {"megatron_fsdp"}:
         unquantised = presets_of(view, other)[0]

@@ -6,6 +6,10 @@ the plans that fit, `policy_reasons` relaxes one restriction at a time to find t
 A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. Kept
 parameters (`keep`) stay gathered from the forward to the backward pass. Throughout, `smallest` is
 the least memory in bytes of a plan that the policy allows, or `None` if it allows no plan.
+
+`EXPORTED` names the frameworks for which the planner writes configuration files (exports). If
+`view.counts_framework_memory` is set, a plan must fit together with its framework's own buffers.
+Then `view.suggests_only_exports` may restrict the suggested fixes to those frameworks.
 """
 
 import dataclasses
