@@ -153,9 +153,8 @@ class Nearest(ReplicaRule):
 
         # The first replica on a GPU gets that GPU's rank. The first on a node also gets the node's
         # ranks that have no replica of their own.
-        ranks_without_replica = self.node_sizes[node] - run_totals(
-            is_first_on_node, is_first_on_gpu
-        )
+        ranks_with_replica = run_totals(is_first_on_node, is_first_on_gpu)
+        ranks_without_replica = self.node_sizes[node] - ranks_with_replica
         from_own_gpu = is_first_on_gpu.astype(np.float64)
         from_own_node = np.where(is_first_on_node & spans_nodes, ranks_without_replica, 0.0)
         return np.asarray(from_own_gpu + from_own_node)
@@ -198,8 +197,9 @@ class Nearest(ReplicaRule):
         if count <= max(nodes, node_size) or not has_equal_nodes:
             return 1 / count, smallest
 
-        # The busiest replica is the first one of the node that holds the fewest. Take the minimum
-        # over the number of nodes that hold replicas.
+        # If u nodes hold replicas, one of them has at most count // u. That node's first replica
+        # gets all the node's ranks but those of its other replicas, and an equal part of the ranks
+        # on the nodes without a replica. As u is unknown, take the minimum over all u.
         used_nodes = np.arange(math.ceil(count / node_size), nodes + 1)
         from_own_node = node_size - count // used_nodes + 1
         from_other_nodes = (nodes - used_nodes) * node_size / count

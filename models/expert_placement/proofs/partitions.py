@@ -9,6 +9,9 @@ States that break the load cap or a pin (a restriction of an expert to some GPUs
 States that differ only by swapping interchangeable GPUs have the same cost to go, so it is computed
 for one *canonical* state of each such *orbit*.
 
+The objective `affinity` sums tokens times distance over all pairs of GPUs, and `max_link` counts
+only the most expensive pair after each layer. `fan_out` counts the GPUs or nodes that tokens reach.
+
 This module verifies the method `viterbi`, so `optimal_cost` shares neither that method's states,
 nor its symmetry reduction, nor its cost formulas.
 """
@@ -47,9 +50,8 @@ def labelled_partitions(parts: int, size: int) -> IntArray:
     # Choose the first part in every way, and partition the other items recursively.
     first_parts = list(itertools.combinations(items, size))
     other_items = np.array([[item for item in items if item not in part] for part in first_parts])
-    tails = other_items[
-        :, labelled_partitions(parts - 1, size)
-    ]  # [first parts, n, parts - 1, size]
+    tail_positions = labelled_partitions(parts - 1, size)  # [n, parts - 1, size]
+    tails = other_items[:, tail_positions]  # [first parts, n, parts - 1, size]
     heads = np.repeat(np.array(first_parts)[:, None, None], tails.shape[1], axis=1)
     return np.concatenate([heads, tails], axis=2).reshape(-1, parts, size)
 

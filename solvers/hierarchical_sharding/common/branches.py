@@ -5,8 +5,10 @@ option are its seconds in the forward pass, in the backward pass and once per st
 state. A branch fixes the schedule (micro-batch size and recomputation) and the `case`, which is the
 sizes of the communication buffers that all layers share. That leaves a multiple-choice knapsack.
 
-Any Lagrange multipliers give a valid bound in any branch (see `proofs/lagrangian.py`), so those
-found for one branch are tried in all others.
+The bound moves the memory limit into the objective, at a multiplier in seconds per byte. With
+overlap, it also replaces max(compute, communication) of each pass by a weighted mean. Each layer
+then takes its cheapest option independently (see `proofs/lagrangian.py`). Any such multipliers
+give a valid bound in any branch, so those found for one branch are tried in all others.
 """
 
 import itertools
@@ -80,7 +82,7 @@ class Branches:
         self.pruned = [undominated(choices, DOMINANCE_TOLERANCE) for choices in options]
         """The non-dominated options of each class, which suffice for the bounds."""
         self.pool = self.pruned if view.communicators is None else list(options)
-        """Candidates for the ILP; under a limit on communicators, also dominated ones."""
+        """Candidates for the ILP; under a limit on process groups, also dominated ones."""
 
         self.all = [
             initial_branch(schedule, case)

@@ -5,6 +5,9 @@ ways at each level, where s_q | s_p | s_g | s_o | n_l is a chain of divisors of 
 and quantisation time depend only on the shard counts S_x, the products over all levels, and there
 are far fewer tuples of shard counts than plans.
 
+Each micro-batch all-gathers parameters (`forward`, `backward`) and reduce-scatters `gradients`.
+Once per step, `sync` reduces the gradients further and `update` all-gathers the new parameters.
+
 Let P_x and R_x be the products over the levels below and above l, m the devices below l, and V the
 unsharded bytes. At level l a device receives
 
@@ -181,8 +184,10 @@ class LevelDP:
 
         # The degrees s are numbers. P has one entry per row, and R one per column.
         p, q, g, o = _by_state(chain[None, :])[0].tolist()
-        p_below, q_below, g_below, o_below = _by_state(self.below[level].table).T.astype(np.float64)
-        p_above, _, g_above, o_above = _by_state(self.above[level + 1].table).T.astype(np.float64)
+        counts_below = _by_state(self.below[level].table)  # Shape (rows, 4).
+        counts_above = _by_state(self.above[level + 1].table)  # Shape (columns, 4).
+        p_below, q_below, g_below, o_below = counts_below.T.astype(np.float64)
+        p_above, _, g_above, o_above = counts_above.T.astype(np.float64)
 
         # The bytes that a device receives. `scatter` and `update` are divided by P_o further down.
         microbatch_bytes = (

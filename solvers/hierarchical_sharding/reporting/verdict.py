@@ -74,7 +74,9 @@ def verdicts(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[Verdic
 def verdict(instance: HierarchicalSharding, framework: str, plan: ShardingPlan) -> Verdict:
     """Return whether a framework can run a plan, and the nearest plan that it can.
 
-    The nearest plan is the framework's fastest within the memory limit and the rest of the policy.
+    The nearest plan is the framework's fastest within the memory limit and the user's other
+    restrictions, such as `policy.keep` and `policy.secondary`.
+
     Ties go to the least memory. Raises `ValueError` for a malformed plan.
     """
     return _verdict(instance, framework, plan, evaluate(instance, plan))
