@@ -167,6 +167,8 @@ def exchange_time(view: View, tokens: float) -> float:
     local_share = 1 / view.nodes - 1 / view.gpus
     if view.fields.runtime_model == "hierarchical":
         # A token crosses the network once for each node that it reaches, and is forwarded there.
+        # It reaches a given node unless all its k experts lie elsewhere. Dividing by k turns the
+        # crossings of a token into crossings per chosen expert, which is what `tokens` counts.
         top_k = model.experts_per_token or 1
         remote_share = (view.nodes - 1) * (1 - remote_share**top_k) / top_k
         local_share *= view.nodes

@@ -5,6 +5,11 @@ layers; `slots` [G, c] is one layer of it. An expert in several slots has *repli
 *share* is the fraction of its expert's tokens that it takes. Loads are in tokens. A layer's *peak*
 is the maximum over its GPUs of load / speed. A *step* is one of T recorded batches or time windows.
 
+The objectives `load`, `step_load` and `activated_experts` are sums of peaks. `affinity` is the cost
+of the tokens that change GPU between layers, and `max_link` that of the worst pair of GPUs only.
+`fan_out` counts the GPUs or nodes that a token reaches. `distance` is the cost of a token's path
+from its attention GPU via its expert to the next layer's attention GPU.
+
 `total_cost` is the objective: the sum of `layer_costs`, which selects the formula, plus a penalty
 for `moves` from the current placement. The functions that it calls also take a stack of placements
 [..., L, G, c], and keep its leading axes. `gpu_loads` and `link_traffic` serve the reports.
@@ -173,7 +178,8 @@ def token_locations(view: View, slots: IntArray, served: FloatArray | None = Non
 def chain_traffic(view: View, routing: Routing, placed: IntArray) -> FloatArray:
     """Return the tokens [L - 1, G, G] from GPU to GPU if each goes straight to its next expert."""
     # Without replicas, the traffic is H[l] @ transitions[l] @ H[l + 1].T for 0/1 holdings H.
-    if ((placed >= 0).sum(axis=(-2, -1)) == view.experts).all():
+    has_no_replicas = ((placed >= 0).sum(axis=(-2, -1)) == view.experts).all()
+    if has_no_replicas:
         holds = holdings(placed, view.experts).astype(np.float64)
         return np.asarray(holds[..., :-1, :, :] @ routing.transitions @ holds[..., 1:, :, :].mT)
 
@@ -276,8 +282,9 @@ def gpu_loads(
 def link_traffic(view: View, placed: IntArray, shares: FloatArray | None) -> Iterator[FloatArray]:
     """Yield the tokens [G, G] from GPU to GPU in each exchange of the runtime.
 
-    A context-coherent runtime has one exchange between consecutive layers; nothing is yielded if
-    the transitions are unknown. The other runtimes have a dispatch and a combine in each layer.
+    In a context-coherent runtime, a token goes from its expert straight to the next layer's. That
+    is one exchange between consecutive layers; nothing is yielded if these transitions are unknown.
+    The other runtimes dispatch a token to its experts and return it (combine) in each layer.
     """
     routing = view.profile
     if view.fields.runtime_model == "context_coherent":
@@ -285,6 +292,7 @@ def link_traffic(view: View, placed: IntArray, shares: FloatArray | None) -> Ite
             yield from chain_traffic(view, routing, placed)
         return
 
+    # The trace gives a token's GPUs only without replicas, when exactly L x E slots are filled.
     can_use_trace = routing.trace is not None and (placed >= 0).sum() == routing.loads.size
     for layer, loads in enumerate(slot_loads(routing.loads, placed, shares).sum(axis=2)):
         if view.fields.objective == "distance":

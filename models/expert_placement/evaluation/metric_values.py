@@ -210,7 +210,8 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
         bins = (layer * (place.max() + 1) + place) * (view.experts + 1) + placed + 1
         return np.asarray(np.bincount(bins.ravel(), amounts.ravel())[bins], dtype=np.float64)
 
-    # Count how many GPUs send to each slot [L, G, c], by their distance.
+    # Count how many GPUs send to each slot [L, G, c], by their distance. A GPU that divides its
+    # tokens among r replicas counts 1 / r for each, so a sum over those replicas counts it once.
     ones = np.ones(placed.shape)
     from_own_gpu = 1 / sum_within(gpu, ones)
 

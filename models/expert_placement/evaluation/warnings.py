@@ -291,7 +291,9 @@ def _remote_nodes(view: View, experts: IntArray) -> float:
         else:
             stride = math.ceil(len(trace) / MAX_SAMPLED_TOKENS)
             chosen = trace[::stride, layer]  # [tokens, k] expert ids, padded with -1
-            miss_chances.append((1 - hit_chance[:, chosen]).prod(axis=2, where=chosen >= 0).mean())
+            expert_miss = 1 - hit_chance[:, chosen]  # [nodes, tokens, k]
+            token_miss = expert_miss.prod(axis=2, where=chosen >= 0)  # [nodes, tokens]
+            miss_chances.append(token_miss.mean())
 
     return float((nodes - 1) * (1 - np.mean(miss_chances)))
 
