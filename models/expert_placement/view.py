@@ -6,7 +6,7 @@ all arrays. A placement is an array [L, G, c] of expert ids, with -1 for an empt
 
 An expert in several slots has *replicas*. A *replica rule* is an engine's way of dividing tokens
 among them. A *move* copies an expert to a GPU that does not hold it in the current placement. A
-*step* is one batch or time window of the recorded routing. A *pin* restricts an expert to some GPUs.
+*step* is one batch or time window of the recorded routing. A *pin* ties an expert to some GPUs.
 
 The field `split` says how replicas share tokens: equally (`even`), as the plan chooses (`uneven`),
 or by the rule of SGLang (`nearest`) or of vLLM-Ascend (`by_rank`). `fields.balances` is true if the
