@@ -44,8 +44,8 @@ class ExpertMaps(ArrayForm):
         view = self.view
         placed = plans.reshape(len(plans), view.layers, view.gpus, view.slots)
 
-        replica_counts = by_layer(placed, view.experts)  # [plan, layer, expert]
-        has_all_experts = np.asarray(replica_counts.all(axis=(1, 2)))
+        # `by_layer` counts the replicas by [plan, layer, expert]. Keeping them would cost memory.
+        has_all_experts = np.asarray(by_layer(placed, view.experts).all(axis=(1, 2)))
         value = np.full(len(plans), np.nan)
         if has_all_experts.any():
             value[has_all_experts] = total_costs(view, placed[has_all_experts])
