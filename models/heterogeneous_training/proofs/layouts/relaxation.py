@@ -43,6 +43,10 @@ _SLACK = 1e-9
 """A tolerance for rounding errors in counts of layers and slots."""
 _UNUSABLE = -1e7
 """The profit of a forbidden assignment: below any real one, in layers or seconds."""
+_SHORTAGE_PROFIT = _UNUSABLE / 2
+"""The marginal profit if there are too few usable slots. Each usable slot then gets a huge
+multiplier, which makes the bound hugely negative. The half keeps the profit of such a slot, less
+its multiplier, above `_UNUSABLE`."""
 
 
 @dataclass(frozen=True)
@@ -93,8 +97,11 @@ class Relaxation(_Arrays):
     """The slots, the positions and the best-case times in seconds of each configuration.
 
     Types of slot that an instance cannot have are left out. A stage's *load* is its time per
-    micro-batch, and its *work* is the forward and backward part of that. The symbols are those of
-    `period`.
+    micro-batch, and its *work* is the forward and backward part of that. The *round trip* R is the
+    sum of all loads.
+
+    This module uses the weightings, the slots, `stage_counts`, `min_layers`, `fixed_load` and
+    `layers_work`. The other times are coefficients with which `period` limits each stage's layers.
     """
 
     stages: IntArray
@@ -145,11 +152,11 @@ class Relaxation(_Arrays):
     output_work: FloatArray
     """Minimum work of the output layer and the loss."""
     lead_share: FloatArray
+    """The first chunks of stages whose loads add up to P take at least this share of P/v."""
     lead_deficit: FloatArray
+    """They also take at least P/v less this time. Both limits allow for unequal layers."""
     empty_chunk: FloatArray
-    """If the loads upstream of a stage add up to P, their first chunks take at least
-    max(`lead_share` P/v, P/v - `lead_deficit`). From this, `empty_chunk` is subtracted, since the
-    first chunk may hold only the embedding."""
+    """The further time that they save if the model's first chunk holds only the embedding."""
 
 
 class _Assignment(NamedTuple):
@@ -177,12 +184,28 @@ def usable_limits(
         # The first weighting counts layers, and decides for all which stages are possible.
         if is_usable is None:
             is_usable = limit >= relaxation.min_layers
-            if len(limit) > EDGE:
-                # If a cluster has edges and any pure stage, one of its edges must hold a layer.
-                has_edge = is_usable[EDGE].any(axis=(1, 2)) | (relaxation.slots[EDGE] == 0)
-                is_usable[: EDGE + 1] &= (has_edge & can_leave)[:, None, None]
+            has_edge_slots = len(limit) > EDGE
+            if has_edge_slots:
+                _forbid_clusters_without_exit(is_usable, relaxation.slots, can_leave)
 
         yield np.where(is_usable, limit, _UNUSABLE)
+
+
+def _forbid_clusters_without_exit(
+    is_usable: BoolArray, slots: FloatArray, can_leave: BoolArray | np.bool_
+) -> None:
+    """Clear `is_usable` for the pure stages of each cluster that a pipeline could not leave.
+
+    If a cluster with edge slots has any pure stage, one of them is on an edge. So an edge must be
+    usable with some variant and at some position.
+    """
+    # These arrays are `[cluster, configuration]`.
+    has_usable_edge = is_usable[EDGE].any(axis=(1, 2))
+    needs_no_edge = slots[EDGE] == 0
+    allows_pure_stages = (has_usable_edge | needs_no_edge) & can_leave
+
+    pure_slot_types = slice(INNER, EDGE + 1)
+    is_usable[pure_slot_types] &= allows_pure_stages[:, None, None]
 
 
 def covers_model(relaxation: Relaxation, limits: list[FloatArray]) -> BoolArray:
@@ -207,15 +230,22 @@ def round_trip_bound(
 ) -> FloatArray:
     """Return a lower bound on the round trip R, if no stage holds more weight than `limit`.
 
-    R is `layers_work` plus the excess work and the fixed loads of all stages. The constraint that
-    the stages hold the model is dualised: a stage earns a `reward` for each unit of its weight.
+    A stage that holds the weight w adds `excess` w + `fixed_load` to `layers_work`. The w add up to
+    the model's weight W. Dualising that constraint with any `reward` per unit of weight gives
+
+        R >= layers_work + reward W - max of the sum over stages of (reward - excess) w - fixed_load
+
+    The maximum is over the assignments of stages to slots, and `_max_profit` bounds it.
     """
-    # The reward is the excess work on the last slot that is needed if the fastest fill up first.
+    # The weight that a slot can hold, and its excess work per unit of weight, at their best over
+    # positions and variants. Both become `[type of slot, cluster, configuration]`.
     stage_capacity = np.maximum(limit.max(axis=_POSITION_AXIS), 0)
     slot_capacity = (stage_capacity / relaxation.slots_per_stage).max(axis=_VARIANT_AXIS)
     slot_capacity = _merge_mixed(slot_capacity, np.max)
     slot_excess = _merge_mixed(weighting.excess.min(axis=(_VARIANT_AXIS, _POSITION_AXIS)), np.min)
 
+    # To choose the reward, fill the slots in ascending order of excess until they hold the model.
+    # The reward is the excess of the last slot that this takes.
     order = np.argsort(slot_excess.reshape(-1, len(relaxation.stages)), axis=0)
     cumulative_capacity = _in_order(slot_capacity * relaxation.slots, order).cumsum(axis=0)
     is_enough = cumulative_capacity >= weighting.model_weight - _SLACK
@@ -264,10 +294,12 @@ def _multipliers(
     descending order of a typical profit until every stage has one. The multiplier of a slot is
     the amount by which its typical profit exceeds that of the *marginal* slot, the last one taken.
     """
-    # The first typical profit is the mean over the stages. In it, a forbidden position counts as
-    # the lowest real profit (at most 0), unless all positions are forbidden.
-    best_profit = np.maximum(profit.max(axis=_POSITION_AXIS), _UNUSABLE / 2)
-    lowest_profit = np.where(profit > _UNUSABLE, profit, 0).min(axis=(0, 1, 2, 3), initial=0)
+    # The first typical profit is the mean over the stages. A forbidden position would swamp that
+    # mean, so it counts as the lowest real profit, or as 0 if that is lower. A slot on which all
+    # positions are forbidden gets `_SHORTAGE_PROFIT`.
+    best_profit = np.maximum(profit.max(axis=_POSITION_AXIS), _SHORTAGE_PROFIT)
+    real_profit = np.where(profit > _UNUSABLE, profit, 0)
+    lowest_profit = real_profit.min(axis=(*_CHOICE_AXES, _POSITION_AXIS), initial=0)
     position_profit = problem.stage_counts * np.maximum(profit, lowest_profit)
     mean_profit = np.minimum(position_profit.sum(axis=_POSITION_AXIS) / problem.stages, best_profit)
 
@@ -281,14 +313,16 @@ def _multipliers(
 
     for typical_profit in (mean_profit, middle_profit):
         slot_profit = typical_profit.max(axis=_VARIANT_AXIS)
-        if len(slot_profit) > MIXED_SLOT:
+        has_mixed_slots = len(slot_profit) > MIXED_SLOT
+        if has_mixed_slots:
             # A mixed stage can take any slot.
             slot_profit = np.maximum(slot_profit, slot_profit[MIXED_SLOT])
 
         order = np.argsort(-slot_profit.reshape(-1, len(problem.stages)), axis=0)
         is_enough = _in_order(problem.slots, order).cumsum(axis=0) >= problem.stages - _SLACK
         marginal_profit = _at_marginal_slot(slot_profit, order, is_enough)
-        marginal_profit = np.where(is_enough[-1], marginal_profit, _UNUSABLE / 2)
+        has_slot_for_every_stage = is_enough[-1]
+        marginal_profit = np.where(has_slot_for_every_stage, marginal_profit, _SHORTAGE_PROFIT)
 
         for share in marginal_shares:
             surplus = (typical_profit - share * marginal_profit) / problem.slots_per_stage
@@ -297,7 +331,8 @@ def _multipliers(
 
 def _merge_mixed(values: FloatArray, best: Callable[..., FloatArray]) -> FloatArray:
     """Reduce the two entries for mixed stages to the `best` one, since they use the same slots."""
-    if len(values) <= MIXED_SLOT:
+    has_mixed_slots = len(values) > MIXED_SLOT
+    if not has_mixed_slots:
         return values
     return np.concatenate([values[:MIXED_SLOT], best(values[MIXED_SLOT:], axis=0, keepdims=True)])
 
@@ -305,19 +340,24 @@ def _merge_mixed(values: FloatArray, best: Callable[..., FloatArray]) -> FloatAr
 def _supply_value(slots: FloatArray, multiplier: FloatArray) -> FloatArray:
     """Return the maximum sum of multipliers over the slots that one pipeline can occupy.
 
-    A mixed stage takes an unused pure slot of one of its clusters if there is one, but no edge
-    that a pure stage needs. The other mixed stages use the GPUs that pure slots leave over: each
-    takes a mixed slot of its slowest cluster or of a faster one.
+    A mixed stage pays the mixed multiplier of its slowest cluster. Its GPUs come from pure slots
+    that no pure stage takes, or from the mixed slots.
     """
-    if len(slots) <= MIXED_SLOT:
+    has_mixed_slots = len(slots) > MIXED_SLOT
+    if not has_mixed_slots:
         return np.asarray((slots * multiplier).sum(axis=(0, 1)))
 
+    # If a cluster has several pure stages, the first and the last of them take its edge slots, and
+    # each inner slot goes to a pure or a mixed stage. If it has none, mixed stages may take all its
+    # slots. With one pure stage, the value is at most the larger of these two cases.
     inner, edge, mixed = multiplier
     with_pure_stages = slots[INNER] * np.maximum(inner, mixed) + slots[EDGE] * edge
     without_pure_stages = (slots[INNER] + slots[EDGE]) * mixed
     pure_slot_value = np.maximum(with_pure_stages, without_pure_stages)
 
-    # A mixed slot has the largest multiplier of its own cluster and all slower ones.
+    # The mixed slots of the k fastest clusters are all that their leftover GPUs can form. So a
+    # mixed slot serves a stage whose slowest cluster is the slot's own or a slower one, and has the
+    # largest multiplier among these clusters.
     mixed_slot_value = np.maximum.accumulate(mixed[::-1], axis=0)[::-1]
     return np.asarray((pure_slot_value + slots[MIXED_SLOT] * mixed_slot_value).sum(axis=0))
 

@@ -1,19 +1,28 @@
 """Construction of the relaxation behind the period bound: pipeline stages assigned to GPU slots.
 
+The period bound refutes an iteration time T by showing that the stages cannot hold all layers in
+that time. This module computes its coefficients, each at its best case over all placements.
+
 Each cluster is divided into *slots* with the GPUs of one stage, and the stages are grouped into
 *positions*: the first stage, runs of middle stages, and the last stage. For each slot and position,
-`build_relaxation` computes the best-case fixed time of a stage, its time per layer, and the layers
+`build_relaxation` computes the time of a stage without layers, its time per layer, and the layers
 that fit into memory. Where layers differ, it does so under several weightings of their kinds.
 
 A stage is *pure* if it lies in one cluster, and *mixed* if its replicas span several. A pure stage
-takes an *edge* slot if it must send to another cluster, and otherwise an *inner* slot. A *variant*
-is a stage's TP degree and recomputation, and a *part* is a kind of layer, the embedding or the
-output layer. *Work* is the forward and backward time of one micro-batch, and *closing* is the time
-of gradient synchronisation and optimizer step.
+takes an *edge* slot if it must send to another cluster, and otherwise an *inner* slot. A mixed
+stage is *sharing* if a neighbour lies in the same NVLink domains, so that it can send over NVLink.
+A *variant* is a stage's TP degree and recomputation.
+
+There are p stages, m micro-batches, and v *chunks* (virtual stages) per stage. The times are:
+
+- *Work*: the forward and backward pass of one micro-batch.
+- *Handoff*: the fixed overhead of each pass of a chunk.
+- *Load*: a stage's work and handoffs, plus its transfers if it must wait for them (sends *block*).
+- *Round trip* R: the sum of all loads. *Period* q: the largest load.
+- *Closing*: gradient synchronisation and optimizer step, once per iteration.
 
 Unless noted, arrays are `[type of slot, cluster, variant, part or position, configuration]`, in
-seconds or bytes. `relaxation` describes the resulting fields, and `period` the inequalities that
-use them.
+seconds or bytes. The *parts* are the kinds of layer, then the embedding, then the output layer.
 """
 
 from collections.abc import Iterator
@@ -48,6 +57,7 @@ _TINY = 1e-30
 """Keeps divisors positive."""
 _LAYERS = np.s_[:, :, :, :EMBEDDING]
 """Selects the kinds of layer on the `part` axis."""
+_PART_AXIS = 3
 
 
 class ConfigurationCosts(NamedTuple):
@@ -70,6 +80,24 @@ class _Positions(NamedTuple):
     is_last: BoolArray
 
 
+class _CriticalPath(NamedTuple):
+    """Coefficients of the bound T >= `round_trips` R + `periods` q for plain 1F1B."""
+
+    round_trips: FloatArray
+    periods: FloatArray
+
+
+class _FirstChunks(NamedTuple):
+    """Coefficients of a bound on the time of the first chunks of stages whose loads add up to P.
+
+    The bound is max(`share` P/v, P/v - `deficit`) - `empty_chunk`.
+    """
+
+    share: FloatArray
+    deficit: FloatArray
+    empty_chunk: FloatArray
+
+
 class _Memory(NamedTuple):
     """The memory for layers at each position, and the bytes that each kind of layer needs."""
 
@@ -81,17 +109,20 @@ class _Memory(NamedTuple):
 
     def capacity(self, weights: FloatArray, chunks: IntArray, *, is_integral: bool) -> FloatArray:
         """Return the maximum weight of layers that fits at each position."""
-        # At best, the weight is divided evenly among the chunks. `layer_bytes` has both a `part`
-        # and a `position` axis.
-        mean_activations = self.depth / chunks * self.activations[:, :, :, :, None]
-        layer_bytes = self.resident[:, :, :, :, None] + mean_activations
-        bytes_per_weight = _per_weight(layer_bytes, weights[:, None])[:, :, :, 0]
+        # At best, the layers are divided evenly among the v chunks, so that a layer's activations
+        # are held `depth` / v times. These arrays are `[type of slot, cluster, variant, kind of
+        # layer, position, configuration]`, until the minimum over the kinds removes that axis.
+        layer_activations = self.activations[..., None, :]
+        layer_resident = self.resident[..., None, :]
+        layer_bytes = layer_resident + self.depth / chunks * layer_activations
+        bytes_per_weight = _per_weight(layer_bytes, weights[:, None]).squeeze(_PART_AXIS)
         with_even_chunks = self.available / np.maximum(bytes_per_weight, _TINY)
         if not is_integral:
             return np.asarray(with_even_chunks)
 
-        # Whole layers are added in rounds of one per chunk. The first layer of a round enlarges
-        # the largest chunk, and so brings all the round's activations.
+        # With weights of 0 or 1, n layers need n x resident + ceil(n / v) x depth x activations
+        # bytes, since the largest chunk has ceil(n / v) layers. So count *rounds* of v layers. A
+        # last, partial round needs as many bytes for activations as a full one.
         resident = np.maximum(_per_weight(self.resident, weights), _TINY)
         round_activations = self.depth * _per_weight(self.activations, weights)
         round_bytes = chunks * resident + round_activations
@@ -140,8 +171,8 @@ def build_relaxation(
     # Transfers add to a stage's load only if sends block. Their times are known only between
     # stages of equal size.
     blocks_sends = (chunks == 1) & view.blocks_sends(1) & (not sizes_differ)
-    transfers = _transfers(inputs.boundaries, slots, positions)[: len(stage_kinds), :, None]
-    transfers = np.where(blocks_sends, transfers, 0)
+    slot_transfers = _transfers(inputs.boundaries, slots, positions)[: len(stage_kinds)]
+    transfers = np.where(blocks_sends, slot_transfers[:, :, None], 0)  # Equal for all variants.
     handoffs = 2 * chunks * costs.handoff[:, :, :, None]
 
     layer_counts = np.bincount(view.prices.kinds)[:, None]
@@ -151,30 +182,33 @@ def build_relaxation(
         costs, memory, min_work, layer_counts, batches, chunks, is_fine=middle_positions > COARSE
     )
 
-    # The shortest round trip has every part on its fastest slot, and the fastest boundaries.
     layers_work = (layer_counts * min_work[:EMBEDDING]).sum(axis=0)
-    min_round_trip = layers_work + min_work[EMBEDDING:].sum(axis=0)
+    end_work = min_work[EMBEDDING:].sum(axis=0)  # The embedding and the output layer.
+
+    # The shortest round trip has every part on its fastest slot. It has the handoffs of all stages,
+    # and crosses each of the p - 1 boundaries twice, at the speed of the fastest.
+    min_round_trip = layers_work + end_work
     boundary_times = inputs.boundaries.sharing if best_case.may_mix else inputs.boundaries.inner
     blocking_sends = np.where(blocks_sends, 2 * (stages - 1), 0)
     handoff_time = stages * _min_over_slots(costs, handoffs)[0]
     min_round_trip += handoff_time + blocking_sends * boundary_times.min(axis=0)
 
-    # The forward share of each part but the embedding. That of handoffs and transfers is a half.
-    forward_shares = np.delete(costs.forward / np.maximum(costs.work, _TINY), EMBEDDING, axis=3)
-    forward_share = np.minimum(_min_over_slots(costs, forward_shares).min(axis=0), 0.5)
+    forward_share, backward_share = _min_pass_shares(costs)
+    path = _critical_path(batches, stages + view.search.extra_warmup, forward_share)
+    first_chunks = _first_chunks(costs, layer_counts, chunks)
 
-    # The first and the last micro-batch make separate round trips, unless all are in flight.
-    in_flight = stages + view.search.extra_warmup
-    has_steady_state = batches > in_flight
-    periods = np.where(has_steady_state, batches - in_flight - 1, (batches - 1) * forward_share)
-
-    # With unequal layers, a stage's first chunk may have less than its share of the work.
-    layer_work = costs.work[_LAYERS]
-    slowest_layer = layer_work.max(axis=3, keepdims=True)
-    min_relative_work = _min_over_slots(costs, layer_work / slowest_layer).min(axis=0)
-    work_deficit = (layer_counts * (slowest_layer - layer_work)).sum(axis=3, keepdims=True)
-
+    # Each chunk needs a layer, but the embedding and the loss may be chunks of their own. The same
+    # allowance is made at every position if the model has fewer layers than chunks.
     may_have_empty_chunk = positions.is_first | positions.is_last | (stages * chunks > view.layers)
+    min_layers = np.maximum(np.where(may_have_empty_chunk, chunks - 1, chunks), 1)
+
+    # The costs of a stage without layers.
+    fixed_load = _end_costs(costs.work, positions) + handoffs + transfers
+    fixed_closing = _end_costs(costs.closing, positions) + costs.sync_latency[:, :, :, None]
+
+    # The link out of a cluster with edge slots carries m v transfers, one after the other.
+    crossing_time = np.where(slots[EDGE] > 0, batches * chunks * inputs.boundaries.outer_busy, 0)
+
     relaxation = Relaxation(
         stages=stages,
         batches=batches,
@@ -186,23 +220,23 @@ def build_relaxation(
         stage_counts=positions.stage_counts,
         min_downstream=positions.min_downstream,
         max_downstream=positions.max_downstream,
-        min_layers=np.maximum(np.where(may_have_empty_chunk, chunks - 1, chunks), 1),
-        fixed_load=_end_costs(costs.work, positions) + handoffs + transfers,
+        min_layers=min_layers,
+        fixed_load=fixed_load,
         transfers=transfers,
-        fixed_closing=_end_costs(costs.closing, positions) + costs.sync_latency[:, :, :, None],
-        crossing_time=np.where(slots[EDGE] > 0, batches * chunks * inputs.boundaries.outer_busy, 0),
-        sending_time=np.zeros(len(stages)),
+        fixed_closing=fixed_closing,
+        crossing_time=crossing_time,
+        sending_time=np.zeros(len(stages)),  # `crossings` may raise it below.
         layers_work=layers_work,
         min_round_trip=min_round_trip,
-        round_trips=np.where(has_steady_state, 2.0, 1.0),
-        periods=periods,
+        round_trips=path.round_trips,
+        periods=path.periods,
         forward_share=forward_share,
-        backward_share=1 - _max_over_slots(costs, forward_shares[:, :, :, :OUTPUT]),
+        backward_share=backward_share,
         embedding_work=_max_over_slots(costs, costs.work[:, :, :, EMBEDDING, None]),
         output_work=min_work[OUTPUT],
-        lead_share=np.where(chunks == 1, 1.0, min_relative_work),
-        lead_deficit=_max_over_slots(costs, work_deficit),
-        empty_chunk=np.where(chunks > 1, _max_over_slots(costs, slowest_layer), 0),
+        lead_share=first_chunks.share,
+        lead_deficit=first_chunks.deficit,
+        empty_chunk=first_chunks.empty_chunk,
     )
 
     # A long pipeline must send over NICs somewhere. That does not hold for stages that are spread
@@ -212,6 +246,58 @@ def build_relaxation(
     sent = costs.sent.min(axis=(0, 1, 2)) * degrees.data * degrees.context
     crossings = least_crossings(best_case, inputs.boundaries, configs, degrees.stage_gpus, sent)
     return crossings.added_to(relaxation, blocks_sends, min_work[:EMBEDDING].min(axis=0))
+
+
+def _min_pass_shares(costs: BestCaseCosts) -> tuple[FloatArray, FloatArray]:
+    """Return the least forward share of a load, and the least backward share of a layer's work.
+
+    The embedding is left out, since the bounds subtract its work separately.
+    """
+    part_shares = costs.forward / np.maximum(costs.work, _TINY)
+    without_embedding = np.delete(part_shares, EMBEDDING, axis=_PART_AXIS)
+
+    # A load also has handoffs and transfers, of which exactly half are forward.
+    forward_share = np.minimum(_min_over_slots(costs, without_embedding).min(axis=0), 0.5)
+    backward_share = 1 - _max_over_slots(costs, part_shares[_LAYERS])
+    return forward_share, backward_share
+
+
+def _critical_path(
+    batches: IntArray, in_flight: IntArray, forward_share: FloatArray
+) -> _CriticalPath:
+    """Return a bound on plain 1F1B whose first stage holds at most w = `in_flight` micro-batches.
+
+    If m > w, micro-batch w + 1 starts only when the first has made its round trip. The last one
+    follows m - w - 1 periods later, and makes a round trip too: T >= 2 R + (m - w - 1) q.
+
+    Otherwise all micro-batches may be in flight at once. The last one still waits for m - 1 forward
+    passes of the slowest stage: T >= R + (m - 1) `forward_share` q.
+    """
+    has_steady_state = batches > in_flight
+    periods = np.where(has_steady_state, batches - in_flight - 1, (batches - 1) * forward_share)
+    return _CriticalPath(round_trips=np.where(has_steady_state, 2.0, 1.0), periods=periods)
+
+
+def _first_chunks(costs: BestCaseCosts, layer_counts: IntArray, chunks: IntArray) -> _FirstChunks:
+    """Return by how much the first chunks of some stages may fall short of 1 / v of their loads.
+
+    A stage cannot start before the first chunks upstream have run. Each of these has at least 1 / v
+    of its stage's layers, but they may be of a lighter kind than the others.
+    """
+    layer_work = costs.work[_LAYERS]
+    slowest_layer = layer_work.max(axis=_PART_AXIS, keepdims=True)
+
+    # Compared with the slowest kind of layer, any layer has at least `min_relative_work` of the
+    # work, and all layers together lack `work_deficit` seconds.
+    min_relative_work = _min_over_slots(costs, layer_work / slowest_layer).min(axis=0)
+    work_deficit = (layer_counts * (slowest_layer - layer_work)).sum(axis=_PART_AXIS, keepdims=True)
+
+    return _FirstChunks(
+        share=np.where(chunks == 1, 1.0, min_relative_work),
+        deficit=_max_over_slots(costs, work_deficit),
+        # As an exception, the model's first chunk may hold only the embedding, and so lack a layer.
+        empty_chunk=np.where(chunks > 1, _max_over_slots(costs, slowest_layer), 0),
+    )
 
 
 def _positions(stages: IntArray, max_middle: int) -> _Positions:
@@ -239,7 +325,8 @@ def _positions(stages: IntArray, max_middle: int) -> _Positions:
 def _stage_kinds(best_case: BestCaseModel) -> list[int]:
     """Return the kind of stage whose costs apply to each type of slot that the instance has.
 
-    Inner and edge slots hold pure stages. Mixed slots have an entry for both kinds of mixed stage.
+    Inner and edge slots hold pure stages. Mixed slots have two entries, for mixed stages that are
+    not sharing and for those that are.
     """
     if len(best_case.clusters) <= 1:
         return [PURE]
@@ -288,13 +375,15 @@ def _count_slots(
 
 def _transfers(boundaries: BoundaryTimes, slots: FloatArray, positions: _Positions) -> FloatArray:
     """Return the total time of a stage's boundaries; the result has no `variant` axis."""
-    # An edge has one neighbour in another cluster, or both if it is its cluster's only pure slot.
+    # `faster` and `slower` are the two boundaries of a stage in each type of slot. An edge has one
+    # neighbour in another cluster (`outer`), or both if it is its cluster's only pure slot.
     is_only_slot = slots[INNER] + slots[EDGE] < 2
     faster_of_edge = np.where(is_only_slot, boundaries.outer, boundaries.inner)
     of_mixed = boundaries.mixed, boundaries.sharing
     faster = np.array([boundaries.inner, faster_of_edge, *of_mixed])[:, :, None]
     slower = np.array([boundaries.inner, boundaries.outer, *of_mixed])[:, :, None]
 
+    # A middle stage has both boundaries. An end stage has only one, which at best is the faster.
     has_neighbour = ~(positions.is_first & positions.is_last)
     has_two_neighbours = ~(positions.is_first | positions.is_last)
     return np.asarray(np.where(has_neighbour, faster, 0) + np.where(has_two_neighbours, slower, 0))
@@ -304,6 +393,8 @@ def _stage_memory(
     costs: BestCaseCosts, positions: _Positions, configs: Configurations, batches: IntArray
 ) -> _Memory:
     """Return the memory that remains for layers, given the chunks in flight at each position."""
+    # A stage with d stages after it holds d + 1 chunks in plain 1F1B, and 2 d + (v - 1) p + 1 with
+    # interleaving, but never more than the m v of an iteration.
     chunks = configs.interleave
     interleaved_depth = 2 * positions.min_downstream + (chunks - 1) * configs.stages + 1
     depth = np.where(chunks == 1, positions.min_downstream + 1, interleaved_depth)
@@ -408,4 +499,4 @@ def _max_over_slots(costs: BestCaseCosts, values: FloatArray) -> FloatArray:
 def _per_weight(values: FloatArray, weights: FloatArray) -> FloatArray:
     """Return the minimum value per unit weight over the kinds of layer, keeping that axis."""
     ratios = np.where(weights > 0, values / np.maximum(weights, _TINY), np.inf)
-    return np.asarray(ratios.min(axis=3, keepdims=True))
+    return np.asarray(ratios.min(axis=_PART_AXIS, keepdims=True))

@@ -12,6 +12,10 @@ any dual values of the slots,
     layers <= (value of all slots) + sum over stages of max over runners of (capacity - slot value).
 
 If that is less than the model's layers, no plan beats the cutoff.
+
+There are m micro-batches. A stage's *work* is its forward and backward time for one of them, and
+its *depth* is the number that it holds in flight under 1F1B. The *round trip* is the time of one
+micro-batch through all layers and back.
 """
 
 import numpy as np
@@ -113,14 +117,15 @@ class LeastLayerCosts:
     def _ring_per_byte(self, cluster: int, tensor: int, data: int) -> float:
         """Return a lower bound on the seconds per byte of a runner's gradient ring."""
         view = self.view
-        if view.sailor_fits:
+        if view.sailor_fits:  # Sailor's bandwidth curves replace the network's rings.
             return 0.0
 
         network = view.network
         in_one_cluster = Place(tensor, (Part(cluster, 0, data),))
         options = [ring.per_byte for ring in network.rings(in_one_cluster)]
 
-        # If the stage spans clusters, at least half of the bytes pass the NICs of a node.
+        # A stage may also span clusters. A reduction among n >= 2 members sends (n - 1) / n of the
+        # bytes, so at least half of them leave a node. The rings of its TP ranks share the NICs.
         if view.may_mix and len(view.alive) > 1:
             if hop := network.hop((cluster,)):
                 options.append(min(tensor, network.width[cluster]) / hop.rate / 2)
@@ -153,8 +158,9 @@ class LayerCapacity:
         fits_memory = depth * costs.activations[:, :max_count] <= costs.free_memory[:, :max_count]
         is_allowed = fits_memory & (batches * work + costs.sync[:, :max_count] <= cutoff)
 
-        # A stage's passes after the first micro-batch's round trip are fewest with the deepest
-        # warm-up.
+        # A stage of depth w runs w forward passes and one backward pass until the first micro-batch
+        # is back. It then has w - 1 backward passes left, and both passes of the other m - w
+        # micro-batches. That time, `after_trip`, is shortest with the deepest warm-up.
         max_depth = np.minimum(depth + view.search.extra_warmup, batches)
         after_trip = (batches - max_depth) * work + (max_depth - 1) * costs.backward[:, :max_count]
 
@@ -164,8 +170,13 @@ class LayerCapacity:
         round_trip = model_work
         layers_before = stage
         for _ in range(_PROPAGATION_ROUNDS):
-            upstream_wait = (model_work - costs.remaining_work[layers_before]) / config.interleave
+            # A stage waits for the first chunk of each earlier stage, forward and backward. These
+            # count as 1 / `interleave` of the work upstream.
+            upstream_work = model_work - costs.remaining_work[layers_before]
+            upstream_wait = upstream_work / config.interleave
             is_allowed &= upstream_wait[:, None, None] + batches * work <= cutoff
+
+            # `after_trip` assumes the order of passes of plain 1F1B.
             if config.interleave == 1:
                 is_allowed &= round_trip + after_trip <= cutoff
 
@@ -198,10 +209,14 @@ class LayerCapacity:
         capacity = np.where(self._capacity > 0, self._capacity, -costs.view.layers)
         runner_count = capacity.shape[1]
 
-        # Several dual vectors are tried, as `[vector, runner]`. Each values a slot at the capacity
-        # of the first, a middle or the last stage, less that on some marginal runner, or less 0.
-        samples = capacity[[0, len(capacity) // 2, -1]]
-        over_marginal = np.maximum(samples[:, None] - samples[:, :, None], 0)
+        # Any dual values give a bound, so several vectors are tried, as `[vector, runner]`. They
+        # come from the capacities of three sample stages: the first, a middle and the last one. A
+        # slot is worth the layers that it holds beyond a slot of some *marginal* runner. For
+        # example, capacities (8, 5, 3) give the values (0, 0, 0), (3, 0, 0) and (5, 2, 0). The
+        # capacities themselves are a further vector.
+        samples = capacity[[0, len(capacity) // 2, -1]]  # [sample, runner]
+        marginal = samples[:, :, None]  # [sample, marginal runner, 1]
+        over_marginal = np.maximum(samples[:, None] - marginal, 0)
         slot_values = np.vstack([over_marginal.reshape(-1, runner_count), np.maximum(samples, 0)])
 
         # The runners of a cluster share its GPUs, which have one dual value: the largest.
@@ -209,9 +224,11 @@ class LayerCapacity:
         cluster_values = np.maximum.reduceat(runner_values, costs.first_runners, axis=1)
         slot_values = cluster_values[:, costs.cluster_of] / costs.all_slots
 
-        # The surplus of each stage is summed from the last stage backwards, as `[stage, vector]`.
-        surplus = (capacity[::-1, None] - slot_values).max(axis=2).cumsum(axis=0)[::-1]
-        bound = (surplus + cluster_values.sum(axis=1)).min(axis=1)
+        # A stage's surplus is its capacity less the slot's value, on its best runner. These arrays
+        # are `[stage, vector]`; the second sums over each stage and all later ones.
+        stage_surplus = (capacity[:, None] - slot_values).max(axis=2)
+        suffix_surplus = stage_surplus[::-1].cumsum(axis=0)[::-1]
+        bound = (suffix_surplus + cluster_values.sum(axis=1)).min(axis=1)
         return np.append(np.floor(bound + 1e-9), 0).astype(np.int64)
 
     def max_layers(
@@ -249,7 +266,8 @@ class LayerCapacity:
         # of its slot's capacity over it. `excess` is `[runner, threshold, pipeline]`.
         thresholds = np.vstack([later_capacity, np.zeros_like(stage_layers)])
         excess = np.maximum(later_capacity[:, None] - thresholds, 0) * slots[:, None]
-        if len(costs.first_runners) < len(costs.runners):
+        some_cluster_has_several_runners = len(costs.first_runners) < len(costs.runners)
+        if some_cluster_has_several_runners:
             # The runners of a cluster share its GPUs, so only the best of them counts.
             excess = np.maximum.reduceat(excess, costs.first_runners)
             slots = np.maximum.reduceat(slots, costs.first_runners)
