@@ -5,7 +5,8 @@ with the fastest gradient rings that a stage could have, and `boundary_times` gi
 transfers to a neighbouring stage. Both are vectorised over *families*, which are combinations of
 parallelism degrees; the families of one *style* also share their categorical choices. A *variant*
 is a stage's own choice of TP degree and recomputation, and a *part* is a kind of layer, the
-embedding or the output layer.
+embedding or the output layer. A stage reduces its gradients on *rings* of GPUs. Under HSDP (hybrid
+sharding), there are rings within each shard group, and rings among the copies of a shard.
 
 There are three kinds of stage:
 
@@ -288,6 +289,9 @@ class BestCaseModel:
     ) -> BoundaryTimes:
         """Return the times to send `sent` bytes between stages with their family's TP degree."""
         busy, handling, latency = self._send_table(families, is_interleaved)
+
+        # Each coefficient has a row for three distances: within an NVLink domain, within the
+        # cluster, and out of the cluster. A send takes `latency` + bytes x (`busy` + `handling`).
         in_domain, in_cluster, outer = latency + sent * (busy + handling)
         _, in_cluster_busy, outer_busy = busy
         over_nics = np.minimum(in_cluster, outer)
@@ -297,7 +301,8 @@ class BestCaseModel:
         shares_domain = (2 * families.stage_gpus <= domain_gpus) | self.covers_spread
         inner = np.where(shares_domain, np.minimum(in_domain, over_nics), over_nics)
 
-        # If the next stage has another mix of clusters, some replicas cross between two clusters.
+        # A mixed stage that is not `SHARING` cannot send all replicas over NVLink. If its neighbour
+        # has the same mix, they use the cluster's NICs. If not, some cross between two clusters.
         mixed = np.minimum(in_cluster, outer.min(axis=0))
 
         # The embedding exchange follows the last pass, and so shares no link with other sends.
@@ -321,7 +326,8 @@ class BestCaseModel:
         """Return `_best_sends` for every family, as `[coefficient, distance, cluster, family]`."""
         best_sends = functools.partial(self._cached_best_sends, is_interleaved)
         table = _map_distinct_pairs(best_sends, families.tensor, families.data * families.context)
-        return table.reshape(len(self.clusters), 3, 3, -1).transpose(2, 1, 0, 3)
+        by_cluster = table.reshape(len(self.clusters), 3, 3, -1)  # [cluster, distance, coefficient]
+        return by_cluster.transpose(2, 1, 0, 3)
 
     def _best_sends(self, is_interleaved: bool, tensor: int, replicas: int) -> list[float]:
         """Return the costs of the fastest sends, flattened from `[cluster, distance, coefficient]`.

@@ -5,6 +5,10 @@ NVLink if two stages fit into a domain. By the pigeonhole principle, some stage 
 NICs or switch uplinks anyway, wherever the stages lie. `least_crossings` bounds the time of these
 *crossings*, and `Crossings.added_to` tightens the input of the period bound with it.
 
+Sends *block* if both stages wait for each transfer; otherwise they overlap with compute. A stage's
+*load* is its time per micro-batch, including such waits. The *round trip* is the sum of all loads,
+and the *period* is the largest.
+
 All arrays have one entry per configuration. With v chunks per stage, a micro-batch crosses each
 boundary v times, and the boundary from the last stage back to the first v - 1 times.
 """
@@ -45,7 +49,8 @@ class Crossings(NamedTuple):
         `layer_time` is the forward and backward time of the fastest layer.
         """
         # Blocking sends lengthen the round trip, and slow down the stage that waits. That stage
-        # also has at least one layer, and its load paces the pipeline (inequality 2 of `period`).
+        # also has at least one layer, which bounds the period. The passes take at least a sum of
+        # round trips and periods (inequality 2 of `period`), and one period per micro-batch.
         round_trip = relaxation.min_round_trip + np.where(blocks_sends, 2 * self.excess, 0)
         period = self.wait + layer_time
         blocked_time = relaxation.round_trips * round_trip + relaxation.periods * period
@@ -87,18 +92,22 @@ def least_crossings(
     stages_per_domain = np.maximum(domain_gpus // stage_gpus, 1)
     nic_boundaries = (stages - 1) // stages_per_domain
 
+    # The relaxation has charged every boundary the fastest time of any type. Those over NICs add
+    # the difference.
     nic_time = times.nic.min(axis=0)
     assumed_times = times.sharing if best_case.may_mix else times.inner
     excess = nic_boundaries * (nic_time - assumed_times.min(axis=0))
     busy = np.where(nic_boundaries > 0, times.nic_busy.min(axis=0), 0)
     wait = np.where(nic_boundaries > 0, nic_time, 0)
 
-    if len(clusters) == 1 and domain_gpus == clusters[0].gpus_per_node:
+    domains_are_nodes = len(clusters) == 1 and domain_gpus == clusters[0].gpus_per_node
+    if domains_are_nodes:
         # A node in the middle of the pipeline sends forward and backward through the same NICs.
         has_middle_node = stages > 2 * np.ceil(domain_gpus / stage_gpus)
         wait += np.where(has_middle_node, busy, 0)
 
-        # An interleaved pipeline is a ring, whose last boundary is crossed once less than the rest.
+        # An interleaved pipeline is a ring. If two of its boundaries share NICs, these carry at
+        # least v + (v - 1) transfers per micro-batch instead of v.
         busy *= np.where(_ring_shares_nics(clusters[0], stage_gpus, stages), 2 - 1 / chunks, 1)
 
     if len(clusters) == 1:
@@ -107,6 +116,9 @@ def least_crossings(
             # The stages of a replica are at least `stage_gpus` apart, so it visits this many
             # switches.
             switches = np.ceil(stages / np.ceil(switch_gpus / stage_gpus))
+
+            # In each of its v turns, a micro-batch makes `switches` - 1 hops between switches, and
+            # in all turns but the last, one more back to the first stage. `hops` is the mean.
             hops = np.where(switches > 1, switches - 1 / chunks, 0)
 
             # Each hop loads two switches, and the busiest switch has at least the mean load.
@@ -131,7 +143,7 @@ def _ring_shares_nics(cluster: Cluster, stage_gpus: IntArray, stages: IntArray) 
     # A small stage lies within one node if there are too few node borders for all to straddle one.
     has_stage_in_node = (stage_gpus <= node_gpus) & (stages >= cluster.nodes)
 
-    # One of its replicas avoids the NICs only if all stages reach into that node, and at most two
-    # of them partly. That takes this many GPUs.
+    # A replica of that stage avoids the NICs only if its whole ring stays in the node. All stages
+    # must then reach into the node: at most two with a single GPU, and the others entirely.
     gpus_to_stay = np.maximum((stages - 2) * stage_gpus + 2, stage_gpus + 1)
     return np.asarray(fills_a_node | (has_stage_in_node & (gpus_to_stay > node_gpus)))

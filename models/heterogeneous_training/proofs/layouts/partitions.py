@@ -8,7 +8,8 @@ holds the layers from its *start* to before its *end*. `partitions_below` has th
 3. A forward pass extends all partial partitions within these limits, one stage at a time.
 
 A stage's *load* is its time per micro-batch, and its *closing* time is its gradient synchronisation
-and optimizer step.
+and optimizer step. Its *fixed* costs are those that it has without any layers. The *round trip* of
+a micro-batch is the sum of all loads. With interleaving, a stage has several *chunks* of layers.
 """
 
 import numpy as np
@@ -101,7 +102,9 @@ class IntervalCosts:
     def __init__(self, pipeline: PlacedPipeline) -> None:
         self.pipeline = pipeline
 
-        sums = pipeline.kind_prefix_sums @ pipeline.part_costs[:, :, :, :OVERHEAD]
+        # The count of each kind of layer, times its costs. The last axis of `sums` is the metric.
+        costs_by_kind = pipeline.part_costs[:, :, :, :OVERHEAD]
+        sums = pipeline.kind_prefix_sums @ costs_by_kind
         self._work = sums[..., FORWARD] + sums[..., BACKWARD]
         self._total_time = pipeline.batches * self._work + sums[..., SYNC] + sums[..., UPDATE]
 
@@ -109,6 +112,7 @@ class IntervalCosts:
         self._fixed_load = fixed[..., FORWARD] + fixed[..., BACKWARD] + pipeline.boundary_wait
         self._fixed_closing = fixed[..., SYNC] + fixed[..., UPDATE]
 
+        # A stage holds the activations of `depths` micro-batches at once.
         memory = sums[..., RESIDENT] + pipeline.depths[:, None] * sums[..., ACTIVATIONS]
         free_memory = pipeline.memory_limit * _ROUNDING - fixed[..., RESIDENT]
         self._ends_within_memory = _ends_within_budget(memory, free_memory)
@@ -116,8 +120,10 @@ class IntervalCosts:
         # The round trip of a micro-batch is at least the sum of all fixed loads, plus each layer
         # on its fastest stage. A stage takes at least as long as its slowest cluster.
         stages = np.arange(pipeline.stages)
-        slowest_cluster = self._work[0, :, :, -1].argmax(axis=0)
-        fastest_layer_times = np.diff(self._work[:, slowest_cluster, stages]).min(axis=(0, 1))
+        model_work = self._work[0, :, :, -1]  # [cluster, stage], under the first recomputation.
+        slowest_cluster = model_work.argmax(axis=0)
+        work_sums = self._work[:, slowest_cluster, stages]  # [recomputation, stage, layers before]
+        fastest_layer_times = np.diff(work_sums).min(axis=(0, 1))
         fixed_loads = self._fixed_load[:, slowest_cluster, stages].min(axis=0)
         self._min_round_trip = fastest_layer_times.sum() + fixed_loads.sum()
 

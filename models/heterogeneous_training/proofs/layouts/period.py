@@ -4,8 +4,10 @@ Critical paths of the schedule limit the layers that each stage can hold. If no 
 to GPUs then holds the model (see `relaxation`), T is a lower bound for every placement. A
 configuration for which this proof fails is *open*.
 
-There are p stages, m micro-batches and v chunks per stage. The *load* of a stage is the forward and
-backward time of one micro-batch, including its two transfers if sends block. Further:
+There are p stages, m micro-batches and v chunks (virtual stages) per stage. The *work* of a layer
+is its forward and backward time for one micro-batch. The *load* of a stage is the work of its
+layers plus a *fixed* load: overheads, the embedding or the output layer, and its two transfers if
+it must wait for them. Further:
 
 - q is the period: the largest load.
 - R is the round trip: the sum of all loads.
@@ -20,9 +22,10 @@ The limits follow from four inequalities:
 2. In plain 1F1B, the first and the last micro-batch make a round trip, and the slowest stage cycles
    in between: E = 2 R + (m - p - 1) q. The last micro-batch passes each stage on its way back, so
    T >= E - (backward share of P) + z.
-3. With interleaving, E is the largest right-hand side of 1. The last stage computes the loss of p
-   micro-batches in a row, while a stage k places upstream completes little more than its own last
-   chunk and 2 k others. So E includes the loss of all micro-batches and the rest of that stage.
+3. With interleaving, E is at least the right-hand side of 1 for every stage. There is also a path
+   through the losses, which the last stage computes for p micro-batches in a row. Meanwhile a stage
+   k places upstream can run only its own last chunk of each, and 2 k other chunks. Its remaining
+   layers are *exposed*: E >= P/v + m (work of the loss + work of the exposed layers).
 4. The first stage ends its passes only when all micro-batches have crossed the slowest boundary
    (see `crossings`). Its z includes the exchange of a tied embedding.
 
@@ -30,7 +33,9 @@ E depends on the plan. A small E limits the loads and a large E limits z, so `is
 range of E into intervals, and refutes each separately.
 
 Arguments have one entry per configuration. The limits of a stage also depend on its GPUs and on its
-position in the pipeline; they have the axes that `relaxation` describes.
+position in the pipeline, as `[type of slot, cluster, variant, position, configuration]` (see
+`relaxation`). Where layers differ, the limits are on their total weight, under several *weightings*
+of the kinds of layer. The first weighting counts the layers.
 """
 
 from collections.abc import Callable
@@ -149,20 +154,26 @@ def _test_interval(
     """
     batches = relaxation.batches
     is_plain = relaxation.chunks == 1
+
+    # The limit on P/v + m load: T by inequality 1, or with interleaving E by inequality 3.
     passes_end = np.where(is_plain, seconds, high)
 
-    # Inequality 2 limits the period. A negative limit rules out every stage.
+    # Inequality 2, solved for q, limits the period. A negative limit rules out every stage.
     time_between_trips = high - relaxation.round_trips * round_trip
     max_plain_period = time_between_trips / np.maximum(relaxation.periods, _TINY)
     period = np.clip(np.where(is_plain, max_plain_period, np.inf), -1.0, passes_end / batches)
 
-    # A budget is the time that a stage may spend on its layers: on their passes per micro-batch,
-    # on their passes and closing together (both by inequality 1), and on their closing alone.
+    # A budget is the time that a stage may spend on its layers. The first is for their work. The
+    # load is at most the period, and m loads must fit in after the wait `lead`, which bounds P/v.
     lead = _upstream_wait(relaxation, round_trip, period)
     work_budget = np.minimum(period, (passes_end - lead) / batches) - relaxation.fixed_load
     work_budget = np.minimum(work_budget, _work_budget_after_trip(relaxation, seconds, round_trip))
+
+    # The second is for all passes and the closing together: T >= start + m load + z.
     start = relaxation.forward_share * np.maximum(lead - relaxation.embedding_work, 0)
     total_budget = (seconds - start) - batches * relaxation.fixed_load - relaxation.fixed_closing
+
+    # The third is for the closing alone.
     closing_budget = _closing_budget(relaxation, seconds, low, period)
 
     def max_weight(weighting: LayerWeighting) -> FloatArray:
@@ -174,6 +185,7 @@ def _test_interval(
         limit = np.minimum(limit, total_budget / weighting.total_time)
         return np.asarray(np.minimum(limit, weighting.memory_capacity))
 
+    # Whether each cluster's link to other clusters can carry all transfers in time.
     can_leave = relaxation.crossing_time <= seconds
     limits = list(usable_limits(relaxation, map(max_weight, relaxation.weightings), can_leave))
     may_hold = covers_model(relaxation, limits)
@@ -195,10 +207,13 @@ def _upstream_wait(
     max_remaining_load = (relaxation.max_downstream + 1) * np.maximum(period, 0)
     with_equal_chunks = np.maximum(round_trip - max_remaining_load, 0) / relaxation.chunks
 
-    # The first chunks may be faster than P/v: they may have lighter layers, or none at all.
+    # The first chunks may have lighter layers than the others. They still take the share
+    # `lead_share` of P/v, and fall short of P/v by at most `lead_deficit`.
     wait = np.maximum(
         relaxation.lead_share * with_equal_chunks, with_equal_chunks - relaxation.lead_deficit
     )
+
+    # The model's first chunk may hold only the embedding, which saves at most one layer or chunk.
     empty_chunk_saving = np.minimum(relaxation.empty_chunk, period / relaxation.chunks)
     return np.asarray(np.maximum(wait - empty_chunk_saving, 0))
 
@@ -215,6 +230,8 @@ def _work_budget_after_trip(
     backward_only = np.minimum(backward_only, relaxation.batches - 1)
     both_passes = relaxation.batches - 1 - backward_only
 
+    # Solve T >= R + both_passes x load + backward_only x (backward share x work + transfers) for
+    # the work, where load = work + fixed load.
     after_trip = np.where(relaxation.chunks == 1, seconds - round_trip, np.inf)
     time_left = after_trip - both_passes * relaxation.fixed_load
     time_left = time_left - backward_only * relaxation.transfers
@@ -257,10 +274,13 @@ def _layer_limit_by_loss(
     hidden_chunks = 2 * relaxation.max_downstream * (batches - stages) / (batches * stages)
     exposed_share = 1 - (1 + hidden_chunks) / chunks
 
-    # A hidden chunk has less than one layer above the mean; the embedding's chunk may have none.
+    # Of n layers, at least `exposed_share` n - `spare_layers` are exposed, since chunks are not
+    # quite equal. Each hidden chunk may have up to one layer more than n / v, and the first stage's
+    # first chunk may be empty. The time limits the exposed layers, and hence n.
     is_first = relaxation.max_downstream == stages - 1
     spare_layers = hidden_chunks + np.where(is_first, 1 / chunks, 0)
-    exposed_layers = (seconds / batches - relaxation.output_work) / layer_work + spare_layers
+    max_exposed_layers = (seconds / batches - relaxation.output_work) / layer_work
+    exposed_layers = max_exposed_layers + spare_layers
 
     applies = (exposed_share > 0) & (relaxation.min_downstream > 0)
     return np.where(applies, exposed_layers / np.maximum(exposed_share, _TINY), np.inf)

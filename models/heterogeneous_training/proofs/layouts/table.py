@@ -9,8 +9,9 @@ families of one *style* share their categorical choices, and are evaluated toget
    layers within the cutoff. `bisect` turns this test into a bound on the time.
 
 A configuration that survives both bounds is *open*; `open_configurations` runs all three steps.
-Arguments named `positions` give the resolution of the period bound, `COARSE` or `FINE`. Measured
-runs scale the predicted times by a *factor*, which the bounds include.
+The period bound treats runs of consecutive stages alike; arguments named `positions` give the most
+such runs, `COARSE` or `FINE`. Measured runs scale the predicted times by a *factor*, which the
+bounds include.
 """
 
 import copy
@@ -157,15 +158,20 @@ class FamilyTable:
         """Return the entries of `bounds`, `shortfall` and `work` for families of one style.
 
         The model's *parts* are its layers, its embedding and its output layer. The bound is weak
-        duality for their assignment to clusters. A GPU second has the dual value 1 / (the GPU
-        seconds that its cluster needs for the whole model). All parts, each where it is cheapest,
-        cannot cost more than all connected GPUs supply during an iteration.
+        duality for their assignment to clusters. Give a GPU second in cluster c any value y_c. In
+        an iteration of T seconds the parts cannot use more than the GPUs supply, so
 
-        `costs` are `[kind of stage, cluster, variant, part, family]`; see `best_case`.
+            T x sum over c of y_c GPUs_c >= sum over parts of min over c of y_c GPU seconds(part, c)
+
+        Here y_c is 1 / (the GPU seconds that cluster c needs for the whole model).
+
+        `costs` are `[kind of stage, cluster, variant, part, family]`. A `PURE` stage lies in one
+        cluster, and the other kinds span several. A variant is a TP degree and a recomputation.
         """
         view = self.view
 
-        # A `SHARING` stage is never cheaper than another mixed one, so that kind is dropped.
+        # The last kind, `SHARING`, is a stage across clusters that shares its NICs with another.
+        # That never makes its parts cheaper, so it is dropped.
         costs = BestCaseCosts._make(values[:SHARING] for values in costs)
         is_possible = costs.is_possible
         part_counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]
@@ -268,7 +274,8 @@ class FamilyTable:
             if cached is None:
                 style_costs = self.best_case.costs(style, families)
             else:
-                offsets = rows - self.families.style.searchsorted(style_index)
+                first_row_of_style = self.families.style.searchsorted(style_index)
+                offsets = rows - first_row_of_style
                 style_costs = BestCaseCosts._make(array.take(offsets, axis=-1) for array in cached)
 
             sent = style_costs.sent.min(axis=(0, 1, 2))
@@ -377,6 +384,8 @@ def _bisect_bounds(
         repeated = relaxation.take(np.tile(unsettled, probes))
         survives = is_open(repeated, times.ravel(), tick, precision).reshape(times.shape)
 
+        # The lowest open time becomes `high`. All probes below it were refuted, and the highest of
+        # them becomes `low`.
         high[unsettled] = np.where(survives, times, high[unsettled]).min(axis=0)
         low[unsettled] = np.where(times < high[unsettled], times, low[unsettled]).max(axis=0)
         growth = min(growth**2, NEVER)
