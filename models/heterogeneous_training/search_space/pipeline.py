@@ -7,8 +7,9 @@ of partitions by one matrix product. `path_bounds` bounds their times by critica
 `simulate` runs the plain or interleaved 1F1B schedule (Narayanan et al. 2021).
 
 A *chunk* is a virtual stage; with interleaving, each stage has several. A stage's *load* is its
-time per micro-batch. Its *closing* time is its gradient synchronisation and optimizer step. Units
-are seconds and bytes, and the axes of the arrays are:
+time per micro-batch. Its *closing* time is its gradient synchronisation and optimizer step. Sends
+*block* if both stages wait for each transfer. Units are seconds and bytes, and the axes of the
+arrays are:
 
 - `plan`: the partitions of a batch.
 - `recomputation`: the choices in `Degrees.recomputes`.
@@ -368,24 +369,30 @@ class PlacedPipeline:
 
     def chunk_costs(self, kind_counts: FloatArray, recompute: IntArray | None = None) -> StageCosts:
         """Return `stage_costs`, given the layers of each chunk as `[turn, stage, plan, kind]`."""
-        # The product sums over the kinds. `chunks` is `[metric, recomputation, cluster, turn,
-        # stage, plan]`, so that plans are contiguous. `totals` is the same without `turn`.
+        # The product sums over the kinds, and is `[recomputation, cluster, turn, stage, metric,
+        # plan]`. `chunks` has `metric` as its first axis instead.
         layer_costs = self.part_costs[:, :, None, :, _LAYER_KINDS]
         product = layer_costs.swapaxes(-1, -2) @ kind_counts.swapaxes(-1, -2)
         chunks = product.transpose(4, 0, 1, 2, 3, 5)
-        totals = chunks.sum(axis=3) + self.fixed.transpose(3, 0, 1, 2)[..., None]
+
+        # The costs of whole stages, as `[metric, recomputation, cluster, stage, plan]`.
+        fixed_by_metric = self.fixed.transpose(3, 0, 1, 2)[..., None]
+        totals = chunks.sum(axis=3) + fixed_by_metric
 
         # Each chunk in flight counts as the stage's largest. The worst cluster sets every cost.
         memory = totals[RESIDENT] + self.depths[:, None] * chunks[ACTIVATIONS].max(axis=2)
         overflow = memory.max(axis=1) / self.memory_limit[:, None] - 1
         closing = totals[SYNC].max(axis=1) + totals[UPDATE].max(axis=1)
 
-        # The model's first chunk also runs the embedding, and its last chunk the output layer.
+        # `passes` is `[forward or backward, recomputation, cluster, turn, stage, plan]`, and
+        # `part_passes` is `[forward or backward, recomputation, cluster, stage, part]`.
         passes = chunks[_PASSES] + self.handoff[:, :, None, :, None]
         part_passes = self.part_costs.transpose(4, 0, 1, 2, 3)[_PASSES]
-        passes[:, :, :, 0, 0] += part_passes[:, :, :, 0, EMBEDDING, None]
-        passes[:, :, :, -1, -1] += part_passes[:, :, :, -1, OUTPUT, None]
-        passes = passes.max(axis=2)
+
+        # The model's first chunk also runs the embedding, and its last chunk the output layer.
+        passes[..., 0, 0, :] += part_passes[..., 0, EMBEDDING, None]
+        passes[..., -1, -1, :] += part_passes[..., -1, OUTPUT, None]
+        passes = passes.max(axis=2)  # The slowest cluster.
 
         # `argmin` finds the first recomputation that fits, or else the one that overflows least.
         choice = np.maximum(overflow, 0).argmin(axis=0) if recompute is None else recompute
@@ -408,8 +415,9 @@ class PlacedPipeline:
         """Return critical-path bounds on the iteration time, as `[bottleneck stage, plan]`.
 
         A path follows the first micro-batch to the bottleneck stage, all passes of that stage, and
-        the last micro-batch back to some stage's optimizer step. `proofs.layouts.period` has the
-        formulas.
+        the last micro-batch back to some stage's optimizer step. With m micro-batches, it takes
+
+            way to the stage and back + m x load + idle time of the stage + rest of a closing time.
         """
         batches = self.batches
         outbound = self._transfers[1:, None]
@@ -426,18 +434,22 @@ class PlacedPipeline:
         upstream = round_trip_share.cumsum(axis=0) - round_trip_share - inbound_wait
         passes_end = upstream + batches * load
 
-        # The same for the paths on which the last micro-batch visits the last stage.
+        # `end_via_last_stage` is the same for paths on which the last micro-batch visits the last
+        # stage. They are tracked only without interleaving.
         end_via_last_stage = np.zeros((1, 1))
 
         if self.chunks == 1:
-            # A stage idles while the first micro-batch is downstream, except for its further
-            # warm-up passes. Likewise for the last micro-batch and the cool-down.
+            # `downstream` is the time of a micro-batch from a stage to the last one and back.
             warmup = self.depths[:, None] - 1
             passes_end += warmup * boundary_wait
             downstream = round_trip_share.sum(axis=0) - upstream - load
+
+            # While the first micro-batch is downstream, the stage has only `warmup` forward passes
+            # to run, and then idles. While the last one is, it has as many backward passes.
             first_idle = np.maximum(downstream - warmup * (forward + boundary_wait), 0)
             last_idle = downstream - warmup * (backward + boundary_wait)
 
+            # The two idle times add up only if not all micro-batches are in flight at once.
             idles_twice = batches > self.depths[:, None]
             end_via_last_stage = passes_end + np.where(idles_twice, first_idle, 0) + last_idle
             passes_end = np.maximum(passes_end + first_idle, end_via_last_stage)
@@ -461,18 +473,22 @@ class PlacedPipeline:
     def _end_by_loss(self, costs: StageCosts, upstream: FloatArray) -> FloatArray:
         """Return a bound on the end of interleaved passes, for each stage but the last.
 
-        This is inequality 3 of `proofs.layouts.period`. All micro-batches pass through the model's
-        last chunk, which computes the loss, and only a few of a stage's earlier chunks overlap
-        with that.
+        The model's last chunk computes the loss, for groups of as many micro-batches as there are
+        stages. A stage k places upstream can overlap only 2 k runs of its earlier chunks with
+        each group but one. The rest of these chunks adds to the time of all losses. This is
+        inequality 3 of `proofs.layouts.period`.
         """
         batches = self.batches
-        chunk_work = costs.forward + costs.backward
         later_stages = np.arange(self.stages - 1, 0, -1)[:, None]
 
+        chunk_work = costs.forward + costs.backward  # [turn, stage, plan]
+        loss_chunk = chunk_work[-1, -1]
+        upstream_chunks = chunk_work[:, :-1]  # Those of all stages but the last.
+
         overlapping_chunks = 2 * later_stages * (batches // self.stages - 1)
-        overlapped = overlapping_chunks * chunk_work[:, :-1].max(axis=0)
-        earlier_turns = batches * chunk_work[:-1, :-1].sum(axis=0) - overlapped
-        return np.asarray(upstream[:-1] + batches * chunk_work[-1, -1] + earlier_turns)
+        overlapped = overlapping_chunks * upstream_chunks.max(axis=0)
+        earlier_turns = batches * upstream_chunks[:-1].sum(axis=0) - overlapped
+        return np.asarray(upstream[:-1] + batches * loss_chunk + earlier_turns)
 
     def simulate(self, costs: StageCosts, tick: Callable[[], None] = lambda: None) -> FloatArray:
         """Return the iteration time of each plan; `tick` is called often, and may raise to stop."""

@@ -4,8 +4,8 @@ They are for per-layer costs, and are valid for every placement. Let T be the it
 number of micro-batches, v the chunks per stage, and a_j the time of stage j per micro-batch.
 
 - Bubble: stage j waits for the first chunks of all earlier stages, forward and backward, so
-  T >= (a_0 + ... + a_(j-1)) / v + m a_j. Any k stages therefore work for at most
-  v T (1 - (1 - 1/(m v))^k) per micro-batch, and the fastest GPUs are best placed first.
+  T >= (a_0 + ... + a_(j-1)) / v + m a_j. With equality throughout, a_j = (T/m) (1 - 1/(m v))^j.
+  Later stages thus get less time, and the fastest GPUs are best placed first.
 - Work: no GPU is busy for longer than T. Give the GPUs of each cluster any weight (a dual
   variable). Then T is at least the smallest weighted GPU time of m passes through all layers,
   divided by the total weight of a pipeline's GPUs.
@@ -102,13 +102,17 @@ class _WorkBounds:
             replicas[cluster] = max(replicas[cluster], replica_count)
             total_speed[cluster] = max(total_speed[cluster], speed * gpus / (tensor * data))
 
+        max_stages = min(int(replicas.sum()) // data, view.layers, view.pipelines[-1])
+        stage = np.arange(max_stages)
+
         # Fill the stages from the fastest cluster on. Each runs at the speed of its last replica.
-        stage = np.arange(min(int(replicas.sum()) // data, view.layers, view.pipelines[-1]))
         by_speed = np.argsort(-top_speed)
-        last_cluster = by_speed[np.searchsorted(replicas[by_speed].cumsum(), (stage + 1) * data)]
+        cumulative_replicas = replicas[by_speed].cumsum()
+        last_cluster = by_speed[np.searchsorted(cumulative_replicas, (stage + 1) * data)]
         stage_speed = top_speed[last_cluster]
 
-        # The bubble leaves each later stage a smaller share of the iteration.
+        # With equality in the bubble inequality, stage j is busy for the share (1 - 1/(m v))^j of
+        # the iteration. `pipeline_speed` adds up the speeds of 1, 2, ... stages at these shares.
         busy_share = (1 - 1 / (batches * family.interleave)) ** stage
         pipeline_speed = np.minimum((stage_speed * busy_share).cumsum(), total_speed.sum())
         by_bubble = speeds.model_time / pipeline_speed
@@ -275,6 +279,9 @@ def memory_shortfalls(view: View, family: Configuration, stages: int) -> FloatAr
     for stage_count in range(1, stages + 1):
         in_flight = min(stage_count, batches)
         by_option = [excess + in_flight * activations for excess, activations in options]
-        suffix_excess = np.maximum(np.min(by_option, axis=0), suffix_excess).min(axis=1)
+        stage_excess = np.min(by_option, axis=0)  # [start, end]
+
+        # The new stage ends where the later ones start, at the best such layer.
+        suffix_excess = np.maximum(stage_excess, suffix_excess).min(axis=1)
         shortfalls.append(suffix_excess[0])
     return np.array(shortfalls)

@@ -18,6 +18,10 @@ several prefixes bound all of them.
 There is a class for each of three schedules: 1F1B with overlapping sends, 1F1B with blocking sends,
 and Sailor's closed form. A transfer occupies its link for `busy` seconds, and arrives after a
 further `delay`. A stage's *closing* time is its gradient synchronisation and optimizer step.
+
+A *candidate* is a possible stage: GPUs, given by a numbered *state*, and a range of layers. Its
+`work` is the time a. With interleaving, its layers form several *chunks*, and its `lead` is the
+work of the first chunk, which later stages wait for. Without interleaving, `lead` equals `work`.
 """
 
 from collections.abc import Callable
@@ -36,7 +40,8 @@ from planner.models.heterogeneous_training.simulation import sailor
 
 _RUNS = [(1, 2), (1, 3), (2, 3), (1, 4), (2, 4), (3, 4)]
 """The round trips C that are tracked: those over runs of 2 to 4 consecutive stages that begin in
-the prefix and end after it. Each pair is the run's stages in the prefix, and its length."""
+the prefix and end after it. Each pair is the run's stages in the prefix, and its length. For
+example, (1, 3) is the prefix's last stage and the two stages after it."""
 
 ROUND_TRIP, _FORWARD_ONLY, _ONE_TRIP, _TWO_TRIPS, _FIRST_RUN = range(5)
 _BLOCKING = -1
@@ -85,8 +90,9 @@ class OverlappingPaths:
         self.stage_count = tables.config.stages
         self.chunks = tables.config.interleave
 
-        # The counts of the module's formula, as `[last stage of the prefix, run]`. The deepest
-        # warm-up gives the smallest counts.
+        # The counts of the module's formula, as `[last stage of the prefix, run]`: `in_flight` is
+        # w, `cycles` is N, and the leftover is m - w - 1 - N q. The deepest warm-up gives the
+        # smallest counts.
         in_prefix, length = np.array(_RUNS).T
         first_stage = np.arange(self.stage_count)[:, None] - in_prefix + 1
         in_flight = self.stage_count - first_stage + tables.max_extra_warmup
@@ -114,8 +120,9 @@ class OverlappingPaths:
         if self.chunks > 1:
             return bound, extended
 
-        # A trip to the end of the pipeline bypasses the stage's warm-up, or its cool-down. Two
-        # trips bypass both, and need more micro-batches than are in flight.
+        # A chain that follows the first micro-batch to the end of the pipeline and back skips the
+        # stage's other w - 1 warm-up passes. If it follows the last micro-batch too, it also skips
+        # w - 1 backward passes; that needs m > w. Later stages add their part of the trips.
         depth = np.minimum(self.stage_count - stage + candidates.extra_warmup, self.batches)
         one_trip = bound - (depth - 1) * candidates.forward
         two_trips = np.where(depth < self.batches, bound - (depth - 1) * work, -np.inf)
@@ -148,6 +155,7 @@ class OverlappingPaths:
         self, stage: int, prefix: FloatArray, busy: FloatArray, delay: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
         """Append the boundary after `stage`; return the bounds and the new prefixes."""
+        # How often each row's chain crosses the boundary: twice per round trip, once if forward.
         crossings_by_path = [2, 1, 2, 4, *(2 * self._run_trips[stage])]
         extended = prefix + np.outer(crossings_by_path, busy + delay)
 
@@ -197,7 +205,9 @@ class OverlappingPaths:
         first_trip = (trip + queued * np.maximum.accumulate(stages.forward)).max(axis=0)
         last_trip = (trip + queued * np.maximum.accumulate(backward)).max(axis=0)
 
-        cycles, leftover_batches = np.divmod(batches - depth[0] - 1, depth[0] - depth + 1)
+        # N and m - w - 1 - N q, if the trips C turn at each stage of the suffix.
+        batches_per_cycle = depth[0] - depth + 1
+        cycles, leftover_batches = np.divmod(batches - depth[0] - 1, batches_per_cycle)
         steady_state = (cycles * trip + leftover_batches * stages.work[0]).max(axis=0)
         with_steady_state = first_trip + last_trip + steady_state
 
@@ -328,9 +338,12 @@ class BlockingPaths(OverlappingPaths):
         work = suffix.stages.work
         exchange = suffix.busy + suffix.delay
 
-        # The chain of a stage has its passes and its exchanges with the next stage. It also has the
-        # round trip to the stage, and the further exchanges with the previous one.
+        # These arrays are `[stage, plan]`. A stage is `occupied` by its passes and its m exchanges
+        # with the next stage.
         occupied = self.batches * (work + exchange)
+
+        # A chain through the next stage first has the round trip to it, and that stage's further
+        # m - 1 exchanges with this one.
         to_next_stage = (work + 2 * exchange).cumsum(axis=0) + (self.batches - 1) * exchange
         via_later_stage = (to_next_stage[:-1] + occupied[1:]).max(axis=0, initial=0)
 

@@ -7,6 +7,10 @@ The *kind* of a state is its TP degree and its set of clusters, which determine 
 layers. `StageCostTables` keeps prefix sums of these costs over the layers. From them it computes
 the time and memory of many *candidates* at once: stages that have a state and a range of layers.
 With interleaving, the layers of a stage are divided into *chunks*.
+
+If the instance has `sailor_fits`, the bandwidth curves of the Sailor simulator, then that
+simulator's formulas replace the rings and sends. In a *striped* placement, all stages have the same
+mix of clusters.
 """
 
 import math
@@ -221,8 +225,9 @@ class Candidates(NamedTuple):
 
 
 _FORWARD, _BACKWARD, _WINDOW, _WORK, _UPDATE, _PARAMETERS, _ACTIVATIONS, _LOGITS, _OUTPUT = range(9)
-"""The `quantity` axis. It has the arrays of `LayerCosts` in their order, but with the sum of both
-passes in place of the collectives."""
+"""The `quantity` axis. It has the arrays of `LayerCosts` in their order, but with `_WORK`, the sum
+of both passes, in place of the collectives. `_WINDOW` is the backward pass without recomputation,
+which gradient synchronisation can overlap with."""
 _TIME_COUNT = _UPDATE + 1
 _QUANTITY_COUNT = _OUTPUT + 1
 
@@ -273,8 +278,10 @@ class StageCostTables:
         config = self.config
         chunks = config.interleave
 
-        # The first chunk is the largest, with 1 / `chunks` of the layers, rounded up.
         kind = self.placements.kind[state]
+
+        # The *lead* is the stage's first and largest chunk: 1 / `chunks` of the layers, rounded up.
+        # Each chunk in flight counts with the activations of the lead.
         lead_end = start - (start - end) // chunks
 
         # Merging the axes `kind` and `layers before` lets one index select a prefix sum.
@@ -414,7 +421,8 @@ class StageCostTables:
 
             if len(clusters) > 1:
                 is_worst_on_all_layers = (by_cluster == worst).all(axis=3)
-                if not is_worst_on_all_layers.any(axis=0).all():
+                has_worst_cluster = is_worst_on_all_layers.any(axis=0)  # [quantity, recompute]
+                if not has_worst_cluster.all():
                     cluster_sums = np.insert(by_cluster.cumsum(axis=3), 0, 0, axis=3)
                     self._sums_by_cluster[known_count + index] = cluster_sums
 
