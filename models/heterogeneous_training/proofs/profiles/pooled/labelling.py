@@ -4,10 +4,15 @@ The relaxation merges similar clusters into pools (see `pools`). A pipeline is t
 stages, each with a *kind* (pool, TP degree and recomputation) and a range of layers, within limits
 on the total number of GPUs. Its time is a lower bound on that of every plan that it stands for.
 
-A *label* is a pipeline suffix: its first layer, the GPUs that it leaves free, and a few times that
-`PrefixBounds` defines. Each round of `search_labels` prepends one stage to all labels. It then
-drops the labels that are dominated, or whose bound reaches the cutoff. With a beam width, only the
-best labels are extended, and the lowest bound of the others limits what is proved.
+A *label* is a pipeline suffix. It has a *state* (its first stage's kind and first layer, and the
+GPUs that it leaves free) and a few critical-path times. Each round of `search_labels` prepends one
+stage to all labels. It then drops the labels that are dominated, or whose bound reaches the cutoff.
+With a beam width, only the best labels are extended, and the lowest bound of the others limits
+what is proved.
+
+`PrefixBounds` defines the times, lists the possible stages (*options*), and bounds the *prefix*
+that must still precede a suffix. It divides the plans into *boxes* by the times of their slowest
+stages, and gives a bound for each box.
 
 One search covers a *family*: fixed parallelism degrees, with any number of stages. The arguments of
 `effort.spend` are tuning values that estimate microseconds.
@@ -202,10 +207,13 @@ def _extend(
     prefixes.effort.spend(200 + int(counts.sum()) // 30)
     parents = np.repeat(rows, counts)
     pairs_before = counts.cumsum() - counts
-    choices = fitting[np.arange(len(parents)) + np.repeat(first - pairs_before, counts)]
+    index_in_fitting = np.arange(len(parents)) + np.repeat(first - pairs_before, counts)
+    choices = fitting[index_in_fitting]
 
     # The free GPUs must suffice for the new stage and for some prefix before it.
-    free_weight = np.repeat(prefixes.gpu_weights(labels.free_gpus[rows])[:, 0], counts)
+    # Both are measured as a weighted sum of GPUs, by the first of the prefixes' weight vectors.
+    weight_by_label = prefixes.gpu_weights(labels.free_gpus[rows])[:, 0]
+    free_weight = np.repeat(weight_by_label, counts)
     required_weight, prefix_loads = prefixes.prefix_requirements()
     may_have_gpus = required_weight[choices] <= free_weight
     parents = parents[may_have_gpus]
@@ -219,6 +227,7 @@ def _extend(
     free_gpus = labels.free_gpus[parents] - prefixes.pools.demand[stages.kind]
     extended = _Labels(parents, stages.kind, stages.start, free_gpus, times.T)
 
+    # The quick bound treats all boxes as one.
     [quick_bound] = prefixes.seconds(times, prefix_loads[choices], prefixes.boxes.hull())
     return extended.take(np.flatnonzero((free_gpus.min(axis=1) >= 0) & (quick_bound < cutoff)))
 

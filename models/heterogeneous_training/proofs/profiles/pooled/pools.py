@@ -300,7 +300,9 @@ class Pools:
         """
         bounds = np.zeros((len(self.pools), len(self.pools), *seconds.shape[2:]))
 
-        # A boundary waits for all replicas, and each has its partner somewhere in the other pool.
+        # A boundary waits for all replicas. A stage of `other_pool` has a replica in each of its
+        # occupied sets, whose partner is somewhere in `pool`. So each set gives a bound: the
+        # fastest send between any of its clusters and any member of `pool`.
         for index, pool in enumerate(self.pools):
             fastest_into_pool = seconds[:, list(pool.members)].min(axis=1)
             fastest_from_pool = seconds[list(pool.members)].min(axis=0)
@@ -312,6 +314,7 @@ class Pools:
                     bounds[other, index] = np.maximum(bounds[other, index], inbound)
                     bounds[index, other] = np.maximum(bounds[index, other], outbound)
 
+        # Look up each pair of kinds by its two pools and its two TP degrees.
         pool_of = self._pool_of
         tensor_of = self.tensor_of
         return np.asarray(bounds[pool_of[:, None], pool_of, tensor_of[:, None], tensor_of])

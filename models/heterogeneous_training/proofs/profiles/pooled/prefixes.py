@@ -2,19 +2,22 @@
 
 The labelling algorithm builds pipelines from the last stage backwards. For each suffix, it needs a
 lower bound on the stages that must still come before it. These stages are a path in a DAG whose
-nodes are the layer boundaries. Its arcs are the *options*: a kind of stage (see `pools`) with a
-range of layers.
+nodes are the layer boundaries. Its arcs are the *options*: a *kind* of stage with a range of
+layers. A kind is a pool of similar clusters, a TP degree and a recomputation (see `pools`).
 
-The limits on the GPUs are relaxed with several vectors of weights (dual variables), in two ways:
+Clusters are ranked by speed into *tiers*. A *limit* is a set of clusters, whose GPUs the stages
+together must not exceed. The limits are relaxed with several vectors of weights on the GPUs (dual
+variables), in two ways:
 
 - If the lightest path through the prefix outweighs the GPUs that are left, there is no completion.
-- Adding a multiple of the weights to the *loads* (times per micro-batch) of the options gives a
-  Lagrangian bound on the sum of the loads of the prefix.
+- The *load* of an option is its time per micro-batch. For any multiplier u >= 0, the loads of the
+  prefix add up to at least (shortest path by load + u x weight) - u x (weight of the GPUs left).
 
 The iteration time depends on that sum, and on two maxima over the stages: the largest load (the
-*peak*), and the largest *tail*, which a subclass defines. Maxima are not additive along a path. So
-their ranges are split into *boxes*, each of which admits only the options below its upper limits,
-and shortest paths are computed for each box.
+*peak*), and the largest *tail*. A subclass defines the tail, for example as the time of a stage's
+gradient synchronisation. Maxima are not additive along a path. So their ranges are split into
+*boxes*, each of which admits only the options within its ranges' upper ends, and shortest paths
+are computed for each box.
 
 The arguments of `effort.spend` are tuning values that estimate microseconds.
 """
@@ -268,8 +271,10 @@ class PrefixBounds(ABC):
                 break
 
             self.boxes = self._split(self.boxes.hull(), cutoff)
-            penalty = np.where(self._drop_unused_options(), 0, np.inf)
+            is_admitted = self._drop_unused_options()
+            penalty = np.where(is_admitted, 0, np.inf)
 
+            # Each option gets a cost for each weight vector, and one for each multiplier.
             weights = self.gpu_weights(self.pools.demand)[self.options.kind]
             gpu_costs = weights[:, _FIRST_WEIGHT, None] * _MULTIPLIERS * self.min_load_sum
             lagrangian_loads = self.options.load[:, None] + gpu_costs

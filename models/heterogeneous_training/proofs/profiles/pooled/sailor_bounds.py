@@ -57,6 +57,7 @@ class SailorTransfers:
         self.sends = functools.cache(self._sends)
         self._cached_ring_times = functools.lru_cache(512)(self._ring_times)
 
+        # A *fit* is the coefficients of a bandwidth curve, between two clusters and TP degrees.
         # Rings use the fits of TP degree 1. The last axis is kept to broadcast over sizes.
         self._ring_fits = self._fits([1])[..., 0, :]
 
@@ -86,7 +87,8 @@ class SailorTransfers:
             seconds = np.minimum(seconds, self._cached_ring_times(data))
 
         kinds = np.arange(len(pools.kinds))[:, None, None]
-        by_profile = seconds[kinds, self._size_index[:, pools.tensor_of]]
+        size_index = self._size_index[:, pools.tensor_of]  # [profile, kind, start, end]
+        by_profile = seconds[kinds, size_index]
         return np.asarray(by_profile.min(axis=0))
 
     def _fits(self, tensors: list[int]) -> FloatArray:
@@ -105,7 +107,8 @@ class SailorTransfers:
 
     def _sends(self, micro_batch: int) -> FloatArray:
         """Return the send time of a layer's output, as `[sending kind, receiving kind, layer]`."""
-        # The time need not rise with the size, so the output of every profile (axis 4) is tried.
+        # `seconds` is `[sending cluster, receiving cluster, sending TP, receiving TP, profile,
+        # layer]`. The time need not rise with the size, so the output of every profile is tried.
         fits = self._fits(self.pools.view.tensors)[..., None, None]
         seconds = sailor.transfer(fits, self.pools.outputs(micro_batch)[:, None])
         return self.pools.boundary_bounds(seconds.min(axis=4))
@@ -234,7 +237,12 @@ class SailorBounds(PrefixBounds):
         return np.where(is_inside, seconds, np.inf)
 
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
-        """Return where a smaller sum of loads makes up for all maxima that are larger."""
+        """Return where a smaller sum of loads makes up for all maxima that are larger.
+
+        Whatever the prefix, a larger sync or update adds at most its excess to the iteration. A
+        larger peak adds at most m - 1 times its excess. So does a larger front load, which may
+        become the peak when its send to the prefix is added.
+        """
         excess = _SuffixTimes(*np.maximum(times - others, 0))
         steady_state_excess = (self.batches - 1) * np.maximum(excess.front_load, excess.peak)
         saved_load = _SuffixTimes(*others).load_sum - _SuffixTimes(*times).load_sum

@@ -12,7 +12,8 @@ synchronisation and optimizer step.
 - The *tail* is the bound on the iteration time from this stage alone: the way to it, its passes of
   all micro-batches, and then its own closing or that of the first stage.
 
-The range of the largest tail is divided into *boxes*, which are bounded separately.
+The range of the largest tail is divided into *boxes*, which are bounded separately. Sends *block*
+if both stages wait for each transfer; otherwise they overlap with compute.
 """
 
 from itertools import product
@@ -125,17 +126,21 @@ class PoolTransfers:
 
         if view.training.collectives != "flat" and view.may_mix:
             # A hierarchical reduction works within each cluster first, and may be faster between
-            # clusters. Half of the bytes still pass the NICs of a node.
-            within_cluster = np.einsum("aat->at", rate)[:, None]
+            # clusters. Half of the bytes still pass the NICs of a node, at the rate within its
+            # cluster. A flat ring sends 1 - 1 / `data` of the bytes, so it would need
+            # `hierarchical_rate` to take the same time.
+            within_cluster = np.einsum("aat->at", rate)[:, None]  # The diagonal of `rate`.
             hierarchical_rate = within_cluster * 2 * (1 - 1 / data)
-            joins_two_clusters = (rate > 0) & (self._inside_rate == 0)[..., None]
+            clusters_differ = self._inside_rate == 0
+            joins_two_clusters = (rate > 0) & clusters_differ[..., None]
             rate = np.maximum(rate, np.where(joins_two_clusters, hierarchical_rate, 0.0))
 
         fits_domain = data * self._tensors <= domain_gpus[:, None, None]
         rate = np.maximum(rate, np.where(fits_domain, self._inside_rate[..., None], 0.0))
 
         per_byte = np.where(rate > 0, (1 - 1 / data) / np.maximum(rate, 1e-300), np.inf)
-        return np.asarray(pools.ring_bounds(per_byte)[np.arange(len(pools.kinds)), pools.tensor_of])
+        by_tensor = pools.ring_bounds(per_byte)  # [kind, TP degree]; each kind takes its own.
+        return np.asarray(by_tensor[np.arange(len(pools.kinds)), pools.tensor_of])
 
 
 class ScheduleBounds(PrefixBounds):
@@ -186,7 +191,8 @@ class ScheduleBounds(PrefixBounds):
         tables = self.tables
         work = tables.work[kind, start, end]
         closing = self._closing(kind, start, end)
-        to_next = self._send[:, allowed_kinds].min(axis=1, initial=np.inf)[kind, end - 1]
+        fastest_send = self._send[:, allowed_kinds].min(axis=1, initial=np.inf)  # [kind, layer]
+        to_next = fastest_send[kind, end - 1]
         to_next[end == self.pools.view.layers] = 0
 
         # Sends take equally long in both directions, so the share is at most a half.
@@ -209,7 +215,8 @@ class ScheduleBounds(PrefixBounds):
 
     def _first_box(self) -> tuple[float, Boxes]:
         """Return a bound on all plans, and one box that contains them."""
-        # The largest tail is at least the mean, weighted by the stages' shares of the GPUs.
+        # The largest tail is at least the mean, weighted by the stages' shares of the GPUs. That
+        # mean is a sum over the stages, so a shortest path minimises it.
         tails = self.options.tail
         min_tail = float(self.min_sums((self.shares * tails)[None])[0])
 
@@ -260,7 +267,9 @@ class ScheduleBounds(PrefixBounds):
         chains = [batches * front_time, load + suffix.passes_end, round_trip + (batches - 1) * busy]
 
         # The first micro-batch makes a round trip before any backward pass of this stage, and the
-        # last one after all forward passes. A chain has one of these trips, or both.
+        # last one after all forward passes. A chain with one of these trips also has both passes of
+        # the `steady_batches`, and one pass of the `depth` - 1 others in flight. A chain with both
+        # trips has only the micro-batches that start between them.
         warmup_or_cooldown = (depth - 1) * np.maximum(forward, backward)
         chains.append(round_trip + steady_batches * work + warmup_or_cooldown)
         if steady_batches > 0:
