@@ -7,7 +7,8 @@ its gradients and runs the optimizer. The iteration ends when all stages have do
 The model is cut into *chunks* of consecutive layers. With p stages, chunk c is on stage c mod p,
 and is that stage's *turn* c div p. Without interleaving, each stage has one chunk. A *boundary* is
 the connection between two consecutive chunks. A *trial* is a measured run from the instance's
-`measurements`; trials correct the predicted times and memory limits.
+`measurements`; trials correct the predicted times and memory limits. If the instance has a
+`sailor_network` (`sailor_fits`), the closed form of the Sailor simulator replaces the simulation.
 
 This is the evaluator's implementation; searches and bounds use `costs.recurrence`.
 """
@@ -117,7 +118,11 @@ class Iteration(PlacedPlan):
         return self.view.binding_memory_limit(self.places[index], stage.whole_limit)
 
     def _correct_memory_limits(self) -> None:
-        """Adjust each stage's memory limit to the trials, and reserve its `headroom`."""
+        """Adjust each stage's memory limit to the trials, and reserve its `headroom`.
+
+        The headroom is the memory that uneven routing to experts would add. `whole_limit` is the
+        limit before it is subtracted.
+        """
         corrections = self.view.corrections
         for stage, place in zip(self.stages, self.places, strict=True):
             # Trials that ran out of memory lower the limit, but a plan that has run does fit.

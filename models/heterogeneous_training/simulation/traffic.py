@@ -7,7 +7,9 @@ flows. Its sizes are bytes per NIC and iteration.
 
 Throughout, `ports` is the number of NICs of a node, and `index` is the number of a stage. A process
 group has `members` GPUs whose ranks are `stride` apart. The group "experts" makes an all-to-all,
-and all other groups are rings. The *position* of a node is its place in the rank order.
+and all other groups are rings. The *position* of a node is its place in the rank order. With
+interleaving, a stage has several *chunks* of layers, and sends after each. DeepEP is the library
+whose all-to-all the cost model assumes.
 """
 
 import math
@@ -141,7 +143,8 @@ def _stage_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTra
     group_gpus = iteration.layouts[index].expert_gpus
     cluster = iteration.view.clusters[iteration.places[index].parts[0].cluster]
     domain_gpus = smallest_piece(group_gpus, cluster.gpus_per_domain, cluster.gpus)
-    if not cluster.gpus_per_node < domain_gpus < group_gpus:
+    spans_multi_node_domains = cluster.gpus_per_node < domain_gpus < group_gpus
+    if not spans_multi_node_domains:
         return gpu_traffic(iteration, index, node_gpus)
 
     # The size will be divided among all other nodes, of which only those in other domains need
@@ -184,7 +187,8 @@ def _traffic_by_degrees(
     stages = [_stage_traffic(iteration, index, node_gpus) for index in range(len(iteration.places))]
     fields: dict[str, Any] = {"nodes": len(nodes), "pipeline": len(nodes) // stage_nodes}
     if len(nodes) > stage_nodes:
-        fields |= _pipeline_fields(iteration, stages, nodes[:-stage_nodes], ports)
+        sending_nodes = nodes[:-stage_nodes]  # All but those of the last stage.
+        fields |= _pipeline_fields(iteration, stages, sending_nodes, ports)
     if stage_nodes == 1:  # No process group leaves its node.
         return TrainingTraffic.model_construct(**fields, other=())
 

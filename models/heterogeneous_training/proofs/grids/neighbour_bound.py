@@ -11,7 +11,8 @@ column per pipeline. Its time is the sum of two terms, which are first bounded s
 
 If the grid needs every device, a joint bound is tried too. For any two devices x and y, the
 pipeline of x meets the stage of y in some device z. So the time is at least the minimum over z of
-the boundary time of a pipeline with x and z, plus the gradient time of a stage with z and y.
+the boundary time of a pipeline with x and z, plus the gradient time of a stage with z and y. The
+devices of one *region* have the same links, so this is computed per region.
 """
 
 import math
@@ -46,6 +47,7 @@ def neighbour_bound(scattered: Scattered) -> float:
     neighbour_times = np.sort(sync, axis=1)[:, : replicas - 1].sum(axis=1)
     sync_bound = np.sort(neighbour_times)[needed_devices - 1]
 
+    # The D-th, 2 D-th, ... shortest edges of the tree bound the boundaries, the fastest first.
     tree_edges = sorted(_spanning_tree_edges(send))
     boundary_bounds = tree_edges[replicas - 1 :: replicas][: scattered.stages - 1]
     separate_bound = float(sync_bound + sum(boundary_bounds))

@@ -76,7 +76,11 @@ def has_faster_contiguous(view: View, value: float, effort: Effort) -> bool:
 
 
 def _open_configurations(view: View, value: float, effort: Effort) -> list[Configuration]:
-    """Return the configurations whose work bound and pooled bound are both below `value`."""
+    """Return the configurations whose work bound and pooled bound are both below `value`.
+
+    The work bound needs no search. The pooled bound searches a relaxation in which similar clusters
+    are merged, once for each *group* of configurations that differ only in DP degree and stages.
+    """
     bounded = bounded_configurations(view, effort.tick)
     configs = [config for bound, config in bounded if bound < value]
 
