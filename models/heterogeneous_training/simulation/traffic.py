@@ -8,8 +8,8 @@ flows. Its sizes are bytes per NIC and iteration.
 Throughout, `ports` is the number of NICs of a node, and `index` is the number of a stage. A process
 group has `members` GPUs whose ranks are `stride` apart. The group "experts" makes an all-to-all,
 and all other groups are rings. The *position* of a node is its place in the rank order. With
-interleaving, a stage has several *chunks* of layers, and sends after each. DeepEP is the library
-whose all-to-all the cost model assumes.
+interleaving, a stage has several *chunks* of layers, and sends after each. DeepEP is a library
+for the experts' all-to-all.
 """
 
 import math

@@ -42,8 +42,8 @@ def has_faster_graph(graph: LayerGraph, value: float, effort: Effort) -> bool:
                 continue
 
             for data, max_in_flight in _data_degrees(graph, end - start, tensor, value, effort):
-                # Each replica holds ceil(r / data) micro-batches, so its memory limits r. Entry r of
-                # `start` follows from entry r - data of `end`, and is updated in place.
+                # Each replica holds ceil(r / data) micro-batches, so its memory limits r. Entry r
+                # of `start` follows from entry r - data of `end`, and is updated in place.
                 stop = int(min(data * max_in_flight + 1, max_replicas + 1))
                 best = min_devices[start][data:stop]
                 with_stage = min_devices[end][: len(best)] + data * tensor

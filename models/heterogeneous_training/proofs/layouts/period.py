@@ -280,7 +280,7 @@ def _layer_limit_by_loss(
     is_first = relaxation.max_downstream == stages - 1
     spare_layers = hidden_chunks + np.where(is_first, 1 / chunks, 0)
     max_exposed_layers = (seconds / batches - relaxation.output_work) / layer_work
-    exposed_layers = max_exposed_layers + spare_layers
+    with_spare_layers = max_exposed_layers + spare_layers
 
     applies = (exposed_share > 0) & (relaxation.min_downstream > 0)
-    return np.where(applies, exposed_layers / np.maximum(exposed_share, _TINY), np.inf)
+    return np.where(applies, with_spare_layers / np.maximum(exposed_share, _TINY), np.inf)
