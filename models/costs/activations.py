@@ -11,6 +11,10 @@ Routed experts keep the tokens of the busiest GPU, at the recipe's `expert_load`
 `widths` holds the layer's dimensions in elements per token. The attention "core" is
 softmax(Q K^T) V. `ACTIVATION_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one entry
 per layout; `only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
+
+`setting.group_tokens` counts the tokens of a tensor-parallel group, and `setting.gpu_tokens` those
+in one GPU's norms and residuals. An adapter is a LoRA adapter. A matrix's `source` names the tensor
+that it reads, which must be saved if the matrix is trained.
 """
 
 from collections import Counter
@@ -360,7 +364,7 @@ def kept_bytes(setting: Setting, widths: Widths, whole: Kept) -> Values:
 
     # TorchTitan selects operations.
     if layout.recomputes_operations and layout.follows_torchtitan:
-        return _kept_by_torchtitan(setting, widths, whole)
+        return _kept_by_torchtitan(setting, widths, whole)  # Version 0.4.
     if layout.recomputes_operations:
         return SELECTIVE_OPERATIONS_KEPT * sum(whole._replace(scores=0.0))
 

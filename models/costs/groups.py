@@ -208,8 +208,9 @@ def _dispatch_seconds(setting: Setting, experts: Experts, hidden: int) -> Values
     inside_rate = _inside_rate(setting, ranks_per_domain, layout.expert_gpus)
     inside = only_if(links.domain > 1, inside_bytes / inside_rate)
 
-    # Domain boundaries may split a group unevenly. The smallest piece has the busiest NICs: it
-    # receives as if all pieces were that small.
+    # Domain boundaries may split a group into unequal pieces. The smallest piece has the busiest
+    # NICs: it receives as if all pieces were that small. For example, a group of 12 GPUs that is
+    # split into 8 + 4 counts as 12 / 4 = 3 places.
     piece = _smallest_pieces(links, layout.expert_gpus)
     places = np.clip(layout.expert_gpus / piece, domains, layout.expert)
     outside_bytes = expert_bytes(setting, experts, hidden, places)

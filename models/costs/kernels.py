@@ -9,6 +9,8 @@ are those of `compute`.
 All times are seconds per micro-batch. `setting.fit` holds the calibration constants, which
 `Calibration` explains, and `widths` the dimensions of the layer. "Dense" weights are all but those
 of routed experts. The attention "core" is softmax(Q K^T) V, and an adapter is a LoRA adapter.
+`setting.group_tokens` counts the tokens of a tensor-parallel group, and `setting.gpu_tokens` those
+in one GPU's norms and residuals. "Eager" kernels are PyTorch's unfused ones.
 Values may be arrays; `only_if(condition, value)` is `value` where the condition holds, else 0.
 """
 
@@ -175,8 +177,9 @@ def _adapter_seconds(setting: Setting, widths: Widths) -> Values:
     has_dropout = recipe.adapter and recipe.adapter.dropout
     per_element = setting.fit.adapter_bytes * (1.0 if has_dropout else NO_DROPOUT_SHARE)
 
-    # Only peft has 32-bit adapters. TRL casts those of a quantised model. FSDP2 casts them too,
-    # but gets no credit: its own work per parameter is not priced, and no run shows it beating DDP.
+    # Only peft has 32-bit adapters, and TRL casts them to 16 bits if the model is quantised.
+    # FSDP2 also casts adapters to 16 bits, but that does not earn the discount below: FSDP2's own
+    # work per parameter is not priced, and no run shows it beating DDP.
     if recipe.parameter_bytes < 4:
         per_element = per_element * BF16_ADAPTER_SHARE
 

@@ -8,6 +8,9 @@ repeats all or some of the forward pass, and is counted in the backward pass.
 
 All times are seconds per micro-batch on one GPU. `setting.fit` holds the calibration constants, and
 `widths` the dimensions of the layer. The attention "core" is softmax(Q K^T) V.
+
+`groups.exposed(seconds, cover, share)` is the delay from `seconds` of communication that run beside
+`cover` seconds of computation: seconds - (1 - share) min(seconds, cover).
 """
 
 from typing import NamedTuple

@@ -10,6 +10,10 @@ The "head" is the output layer, and the "tables" are the embedding and the head.
 of parameters that FSDP gathers together. `sharding` is `gradients` for ZeRO-2 and `parameters` for
 ZeRO-3. `COMPUTED_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one entry per layout;
 `only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
+
+A `State` describes one part of the model. Its `trained` is a number of parameters, and `gathered`
+the bytes of its unsharded weights. "Wide" means 32-bit. In DPO (direct preference optimisation),
+the "policy" is the model being trained, and the "reference" is a frozen model that it is scored by.
 """
 
 from collections.abc import Iterator, Sequence
@@ -299,8 +303,9 @@ class StepMemory:
             head_shard = self.head.memory.gradients
             prefetched_embedding = self.gathered_embedding
 
-        # The backward pass of the last layer. FSDP still reduces the head or, one layer on, the
-        # last layer, whose activations and, in ZeRO-2, gathered weights are freed by then.
+        # The backward pass of the last layer, during which FSDP still reduces the head's gradient.
+        # One layer later, it reduces the last layer's gradient instead. By then the activations of
+        # that layer are freed, and in ZeRO-2 its gathered weights too. The fuller case counts.
         in_reduction = 0.0
         if layout.uses_fsdp:
             freed = kept + gathered if layout.sharding == "gradients" else kept

@@ -110,6 +110,7 @@ def scheduled(
         at_end = reduction + among_copies + only_if(prefetches, gather)
         return Transfers(forward=0.0, backward=0.0, first_forward=gather, last_backward=at_end)
 
+    # ZeRO-2 and ZeRO-3 remain.
     is_freed = not stays_gathered(layout, unit)
     if layout.uses_trainer_fsdp:
         # Each micro-batch is synchronised in full; the output layer stays for its backward pass.

@@ -7,6 +7,8 @@ gradient and no optimizer state. "Dense" parameters are all but those of routed 
 Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao et al. 2023, arXiv
 2304.11277). `shards` is the number of GPUs in the group that divides the state. Under hybrid
 sharding there are several such groups, and the "copies" of a shard are the GPUs that hold it.
+`layout.follows_torchtitan` means the exported recipe of TorchTitan 0.4, and `layout.uses_autocast`
+that trained weights have 32 bits and are cast to 16 for each product. An adapter is a LoRA adapter.
 Values may be arrays; `only_if(condition, value)` is `value` where the condition holds, else 0.
 """
 
@@ -160,11 +162,12 @@ def bytes_per_parameter(layout: Layout, shards: Values, unit: Unit = "layer") ->
     accumulates = accumulates_whole(layout)
     unreduced = gradient if accumulates else 0.0
     if layout.follows_torchtitan:
-        # FSDP2 casts 32-bit shards as it gathers them, and has no shard of an unreduced gradient.
+        # FSDP2 keeps the weight shards in 32 bits and casts them as it gathers them, so the
+        # optimizer needs no 32-bit copy of its own.
         if weight == COMPUTED_BYTES and gradient == MASTER_BYTES:
             weight = MASTER_BYTES
             optimizer -= MASTER_BYTES
-        gradient -= unreduced
+        gradient -= unreduced  # A gradient has no shard until it is reduced.
 
     is_gathered = accumulates or stays_gathered(layout, unit)
     return Memory(
