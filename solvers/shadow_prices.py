@@ -6,7 +6,8 @@ solver's dual value is per unit of slack in a constraint (a row) of the scaled m
     price = (dual value x slack per unit of the limit + indirect effect) x objective scale.
 
 The indirect effect arises if the user's own rows or objective contain an expression that depends on
-the limit; see `Limit.markers`.
+the limit. `Limit.markers` then gives a "marker" variable for that limit, and a derivative. The
+effect is the marker's reduced cost times that derivative.
 """
 
 from collections import defaultdict

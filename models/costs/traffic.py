@@ -105,7 +105,8 @@ def stage_traffic(
     widths = widths_of(model)
     kinds = [widths.layers[layer] for layer in layers if 0 <= layer < model.layers]
 
-    # The parameters before the first layer and after the last.
+    # The parameters before the first layer and after the last. `dense` counts a GPU's weights by
+    # unit, and `adapters` the parameters that LoRA trains beside them.
     embedding_unit, output_unit = end_units(layout, is_tied=model.tied)
     dense = defaultdict[Unit, float](float)
     adapters = defaultdict[Unit, float](float)

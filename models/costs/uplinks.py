@@ -8,6 +8,9 @@ takes at least
 Routing that balances the uplinks attains this on an intact tree. Transfers inside an NVLink domain
 use no switch. GPUs are numbered in rank order, pool after pool; a pool is a set of identical nodes.
 Times are in seconds per byte that one GPU sends, and 0 if no uplink is used.
+
+A "tier" is one level of switches: the leaves or the pods. In a rail-optimised fabric, each NIC of a
+node is on a different leaf, its "rail". The leaves above the same nodes count as one switch here.
 """
 
 import math
@@ -95,7 +98,8 @@ class Uplinks:
         self._domain_of = np.arange(sum(pool_sizes)) - rank_in_domain
         self._domain_size = _class_sizes(self._domain_of)
 
-        # A domain is split into so many equal slices that each lies below a single switch.
+        # A domain is split into so many equal slices that each lies below a single switch. For
+        # example, a domain of 72 GPUs under leaves of 24 GPUs has 3 slices.
         self._slices = 1
         for pool in pools:
             slice_gpus = math.gcd(pool.domain, *(switch.gpus for switch in pool.switches))
@@ -162,7 +166,8 @@ class Uplinks:
         members = groups.shape[1]
         group_of = np.arange(len(gpus)) // members
 
-        # A label such as a * len(b) + b is equal for two GPUs if they agree in both a and b.
+        # The arrays below have one entry per GPU. For 0 <= b < B, the label a * B + b encodes the
+        # pair (a, b), so `_class_sizes` counts the GPUs that agree with a GPU in both a and b.
         group_and_domain = group_of * len(self._domain_of) + self._domain_of[gpus]
         nic_peers = members - _class_sizes(group_and_domain)
 

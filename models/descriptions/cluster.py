@@ -442,6 +442,8 @@ def _selected_nodes_per_domain(positions: list[int], nodes_per_domain: int) -> i
     if not runs:
         return nodes_per_domain
 
+    # Runs of 4, 4 and 3 nodes give 4, as the last block may be incomplete. Runs of 4, 6 and 2 give
+    # their greatest common divisor, 2.
     is_regular = len(set(runs)) == 1 and last_run <= runs[0]
     return runs[0] if is_regular else math.gcd(*runs, last_run)
 

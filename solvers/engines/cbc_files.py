@@ -123,7 +123,6 @@ def _write_columns(
 
 
 def _write_bounds(program: Linear, file: IO[str], columns: Sequence[str]) -> None:
-    # Every bound is written, because readers differ in their defaults for integer variables.
     """Write the bounds: LO and UP if finite, MI and PL if infinite, and FR if both are infinite."""
     # Every bound is written, because readers differ in their defaults for integer variables.
     for column, (low, high) in enumerate(zip(program.col_lower, program.col_upper, strict=True)):

@@ -6,6 +6,10 @@ relaxation (Geoffrion 1974).
 
 `best_price` finds the multiplier of a single budget by bisection, and `best_prices` those of any
 number of budgets as the dual values of the LP. `Knapsack.bound` turns multipliers into the bound.
+
+In a `Knapsack`, `cost` has shape (G, O), and is infinite for an option that is not allowed. `uses`
+has shape (G, O, U): each option consumes U amounts. `charged_to` gives the budget of each amount;
+if it is `None`, amount k is charged to budget k.
 """
 
 from collections.abc import Callable, Mapping
