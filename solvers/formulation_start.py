@@ -62,7 +62,9 @@ def solve_from(
     # With the deciding variables fixed, presolve finds the others, such as the peak loads.
     completion_began = run.elapsed()
     start = solve(_fixed_model(model, agreement, nearest.values, is_cp=is_cp), run)
-    if start.has_solution and not is_cp:  # PuLP's copy lacks any variable that is no longer used.
+    if start.has_solution and not is_cp:
+        # PuLP's copy lacks any variable that is no longer used, so its values may not line up with
+        # the model's variables. The two share their variables, so the values are read from those.
         start = replace(start, values=values_of(model.variables()))
 
     # Without time for step 3, the start is the result. Its bound holds only for the fixed values.

@@ -196,7 +196,8 @@ def _supervise(child: Child, run: Run, interrupts: list[float]) -> tuple[Any, St
         # Each new reason to stop starts a grace period, and the earliest deadline counts.
         new_reason = run.stopping()
         if new_reason is not None and new_reason != reason:
-            # The worker sees the time limit itself, and would take a request for an interrupt.
+            # The worker sees the time limit itself. It reports any stop request as an interrupt,
+            # so one is sent only for a real interrupt.
             if new_reason == "interrupt":
                 child.ask_to_stop()
             reason = new_reason

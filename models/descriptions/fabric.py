@@ -186,7 +186,8 @@ class Switches(BaseModel, defer_build=True):
         All `nodes` of the fabric, with `nics` NICs each, fill the leaves in order. `job` has the
         positions of the job's nodes among them.
         """
-        # A leaf group is the leaves of one node: one per rail.
+        # A leaf group is the leaves of one node: one per rail. For example, 16 leaves with 8 rails
+        # form 2 groups. `hosts_per_leaf` counts NIC ports, not nodes.
         rails = nics if self.rails else 1
         ports_per_leaf = nics // rails  # Of one node.
         leaf_groups = max(1, _count(self.leaves) // rails)

@@ -353,6 +353,7 @@ class Preset(Record):
 
         # Compare validated values, since the same quantity can be written in different units.
         preset = self.model_validate(values | from_name)
+        # A field that the name gives and that was not written is considered with the value `None`.
         values = dict.fromkeys(from_name) | values
         return {
             key: value

@@ -284,7 +284,10 @@ def _blocks(config: Config, fields: Fields) -> Fields:
 
 
 def _implied_layer_types(config: Config, layers: int) -> list[str] | None:
-    """Return `layer_types` for the model types that imply it by other keys; else `None`."""
+    """Return `layer_types` for the model types that imply it by other keys; else `None`.
+
+    Each branch lists the layers with a window, by the rule of that type in `transformers`.
+    """
     if config.type == "smollm3":
         windowed = layers_without_rope(config, layers)
     elif config.type == "llama4":
@@ -315,13 +318,15 @@ def _window(config: Config, fields: Fields) -> Fields:
     if longest and window >= longest and "window_rope_base" not in config.traits["settings"]:
         return {}
 
-    # Every `period`-th layer has full attention.
+    # Every `period`-th layer has full attention. A period of 1 thus leaves no window. A period
+    # above `layers`, or a file with neither layer types nor a pattern, gives all layers a window.
     kinds = _per_layer(config, "layer_types", layers) or _implied_layer_types(config, layers)
     if kinds is None:
         period = config.optional("sliding_window_pattern", least=1)
     else:
         period = _full_attention_every(kinds)
-        if period is None:
+        is_irregular = period is None
+        if is_irregular:
             config.notes.append(
                 f"The window of {window:,} tokens is left out, because full attention does not "
                 "recur at a fixed interval; all layers count as full attention."

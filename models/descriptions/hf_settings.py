@@ -267,6 +267,7 @@ def _read_scaling(settings: _Draft, kind: str, section: str, rope: dict[str, Any
         if kind != "llama3":
             rope.setdefault("factor", context_length / original_length)
 
+    # Only the keys that YaRN has beyond the factor may be absent; all others are required.
     keys_with_defaults = _SCALING_KEYS["yarn"]
     for key, field in {"factor": "factor", **_SCALING_KEYS[kind]}.items():
         if key not in rope and key not in keys_with_defaults:

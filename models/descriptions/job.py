@@ -305,6 +305,7 @@ class Recipe(Record):
         by_optimizer = {"adamw": 2 * update_bytes, "adamw_8bit": 2.0, "muon": update_bytes}
         moments = by_optimizer[self.optimizer]
 
+        # `master` is the optimizer's own copy of a weight, which counts as optimizer state.
         if self.effective_framework == "deepspeed":
             weight = gradient = 2.0
             master = update_bytes

@@ -81,7 +81,8 @@ def _is_same_name(written: str, known: str) -> bool:
         return False
 
     # The user may separate digits only where the known name does, and must do so around a size,
-    # unless the name is written without any punctuation.
+    # unless the name is written without any punctuation. For example, `qwen3-17b` is not
+    # `qwen3-1.7b`, because it lacks the separator between 1 and 7.
     separators = _separator_positions(_BETWEEN_DIGITS, written)
     allowed = _separator_positions(_BETWEEN_DIGITS, known.lower())
     required = set() if written.isalnum() else _separator_positions(_IN_SIZE, known.lower())

@@ -160,6 +160,8 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
         values[name] = _four_digits(value)
 
     # A framework's gain from kernels for a newer GPU must not lift an older one past its limit.
+    # Attention reaches matrix_efficiency x attention_speed / softmax_overhead of the peak, and that
+    # share must be at most `FASTEST_ATTENTION`.
     softmax_overhead = 1 + values["softmax_flop"] / _SCORE_FLOP
     speed_limit = FASTEST_ATTENTION * softmax_overhead / values["matrix_efficiency"]
     values["attention_speed"] = min(values["attention_speed"], _four_digits(speed_limit))
@@ -187,6 +189,6 @@ def completed(given: Calibration | None, gpu: DataSheet, framework: str) -> Cali
         return given
 
     source = IDEAL_MECHANISMS if given.name == "ideal" else vars(shipped(gpu, framework))
-    # Constants that were fitted to pipelines without this term have it in `send_time` already.
+    # A calibration that was fitted without `handoff_time` includes that delay in its `send_time`.
     source = source | {"handoff_time": 0.0}
     return given.model_copy(update={name: source[name] for name in missing})
