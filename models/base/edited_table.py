@@ -70,7 +70,8 @@ class EditedTable:
         for position, heading in enumerate(headings):
             match = _HEADING.fullmatch(heading)
             name = match[1] if match else heading
-            # The first column of a name wins: a later one may be a user's resource called `start`.
+            # The first column of a name wins. Later columns may be named after things in the
+            # user's input, such as a resource that happens to be called `start`.
             self._position.setdefault(name, position)
             self._unit.setdefault(name, match[2] if match else None)
 

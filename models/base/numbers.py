@@ -187,7 +187,7 @@ class Written:
         if suffix and not power:  # The suffix is unknown.
             return text
 
-        # A share is at most 1, or 100 per cent.
+        # The largest number that may precede the suffix: a share is at most 1, or 100 before `%`.
         maximum = 10.0**-power if self._words is _SHARES else math.inf
         number = number_text(digits, suffix, maximum, whole=self._whole)
         if number is None or len(number) > _MAX_NUMBER_LENGTH:

@@ -214,7 +214,8 @@ def _split_free_form(text: str, dimension: Dimension, normalised: bool) -> tuple
         else:
             is_unit_valid = bool(unit and _factor(unit, dimension))
 
-        # The error for an ambiguous number suggests its readings, but none if the unit is wrong.
+        # The error for an ambiguous number, such as `1,500`, suggests each reading that is at most
+        # `largest_suggestion`. With a wrong unit no reading would be valid, so -inf excludes all.
         largest_suggestion = math.inf if is_unit_valid else -math.inf
         value = number_text(written_number, written_unit, largest_suggestion)
         if value is not None:
@@ -269,8 +270,10 @@ def _unit_error(value: str, unit: str, dimension: Dimension) -> PydanticCustomEr
     """Return the error for an unknown or ambiguous unit; `value` is empty if there is no number."""
     meaning = dimension.meaning(unit)
     if isinstance(meaning, tuple):
-        # Without a number, the space before the unit is removed.
-        given, one, other = (f"`{value} {name}`".replace("` ", "`") for name in (unit, *meaning))
+        # Quote the unit as written and in its two readings, such as `16 M`, `16 MB` and `16 MiB`.
+        # Without a number, the space after the opening backtick is removed.
+        quoted = (f"`{value} {name}`" for name in (unit, *meaning))
+        given, one, other = (text.replace("` ", "`") for text in quoted)
         message = f"{given} can mean {one} or {other}"
         return field_error("quantity-unit-unknown", message, f"Write {one} or {other}.")
 

@@ -181,7 +181,7 @@ class Rows:
 
         value_of = dict.fromkeys(cells)
         for cell in value_of:
-            if unit and str(cell)[-1:].isdigit():
+            if unit and str(cell)[-1:].isdigit():  # A bare number gets the column's unit.
                 field_input = f"{cell} {unit}"
             elif field.annotation is float:
                 field_input = cell
@@ -243,8 +243,9 @@ def find_headings(
             unit = unit.lower()
         matches.append((heading, unit))
 
-    # `output_shape` beside `output_kB` is another column. A heading with an invalid unit is yielded
-    # only if no other matches, so that the caller's error can name it.
+    # The pattern takes any last word for a unit, so `output_shape` matches as well as `output_kB`.
+    # Headings with a valid unit are therefore preferred, and then those without a unit. The rest
+    # are yielded only if nothing else matches, so that the caller's error can name them.
     with_valid_unit = [(heading, unit) for heading, unit in matches if _factor(unit, dimension)]
     without_unit = [(heading, unit) for heading, unit in matches if not unit]
     yield from with_valid_unit or without_unit or matches

@@ -13,7 +13,7 @@ ZeRO-3. `COMPUTED_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one
 
 A `State` describes one part of the model. Its `trained` is a number of parameters, and `gathered`
 the bytes of its unsharded weights. "Wide" means 32-bit. In DPO (direct preference optimisation),
-the "policy" is the model being trained, and the "reference" is a frozen model that it is scored by.
+the "policy" is the model being trained, and the "reference" is a frozen model to compare it with.
 """
 
 from collections.abc import Iterator, Sequence
