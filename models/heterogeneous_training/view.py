@@ -6,6 +6,11 @@ and searches all read the instance through it. Clusters are referred to by their
 A *configuration* fixes the parallelism degrees and the number of stages. A *family* is a
 configuration whose number of stages is left open. "Trainer" is that of Hugging Face, which has only
 data parallelism. "Sailor" is a published planner whose closed formula can replace the simulation.
+
+A `Place` is the GPUs of one stage. With interleaving, a stage's layers form several *chunks*. An
+NVLink *domain* is a set of GPUs that NVLink joins, and `network.hop` is the path between the nodes
+of some clusters, or `None` without one. In hybrid sharding (HSDP), FSDP shards the state within
+each *shard group* of replicas, and replicates it between the groups.
 """
 
 import functools
@@ -117,7 +122,7 @@ class View(BaseView):
         recomputes = search.recompute or self._default_recomputes()
         self.recomputes = [each for each in RECOMPUTE if each in recomputes]
         self.shardings = sorted(set(search.sharded_optimizer or [self.model is not None]))
-        """Whether the optimizer state is sharded, as the list of the allowed answers."""
+        """The allowed values of `Configuration.sharded`, which says whether ZeRO-1 is used."""
 
         self.may_mix = len(self.clusters) <= FEW_CLUSTERS
         """Whether one stage may have replicas in several clusters."""
@@ -183,6 +188,7 @@ class View(BaseView):
         if job.steps:
             return job.steps * job.global_batch * self.sample_tokens
 
+        # With packing, `samples` counts the short samples before they are packed into sequences.
         length = job.mean_sequence if job.packing else self.sample_tokens
         if job.samples and length:
             return job.samples * job.epochs * length
@@ -194,7 +200,10 @@ class View(BaseView):
 
     @functools.cached_property
     def uncorrected(self) -> "View":
-        """The view without measurements and margins, to which measured ratios refer."""
+        """The view that gives plain predictions, with which measured times are compared.
+
+        It has no measurements, no time margin on Megatron-FSDP, and no chosen expert load.
+        """
         margins = {"megatron_fsdp_margin": 0.0, "chosen_expert_load": None}
         training = self.training.model_copy(update=margins)
         return self.with_fields(measurements=(), training=training)
@@ -212,7 +221,8 @@ class View(BaseView):
         limits = {"limits.memory_share": capacity * self.given.limits.memory_share}
         if self.costs.limits_reserved_memory:
             allocated = allocatable_bytes(capacity, self.constants[index])
-            # The estimate does not apply to a made-up GPU smaller than the fixed parts.
+            # PyTorch reserves more than it allocates, and the driver takes a fixed amount too.
+            # On a tiny, made-up GPU nothing would be left, so this limit is then ignored.
             if allocated > 0:
                 limits["limits.reserved"] = allocated
 
@@ -221,6 +231,7 @@ class View(BaseView):
     def binding_memory_limit(self, place: Place, limit: float) -> str:
         """Return the field that limits the memory of a stage to `limit` bytes."""
         smallest = min((part.cluster for part in place.parts), key=self.memory.__getitem__)
+        # Only a run that ran out of memory can put a stage's limit below that of its GPUs.
         if limit < self.memory_limit(smallest, place.tensor):
             return "measurements"
         limits = self.memory_limits(smallest)
@@ -240,7 +251,7 @@ class View(BaseView):
 
     @functools.cached_property
     def ranges(self) -> "Ranges":
-        """The further degrees of a `model`."""
+        """The search space of CP, EP and FSDP, which only a `model` has."""
         return Ranges(self)
 
     @functools.cached_property
@@ -279,7 +290,8 @@ class View(BaseView):
     def blocks_sends(self, interleave: int) -> bool:
         """Return whether a stage waits for each of its sends and receives to end.
 
-        Plain 1F1B does so in today's frameworks. A deeper warm-up presupposes one that does not.
+        Plain 1F1B does so in today's frameworks. Extra warm-up passes are meant to hide transfers,
+        so an instance that allows them is taken to have a framework with non-blocking sends.
         """
         is_plain = interleave == 1 and not self.search.extra_warmup and not self.sailor_fits
         return is_plain and self.costs.has_blocking_sends
@@ -335,7 +347,8 @@ class View(BaseView):
         if not self.training.pad and self.training.global_batch % (data * micro_batch):
             return "DP x micro-batch size does not divide the global batch"
 
-        # The first and the last stage may each have a chunk without a layer.
+        # Under cost model 2, the embedding and the loss may each fill a chunk on their own.
+        # The first and the last stage then need one layer fewer than they have chunks.
         empty_chunks = 2 * (interleave - self.costs.least_layers(interleave))
         if stages * interleave - empty_chunks > self.layers:
             return "there are fewer layers than stages times chunks"
@@ -444,11 +457,13 @@ class Ranges:
         self._smallest_domain = min(domains, default=1)
         self._needs_even_shards = bool(view.training.even_shards)
         self._min_tensor = view.tensors[0] if "tensor" in search.per_stage else None
+        """The smallest TP degree, if each stage chooses its own."""
 
         has_chunks = Layout(recipe=view.training).follows_torchtitan
         chooses_chunks = has_chunks and view.training.loss_chunks is None
         self.loss_chunks: list[int | None] = [1, LOSS_CHUNKS] if chooses_chunks else [None]
-        """Chunks save the memory of the logits, but gather the output layer more often."""
+        """The numbers of pieces in which the loss may be computed; `None` leaves it to the recipe.
+        More pieces save the memory of the logits, but gather the output layer more often."""
 
         self.shardings: list[Sharding]
         if search.sharding is not None:
@@ -469,8 +484,11 @@ class Ranges:
         if self._search.shard_group is not None:
             return True
         group_gpus = shard_group * (self._min_tensor or tensor)
+
+        # Even shards must divide the model's widths, which a domain of 6 or 72 GPUs rarely does.
+        # With a domain that is not a power of two, smaller groups are therefore allowed too.
         if self._needs_even_shards and self._smallest_domain.bit_count() > 1:
-            return True  # A domain of 6 or 72 GPUs rarely divides the model's widths.
+            return True
         return (shard_group > 1) & (group_gpus >= self._smallest_domain)
 
     def offers_full_sharding(self, replicas: Values) -> Values:

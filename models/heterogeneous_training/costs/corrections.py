@@ -152,7 +152,7 @@ class Scaling:
     sample
         The trials on which `median` rests.
     conditions
-        The `MeasuredOn.conditions` of the trials in `ran`.
+        The digests of precision and hardware under which the trials in `ran` were made.
     median
         The factor for a kind that has not run; 1 without trials.
     margin
@@ -178,7 +178,8 @@ class Scaling:
             for trial in relevant:
                 self.ran[_plan_key(view, trial.plan)].append(trial)
 
-        # The median comes from the runs that are most like the instance.
+        # The median comes from the runs that are most like the instance: those of this model on as
+        # many GPUs, or else those of this model, or else all.
         same_model = [trial for repeats in self.ran.values() for trial in repeats]
         same_model_and_size = self._at_this_size(same_model)
         self.sample = same_model_and_size or same_model or trials
@@ -199,8 +200,9 @@ class Scaling:
     def _remove_noise(self, trials: list[Trial]) -> None:
         """Give the median factor to each kind whose own factor differs from it only by noise.
 
-        Otherwise noise would decide between these kinds. A factor still stays so high that no plan
-        that ran is priced below the fastest measured time, which would leave a gap in the proof.
+        Otherwise noise would decide between these kinds. The new factor has a lower limit, though:
+        for each plan that ran, factor x predicted time must be at least the fastest measured time.
+        If it were less, the lower bound would stay below the best plan's time, and leave a gap.
         """
         fastest_time = min(
             median(repeat.seconds for repeat in self.trials_of(trial.plan)) for trial in trials
@@ -255,7 +257,8 @@ class Corrections:
     speeds
         The fitted factors on the `speed` of the pools, by name.
     known_speeds
-        The `speeds` of the pools for which some run waited. The runs only bound the others.
+        The `speeds` of the pools that were the bottleneck of some run. Of any other pool, the runs
+        show only that it was fast enough.
     failed
         The last trial of each plan that then ran out of memory, by `_plan_key`.
     timed
@@ -296,7 +299,8 @@ class Corrections:
             if math.isfinite(trial.seconds) and _plan_key(view, trial.plan) not in self.failed
         ]
 
-        # The time factors. Runs inside a pool scale the plans across pools until one of these runs.
+        # The time factors. If no plan across pools has run, such plans take their factors from the
+        # runs inside single pools. A pool takes the runs with its framework, GPU and calibration.
         inside = [trial for trial in self.timed if len(trial.plan.clusters) == 1]
         across = [trial for trial in self.timed if len(trial.plan.clusters) > 1]
         self._across_pools = Scaling(view, across or inside, is_fitted=bool(self.speeds))
@@ -316,6 +320,8 @@ class Corrections:
             share = MEMORY_BACKOFF * trial.on.predicted_memory
             self._kind_shares[kind] = min(share, self._kind_shares[kind])
 
+        # The limit for all kinds is that of the kind that failed lowest. It is raised if necessary,
+        # to `LEAST_COMMON_SHARE` and to the memory of every plan that is known to fit.
         tightest_share = min(self._kind_shares.values(), default=math.inf)
         successful_shares = [
             trial.on.predicted_memory for repeats in self.ran.values() for trial in repeats
@@ -392,7 +398,8 @@ class Corrections:
         if scaling.trials_of(plan):
             return found
         if self.speeds and scaling.has_run(Degrees.of(plan)):
-            # The speeds were fitted in order to divide the layers of such a plan differently.
+            # Its kind has run, and the speeds were fitted in order to rebalance the layers of such
+            # a plan. So it needs no margin.
             return found
 
         required_speedup = 1 + scaling.margin
@@ -400,8 +407,10 @@ class Corrections:
             len(trial.plan.clusters) > 1 for trial in self.timed
         )
         if not scaling.sample and ran_only_across_pools:
-            # The plan uses one pool, and no pool has run alone. It may be as slow as the runs
-            # across pools were, unless these were so slow that only the link can be the cause.
+            # The plan uses one pool, and no pool has run alone, so its time is uncorrected. It may
+            # exceed its prediction by the same ratio as the runs across pools did, and must win by
+            # that ratio. But a ratio far above the usual worst case, `SLOWEST_UNTUNED`, is blamed
+            # on the link between the pools, which this plan does not use.
             ratio = median(trial.seconds / trial.on.predicted_time for trial in self.timed)
             if required_speedup < ratio <= SLOW_LINK * SLOWEST_UNTUNED:
                 required_speedup = ratio

@@ -72,7 +72,7 @@ class Hop(NamedTuple):
 
     fabric: str
     cards: tuple[float, ...]
-    """For each of the clusters, the B/s of all NICs of one node."""
+    """For each of the clusters, the B/s of all network cards (NICs) of one node."""
     trunk: float
     """The B/s of the slowest trunk between the clusters; infinite if there is none."""
     latency: float
@@ -339,7 +339,8 @@ class Network:
             if ring := self._flat_ring(place.tensor, (part,), sharing):
                 inner_rings.append(ring)
 
-        # Every domain of a part carries its share of the scattered gradients to the other parts.
+        # The inner ring leaves each replica with a slice of the gradients. All NVLink domains of a
+        # part then send their slices to the other parts at once, so their NIC rates add up.
         part_rates = []
         for part, nic_rate in zip(place.parts, hop.cards, strict=True):
             domains = part.replicas * place.tensor / max(self.width[part.cluster], place.tensor)
@@ -360,7 +361,7 @@ class Network:
         This is the smallest of its shares of the trunk, of the NICs of each part, and of the
         uplinks.
         """
-        stages = sharing.trunks
+        stages = sharing.trunks  # The stages whose rings cross between the same clusters.
         rates = [hop.trunk / tensor / stages]
 
         for (cluster, _, replicas), nic_rate in zip(parts, hop.cards, strict=True):
@@ -374,7 +375,8 @@ class Network:
             stages_in_domain = min(stages, math.ceil(domain_gpus / part_gpus))
             rates.append(nic_rate * nodes / rings / stages_in_domain)
 
-            # The other stages on a node take equal shares of its NICs.
+            # If k stages share one of these nodes, this stage has only 1 / k of that node's NICs.
+            # It then has the NICs of `nodes - lost_share` nodes, with `lost_share` = 1 - 1 / k.
             lost_share = 1 - 1 / sharing.on_a_node(cluster, hop.fabric)
             rates.append(nic_rate * (nodes - lost_share) / rings)
 
@@ -389,10 +391,15 @@ class Network:
         return min(rates)
 
     def inside_rate(self, cluster: int, tensor: int, size: int) -> float:
-        """Return the B/s inside a node of a ring of `size` GPUs that lie `tensor` apart."""
+        """Return the B/s inside a node of a ring of `size` GPUs that lie `tensor` apart.
+
+        Some GPUs are dies of one *package*, as in the MI250X, and have their own links within it.
+        The rate of a ring then depends on how many GPUs it spans.
+        """
         gpu = self._gpu_types[cluster]
         if gpu.package is None:
-            # The full rate applies to a mesh too, because stored results depend on that.
+            # Even with point-to-point links (a mesh), the ring gets a GPU's whole bandwidth,
+            # because stored results depend on that.
             return self.inside[cluster]
 
         links = Links(
@@ -428,6 +435,9 @@ class Network:
         of stages with the same clusters that share an NVLink domain of this cluster. The result is
         0 if no fabric leads to another cluster.
         """
+        # Such a ring includes some other cluster, on some fabric. Each choice of these two limits
+        # the ring to its share of the trunk and of the NICs at both ends, so the best choice is a
+        # bound.
         best_rate = 0.0 * tensor  # It has the shape of `tensor`.
         for other in range(len(self.nics)):
             if other == cluster:
@@ -463,8 +473,9 @@ class Network:
         for crossings in filter(None, boundary_crossings):
             total_crossings.update(crossings)
 
-        # A trunk is taken to carry at least one transfer per replica. An interleaved pipeline is a
-        # cycle, so every replica that leaves a cluster also comes back.
+        # A *crossing* is one replica's transfer over a trunk, and the crossings of all boundaries
+        # share that trunk equally. Every trunk is charged at least one crossing per replica. An
+        # interleaved pipeline is a cycle that returns to each cluster, so there it is two.
         min_crossings = sum(part.replicas for part in places[0].parts)
         if chunks > 1:
             min_crossings *= 2
@@ -559,8 +570,9 @@ class Network:
 
         times = self._cached_uplink_times(*pairs)
         if chunks > 1:
-            # Average over the chunks: after its last one, the last stage sends nothing to the
-            # first, and so does not slow the other boundaries.
+            # The last pair is the boundary from the last stage back to the first. It is idle after
+            # the last chunk, so the other boundaries are then timed without it. Each boundary gets
+            # the mean of its times over all chunks.
             last_chunk_times = np.append(self._cached_uplink_times(*pairs[:-1]), times[-1])
             times = ((chunks - 1) * times + last_chunk_times) / chunks
 
@@ -650,6 +662,7 @@ def exposed_sync(
     """
 
     def exposed(seconds: Any, pass_seconds: Any) -> FloatArray:
+        """Return the time that `seconds` of traffic add to a pass that lasts `pass_seconds`."""
         hidden: Any = 0
         if training.overlap_gradients:
             hidden = np.minimum(seconds * (1 - 1 / layers), pass_seconds)

@@ -43,6 +43,8 @@ def usual_depth(stage: Any, stages: int, interleave: int) -> Any:
     """
     if interleave == 1:
         return stages - stage
+
+    # Megatron-LM's interleaved warm-up, plus the forward pass that begins the steady state.
     return 2 * (stages - stage - 1) + (interleave - 1) * stages + 1
 
 
@@ -127,7 +129,9 @@ def pass_order(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
                     done = backwards_done
                     first_step = steps // 2 + stages - 1 - stage
 
-                # A stage moves on to its next chunk after every `stages` micro-batches.
+                # A stage moves on to its next chunk after every `stages` micro-batches, and begins
+                # again after its last chunk. Its chunks lie `stages` steps apart. So with 4 stages
+                # and 2 chunks, stage 1 makes the forward steps 1, 1, 1, 1, 5, 5, 5, 5, 1, ...
                 step = first_step + done[stage] // stages % chunks * stages
                 if not waiting[step]:
                     break
@@ -170,6 +174,7 @@ def simulate_passes(
     work, busy, delay = tables
     steps = len(work)
     chunks = steps // 2
+    # The forward step c and the backward step `steps - 1 - c` both belong to chunk c.
     stage_of = [min(step, steps - 1 - step) % stages for step in range(steps)]
     # Each stage sends on two links: number `stage` forwards, and `stages + stage` backwards.
     link_of = stage_of[:chunks] + [stages + stage for stage in stage_of[chunks:]]
@@ -251,6 +256,7 @@ def _simulate_blocking(
             prefix_sums = (forward * has_forward + exchange_time).cumsum(axis=0)
             offsets = exchange_time - prefix_sums
 
+        # The second formula of the docstring; `offsets` is exchange - P.
         candidates = clock.take(next_stage, axis=0) + offsets
         candidates[0] = np.maximum(candidates[0], clock[0])
         exchange_end = np.maximum.accumulate(candidates, axis=0) + prefix_sums
@@ -258,6 +264,7 @@ def _simulate_blocking(
         clock = exchange_end + backward_time
 
         # Once a turn advances all clocks equally, so does every turn until the pipeline drains.
+        # The simulation then skips to the end of this steady state.
         if stages <= turn < batches - 2 and turn % _TURNS_PER_CHECK == 0:
             period = clock - previous_clock
             if (np.abs(period - period[0]) <= _SAME_PERIOD * period[0]).all():

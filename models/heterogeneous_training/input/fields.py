@@ -7,6 +7,14 @@ become the user's reference.
 
 A field of the type `Correction` switches on a correction of the cost formulas. It is on in a new
 solve, and unset in stored results that were solved without it.
+
+A plan is a pipeline of *stages*, each with some of the layers. A stage has several data-parallel
+*replicas*, which reduce their gradients on *rings*, and it passes activations to the next stage in
+*sends*. An NVLink *domain* is a set of GPUs that NVLink joins, usually one node. *Uplinks* lead
+from a switch to the tier above it. `chain` is the default search method.
+
+Two version numbers are independent. `schema_version` selects the defaults of a file, and
+`cost_model` the formulas for time and memory. In `Search`, "version 2" means the schema.
 """
 
 from collections.abc import Callable, Mapping
@@ -187,29 +195,44 @@ class Training(RunLength, Recipe):
 
     global_batch: Count
     """Global batch size in samples."""
+
+    # Four corrections of the network costs. A tied embedding has a copy in the first and in the
+    # last stage, and the all-reduce of their gradients is the *embedding exchange*.
     embedding_exchange: Correction = None
     """Whether a tied embedding's all-reduce between clusters is priced."""
+    # This has two effects. Sends that use the same NICs or uplinks slow each other, counting both
+    # the activations and the gradients that come back. And the embedding exchange is priced even if
+    # the first and the last stage are in the same cluster.
     shared_nics: Correction = None
     """Whether the sends of a pipeline share NICs and uplinks with their gradients, and
     `embedding_exchange` applies within a cluster too."""
     shared_ring_nics: Correction = None
     """Whether the gradient rings of stages on the same node share its NICs, with each other and
     with `embedding_exchange`."""
+    # For example, a group of 16 GPUs may have 12 in one domain and 4 in the next. Its ring then has
+    # only the NICs of the nodes that hold those 4.
     uneven_domains: Correction = None
     """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece."""
+
+    # With a mix of old and new GPUs, a job can either use FlashAttention on the new ones alone, or
+    # use all GPUs without it. If this is true, `solve` compares the two.
     attention_by_gpu: bool | None = None
     """Whether `flash_attention` leaves GPUs idle that cannot run it (V100, T4); `solve` then tries
     it on and off, and keeps the faster plan. On for such a mix unless `flash_attention` is given.
     """
     tokens: Tokens | None = None
     """Tokens of the whole run of a `model`; gives `duration`, `gpu_hours` and `cost`."""
+
+    # The *expert load* is the routed tokens of the busiest GPU over the mean, and a plan must leave
+    # memory for it. A user's `expert_load` is a hard limit. Without one, `solve` tries lower and
+    # lower loads until it finds a plan, and records here the load at which it did.
     chosen_expert_load: Annotated[float, Field(ge=1, le=1024), NUMBER] | None = None
     """Without `expert_load`, the load that `solve` chose, and for which the bound of its result
     holds. It is 1 before a search."""
 
     @property
     def chooses_expert_load(self) -> bool:
-        """Whether the load is a default, which never refuses a plan, instead of a limit."""
+        """Whether `solve` chooses the expert load, because the user has given none."""
         return self.expert_load is None and self.chosen_expert_load is not None
 
     @property
@@ -245,6 +268,8 @@ class Search(Record):
     """Whether the optimizer state is sharded over the replicas (ZeRO-1); by default only for a
     `model`.
     """
+    # `none` replicates all state, and `optimizer`, `gradients` and `parameters` are ZeRO-1, 2 and
+    # 3. By default, `none` is tried only if the framework is `transformers` or `deepspeed`.
     sharding: Annotated[tuple[Sharding, ...], Field(min_length=1), _LISTED] | None = None
     """Which state is sharded over the replicas; replaces `sharded_optimizer`. `gradients` and
     `parameters` are FSDP. If neither field is given: all that the framework supports, but `none`
@@ -279,6 +304,9 @@ class Search(Record):
     than the cluster's own fabric."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
+    # A run's *ratio* is its measured over its predicted time. The margin is highest ratio / lowest
+    # ratio - 1, raised to at least 3 % and then capped at this field. So runs with the ratios 1.0
+    # and 1.08 give a margin of 8 %.
     untried_margin: Share = 0.12
     """The method `chain` keeps a plan of `measurements` at this cluster size unless an untried one
     is faster by a margin: the spread of their ratios, from 3 % up to this share."""
