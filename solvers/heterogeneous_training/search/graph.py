@@ -17,6 +17,9 @@ The search has three levels:
 
 The *work* of a layer is its least time multiplied by the devices that share it. The work bound is
 the total work divided by all devices.
+
+A *label* is a partial plan for the layers after a cut. A *quick* search keeps only a few labels per
+cut, and so may miss a plan. An *exact* search keeps the whole Pareto front.
 """
 
 import functools
@@ -175,6 +178,8 @@ class _CutProgram:
                     if devices > max_devices or replicas > self.graph.micro_batches:
                         break
 
+                    # The stage holds a micro-batch for each of its own and the later replicas, and
+                    # divides these among its `data` replicas.
                     in_flight = -(-replicas // data)  # Rounded up.
                     if in_flight > max_in_flight:
                         continue
@@ -289,14 +294,19 @@ def _plan(label: _Label) -> GraphPlan:
 
 
 def _bisect(best: WorkBoundIncumbent, program: _CutProgram, cuts: Cuts, *, is_quick: bool) -> None:
-    """Bisect on the time of the slowest stage, and store better plans and bounds in `best`."""
+    """Bisect on the time of the slowest stage, and store better plans and bounds in `best`.
+
+    `best.bound` is the proved lower bound, which starts at `best.work_bound`. `best.target` is the
+    time that a plan must beat: that of the best plan, less the gap that the user accepts.
+    """
     low = best.bound  # No plan has been found below this time.
-    step = 1.0
+    step = 1.0  # The exact search aims at most this factor below the target.
     final_ratio = _BISECTION_RATIO if is_quick else 1
     while best.target > final_ratio * low:
         high = best.target  # A plan must beat this time to matter.
         if best.solution is None:
-            # Low cutoffs are refuted quickly, and high ones give poor plans slowly.
+            # There is no upper limit yet, so the cutoff grows from below. A low cutoff is quick to
+            # refute, whereas a high one takes long and gives a poor plan.
             keeps_growing = 0 < low < _MAX_CUTOFF_RATIO * best.work_bound
             cutoff = _CUTOFF_GROWTH * low if keeps_growing else math.inf
         else:
@@ -305,8 +315,9 @@ def _bisect(best: WorkBoundIncumbent, program: _CutProgram, cuts: Cuts, *, is_qu
                 # The quick search leaves little to gain, so the exact one starts at its plan.
                 cutoff = max(cutoff, high / step)
 
-        # Only a search with all cuts and labels proves a bound. Until it has raised the work
-        # bound, it replaces the quick search too: a low cutoff is cheap to refute.
+        # A failure proves a bound only if the search was exhaustive, with all cuts and all labels.
+        # While the bound is still the work bound, even a quick search over all cuts is made
+        # exhaustive, since refuting a low cutoff is cheap and gives a first better bound.
         wants_first_bound = best.bound == best.work_bound and program.is_exact
         is_exhaustive = cuts is program.all_cuts and (not is_quick or wants_first_bound)
 

@@ -59,9 +59,11 @@ def _bottleneck_matching(costs: FloatArray) -> IntArray:
         rows, partner = linear_sum_assignment(costs)
         worst = costs[rows, partner].max()
 
-        # The matching is optimal if even the one with the fewest costs >= worst has such a cost.
+        # A better matching would avoid all pairs that cost `worst` or more. Find the matching with
+        # the fewest such pairs: if it still has one, no better matching exists.
         is_too_costly = costs >= worst
-        if is_too_costly[linear_sum_assignment(is_too_costly)].any():
+        best_attempt = linear_sum_assignment(is_too_costly)
+        if is_too_costly[best_attempt].any():
             return np.asarray(partner)
         costs = np.where(is_too_costly, np.inf, costs)
 
@@ -85,9 +87,12 @@ class _GridAnnealer:
         """
         grid = arrangements[:, : self.size].reshape(-1, self.stages, self.width)
 
-        # Both are [walk, row, column]. A device exchanges gradients with the others of its row in
-        # turn, and activations with the device in the next row.
-        sync = self.sync[grid[..., None], grid[:, :, None]].sum(axis=3) - self.sync[grid, grid]
+        # `sync` and `send` are [walk, row, column]. A device exchanges gradients with the others of
+        # its row in turn, and activations with the device in the next row.
+        own_region = grid[..., None]  # [walk, row, column, 1]
+        peer_region = grid[:, :, None]  # [walk, row, 1, column of the peer]
+        with_whole_row = self.sync[own_region, peer_region].sum(axis=3)
+        sync = with_whole_row - self.sync[grid, grid]  # A device is not its own peer.
         send = self.send[grid[:, :-1], grid[:, 1:]]
 
         exact = sync.max(axis=(1, 2)) + send.max(axis=2).sum(axis=1)
@@ -125,7 +130,9 @@ class _GridAnnealer:
     ) -> IntArray:
         """Return each arrangement after one random move, whose type cycles with `step`.
 
-        A move is a permutation: position i takes the device from position `source[walk, i]`.
+        A move is a permutation: position i takes the device from position `source[walk, i]`. Of
+        every 8 steps, the odd ones swap two devices, steps 2 and 6 swap the ends of two pipelines,
+        step 4 reverses some rows in one pipeline, and step 0 reverses them in all pipelines.
         """
         positions = np.arange(len(self.region_of))
         first, second = rng.integers(self.size, size=(2, len(arrangements), 1))
@@ -137,11 +144,13 @@ class _GridAnnealer:
             source = np.where(positions == first, second, source)
             return np.take_along_axis(arrangements, source, 1)
 
+        # The two random positions give each walk a range of rows, and two columns.
         row, column = np.divmod(positions, self.width)
         top_row, one_column = np.divmod(np.minimum(first, second), self.width)
         bottom_row, other_column = np.divmod(np.maximum(first, second), self.width)
         if step % 4:
-            # Swap the ends of two pipelines, from the top row down.
+            # Swap the ends of two pipelines, from the top row down. For either of the columns a and
+            # b, a + b - column is the other one.
             in_columns = (column == one_column) | (column == other_column)
             is_moved = (top_row <= row) & (row < self.stages) & in_columns
             source = row * self.width + one_column + other_column - column
@@ -164,7 +173,8 @@ class _GridAnnealer:
         energy = self.times(current, _SMOOTHING)
         best_times = self.times(current)
 
-        # Tuning values. The last limit bounds the total work, as a step costs size x width.
+        # Tuning values. A step takes time in proportion to size x width, so the third limit on the
+        # steps bounds the total work.
         steps = min(6 * len(self.region_of) ** 2, 24_000, 50_000_000 // (self.size * self.width))
         initial_temperature = best_times.min() / self.size * np.geomspace(0.03, 0.6, len(current))
 

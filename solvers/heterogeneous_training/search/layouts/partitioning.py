@@ -10,6 +10,9 @@ bisects on the time with a greedy probe, as in chains-on-chains partitioning (Pi
 A stage's *load* is its time for one micro-batch, and its *closing* time is its gradient
 synchronisation and update. The *exposed synchronisation* is the part of the closing time that
 outlasts the backward passes of the stages before it. An interleaved stage has several *chunks*.
+
+A partition that overflows memory gets a penalty of at least `OUT_OF_MEMORY` seconds, so it ranks
+after all that fit. Layers of one *kind*, such as dense or MoE, cost the same.
 """
 
 import math
@@ -63,21 +66,29 @@ def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
     if spare_layers == 0:
         return best_partition(pipeline, pipeline.min_layers[None])
 
-    # Counts that overflow with mean layers are a last resort: the actual layers may still fit.
+    # cost[s, n] is the load of stage s once it takes its n-th layer. The load is infinite where n
+    # mean layers overflow memory. The actual layers may still fit, so such a count stays available
+    # as a last resort, at a penalty that rises with n.
     layer_counts = np.arange(load.shape[1])
     cost = np.where(np.isfinite(load), load, OUT_OF_MEMORY * (1 + layer_counts))
-    cost[layer_counts <= pipeline.min_layers[:, None]] = np.inf  # Every stage has these anyway.
+    is_required = layer_counts <= pipeline.min_layers[:, None]  # These are not spare layers.
+    cost[is_required] = np.inf
 
     # The first partition balances the loads. The others also avoid exposed synchronisation,
     # which is estimated from the loads of the first.
     by_load = _allocate(pipeline, cost, spare_layers)
     partitions = [by_load]
+
+    # After a stage's last pass, the stages before it still make one backward pass each, of their
+    # first chunk. That hides as much of the stage's closing time.
     stages = np.arange(pipeline.stages)
     chunk_load = np.minimum(load[stages, by_load], OUT_OF_MEMORY) / pipeline.chunks
     upstream_load = chunk_load.cumsum() - chunk_load
     exposed_sync = closing - _BACKWARD_SHARE * upstream_load[:, None]  # [stage, layer count]
 
-    if pipeline.chunks > 1:  # Balance the critical path through each stage.
+    if pipeline.chunks > 1:
+        # Balance the critical path through each stage: all its micro-batches, one round trip
+        # through the earlier stages, and its exposed synchronisation.
         path = pipeline.batches * cost + upstream_load[:, None] + np.maximum(exposed_sync, 0)
         partitions.append(_allocate(pipeline, path, spare_layers))
 
@@ -104,7 +115,8 @@ def _allocate(pipeline: PlacedPipeline, cost: FloatArray, spare_layers: int) -> 
     smallest entries of the whole table, and each of them adds one layer to the stage of its row.
     """
     smallest_entries = np.argpartition(cost, spare_layers - 1, axis=None)[:spare_layers]
-    added_layers = np.bincount(smallest_entries // cost.shape[1], minlength=pipeline.stages)
+    stage_of_entry = smallest_entries // cost.shape[1]  # From flat indices to rows.
+    added_layers = np.bincount(stage_of_entry, minlength=pipeline.stages)
     return np.asarray(pipeline.min_layers + added_layers)
 
 
@@ -140,6 +152,8 @@ def _probe(pipeline: PlacedPipeline, intervals: IntervalCosts, seconds: float) -
     Returns that partition, or `None` if layers are left over or a stage gets none.
     """
     total = pipeline.view.layers
+    # Stage s gets the layers from cuts[s] to before cuts[s + 1]. For each layer at which a stage
+    # may start, `latest_ends` gives the furthest cut at which it can end.
     cuts = [0]
     for stage, latest_end_by_start in enumerate(intervals.latest_ends(seconds)):
         start = max(cuts[-1], 0)  # The previous end is negative if that stage is impossible.
@@ -157,12 +171,14 @@ def neighbours(pipeline: PlacedPipeline, layers: IntArray) -> IntArray:
     donors = np.flatnonzero(layers > pipeline.min_layers)
 
     if len(donors) * pipeline.stages > parameters.MAX_LAYER_MOVES:
-        # With too many moves, only the slowest or overflowing stages give up a layer, and the
-        # stage with the most exposed synchronisation. The costs have a single plan, at index 0.
+        # There are too many moves, so only some stages give up a layer: the most urgent ones (that
+        # overflow, or have the longest paths), and the one with the most exposed synchronisation.
+        # The last axis of the costs is the plan, of which there is only one.
         costs = pipeline.stage_costs(layers[None])
         penalty = OUT_OF_MEMORY * np.maximum(costs.overflow[:, 0], 0)
         urgency = pipeline.path_bounds(costs)[:, 0] + penalty
-        exposed_sync = costs.closing[:, 0] - costs.backward[0, :, 0].cumsum()
+        first_chunk_backward = costs.backward[0, :, 0]  # [stage]
+        exposed_sync = costs.closing[:, 0] - first_chunk_backward.cumsum()
 
         max_donors = max(parameters.MAX_LAYER_MOVES // pipeline.stages, 2)
         slowest = donors[np.argsort(-urgency[donors])[: max_donors - 1]]

@@ -6,10 +6,14 @@ the longer suffixes by an estimate of the iteration time for m micro-batches and
 
     round trip of one micro-batch  +  (m - 1 / v) period  +  tail
 
-The *period* is the time per micro-batch in the steady state. Under 1F1B it is the largest mean time
-of any run of consecutive stages, with its boundaries counted both ways. The *tail* is the gradient
-synchronisation and update that remain after the last backward pass. For the stages before the
-suffix, the estimate uses the least round trip that the graph allows.
+The *period* is the time per micro-batch in the steady state. A *run* is a range of consecutive
+stages. Under 1F1B, a run of k stages holds only k micro-batches at once (more with extra warm-up),
+and each stays for a round trip through the run. So, for every run,
+
+    period >= round trip through the run / micro-batches in flight in the run.
+
+The *tail* is the gradient synchronisation and update that remain after the last backward pass. For
+the stages before the suffix, the estimate uses the least round trip that the graph allows.
 
 The estimate is not a bound, so several suffixes are kept per *node*: the GPUs, first layer and
 extra warm-up of the front stage. Extra warm-up is the number of forward passes, beyond those of
@@ -79,6 +83,9 @@ def beam_search(
     beam = np.zeros((len(_SuffixTimes._fields), 1))
     for stage in reversed(range(graph.config.stages)):
         tick()
+
+        # One entry per longer suffix: the suffix that it extends, the candidate at its front, and
+        # the boundary between the two.
         parents, fronts = graph.extensions(trail)
         rows, arcs = fronts
         later = _SuffixTimes._make(beam[:, parents])
@@ -94,7 +101,9 @@ def beam_search(
             keep = np.argsort(estimates, kind="stable")[:max_plans]
 
         beam = np.array(times)[:, keep]
-        trail = np.concatenate([fronts[:, None, keep], trail[:, :, parents[keep]]], axis=1)
+        front_stages = fronts[:, None, keep]  # [2, 1, kept suffix]
+        later_stages = trail[:, :, parents[keep]]  # [2, later stage, kept suffix]
+        trail = np.concatenate([front_stages, later_stages], axis=1)
     return trail, estimates[keep]
 
 
@@ -121,21 +130,25 @@ def _prepend_stage(
     period, tail = later.period, later.tail
     run_time, run_in_flight = later.run_time, later.run_in_flight
     if view.sailor_fits:
-        # Sailor's network model charges `busy` to this stage, and `delay` to the next one.
+        # The instance uses the network model of the planner Sailor, which charges `busy` to this
+        # stage and `delay` to the next one. A round trip counts `transfer` twice, hence the half.
         work = work + busy
         transfer = delay / 2
         period = np.maximum(period, later.front_work + delay)
     elif not is_closed_form:
-        # The later stages synchronise while this one makes its last backward pass.
+        # The later stages synchronise while this one makes its last backward pass. That is the
+        # pass of its first chunk, whose two passes together take `lead`.
         last_backward = candidates.lead[rows] - candidates.lead_forward[rows]
         tail = tail - (last_backward + transfer)
 
         if view.blocks_sends(chunks):
-            # Both stages wait for the transfer, so one direction counts as this stage's work.
+            # Both stages wait for the transfer, so it adds to the work of each. The round trip then
+            # has one direction in `work`, and gets the other from twice the halved `transfer`.
             period = np.maximum(period, later.front_work + transfer)
             work = work + transfer
             transfer = transfer / 2
         else:
+            # Transfers overlap with passes, but the link carries one for each chunk.
             period = np.maximum(period, busy * chunks)
             if chunks == 1:
                 run_time, run_in_flight = _slowest_run(work, transfer, extra_warmup, later)
@@ -160,6 +173,7 @@ def _slowest_run(
     Only two runs are compared: the new stage with the next stage's slowest run, and the new stage
     with the next stage alone.
     """
+    # The new stage holds one micro-batch more than the next, plus any further extra warm-up.
     more_in_flight = 1 + extra_warmup - later.front_extra_warmup
     long_mean = (later.run_time + work + 2 * transfer) / (later.run_in_flight + more_in_flight)
     short_mean = (later.front_work + work + 2 * transfer) / (1 + more_in_flight)

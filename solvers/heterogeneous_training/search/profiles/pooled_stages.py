@@ -4,14 +4,22 @@ The relaxation merges clusters into *pools*, by their *tier* (of GPU speed and m
 fastest) and their *region* (clusters joined by fast links). It prices each stage optimistically
 within its pool, so its optimum is a lower bound for every placement on real GPUs.
 
+Pools are nested: a stage of a pool may use any of the clusters in `pool.members`, and one cluster
+can belong to several pools.
+
 A *family* is a choice of parallelism degrees without the number of stages. The search
 
-1. *opens* each family, that is, builds its tables of bounds (`PrefixBounds`);
+1. *opens* each family, that is, tabulates lower bounds for the first stages of its pipelines
+   (`PrefixBounds`), among them the `root_bound` for a whole pipeline;
 2. runs a beam search on each family with growing widths, which raises the family's bound and
    returns its best pooled pipelines;
 3. assigns the replicas of these pipelines to clusters first-fit, and evaluates the resulting plans.
 
 Effort is counted in steps of about a microsecond, and all constants here are tuning values.
+
+A *contiguous* placement visits each cluster at most once, and takes consecutive GPUs. A later
+search covers those exactly. The search's `target` is the time that a plan must beat, and
+`pooled_bounds` passes each family's bound on to the later search.
 """
 
 import contextlib
@@ -235,7 +243,8 @@ def _assign_replicas(
     replicas = [Counter[int]() for _ in kinds]
     slowest_first = sorted(order, key=lambda cluster: -pools.tier[cluster])
 
-    # The stages with the least choice come first: those of inner pools, and of large TP degrees.
+    # The stages with the least choice come first: those whose pool is nested within other pools,
+    # and then those with large TP degrees.
     sequence = sorted(
         range(len(kinds)), key=lambda stage: (*kinds[stage].pool.rank, -kinds[stage].tensor)
     )
@@ -247,8 +256,10 @@ def _assign_replicas(
             if cluster in pool.members and not view.cannot_run(cluster, tensor, family.micro_batch)
         ]
 
-        # The free GPUs that a replica requires, in each pass over the clusters. A stripe is one
-        # replica of each stage of this pool that is still to be placed.
+        # Each entry of `requirements` is one pass over the clusters, in which a cluster gives a
+        # replica for every so many free GPUs. A stripe is one replica of each stage of this pool
+        # that is still to be placed. With 4 such stages of TP 2, a cluster with 16 free GPUs gives
+        # this stage 2 replicas in the first pass, and leaves as many for each of the others.
         requirements = [tensor]
         if is_striped:
             unplaced = (kinds[other] for other in sequence[position:])
@@ -258,7 +269,7 @@ def _assign_replicas(
         for required_gpus, cluster in product(requirements, clusters):
             missing = family.data - replicas[stage].total()
             count = min(missing, free_gpus[cluster] // required_gpus)
-            # A stage may span several clusters only if the search space allows that.
+            # Fewer than all replicas make the stage span clusters, which `may_mix` must allow.
             if count == family.data or (count > 0 and view.may_mix):
                 replicas[stage][cluster] += count
                 free_gpus[cluster] -= count * tensor
