@@ -14,6 +14,9 @@ The minimisation takes Levenberg-Marquardt steps. The simulation is too slow for
 differences, so they use a fast surrogate, which is shifted to agree with the simulation between
 rounds. Cross-validation over groups of similar runs gives the expected error. `calibrate` is the
 entry point for a user's runs.
+
+The *shipped* constants are those that come with the planner, and a *site* is the user's own
+cluster. Some constants are *shares* (`SHARES`), which cannot exceed 1.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -106,7 +109,7 @@ class Sample(NamedTuple):
 
 def _robust_loss(errors: FloatArray) -> FloatArray:
     """Return each error's loss: quadratic to `NOISE`, linear to `OUTLIER`, then logarithmic."""
-    size = np.hypot(errors, NOISE)
+    size = np.hypot(errors, NOISE)  # A smooth absolute value, which is `NOISE` at an error of 0.
     loss: FloatArray = OUTLIER / NOISE * np.log1p((size - NOISE) / OUTLIER)
     return loss
 
@@ -219,13 +222,16 @@ class Regression:
             memory = estimate.reserved if run.is_reserved else estimate.allocated
             residuals = np.log([estimate.seconds / run.seconds, memory / (run.memory or np.nan)])
 
+            # `residuals` is [2, point], for time and memory. The slopes are backward differences.
             errors[row] = residuals[:, 0] + self._offsets[index]
-            slopes_by_constant = (residuals[:, :1] - residuals[:, 1:]) / _DIFFERENCE_STEP
+            unchanged, lowered = residuals[:, :1], residuals[:, 1:]
+            slopes_by_constant = (unchanged - lowered) / _DIFFERENCE_STEP  # [2, constant]
 
             # A share that has reached 1 cannot rise, even if that would reduce the error.
             is_at_limit = points[:, 0] >= self._upper_limits
             should_rise = slopes_by_constant * errors[row, :, None] < 0
             usable_slopes = np.where(is_at_limit & should_rise, 0.0, slopes_by_constant)
+            # A factor has the slope of its constant if it applies to this sample, and otherwise 0.
             slopes[row] = usable_slopes[:, self._constant_of] * self._applies[index]
         return np.nan_to_num(errors), np.nan_to_num(slopes)
 

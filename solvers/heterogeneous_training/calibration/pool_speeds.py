@@ -9,6 +9,15 @@ runs share is left to `costs.corrections`.
 A *layout* here is a choice of parallelism degrees and pools. Runs of one layout with different
 layer partitions share that layout's prediction error, so the differences between them weigh most.
 Differences between layouts have a smaller weight and a robust (Cauchy) loss.
+
+Let r be log(measured / predicted) of a plan at the speeds s, let m be the mean of r in a layout,
+and M the median of r over the plans that use several pools. The fit minimises
+
+      sum over plans     ((r - m) / NOISE)^2
+    + sum over layouts   log(1 + ((m - M) / LAYOUT_ERROR)^2)
+    + sum over pools     (log(s / lowest s) / SPEED_SPREAD)^2.
+
+A run's record `measured_on` holds the time that was predicted for it, and receives the fit.
 """
 
 from collections import defaultdict
@@ -163,12 +172,14 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
     ratios = log_ratios(speeds)
 
     # Reject the fit if the link is to blame, or if a run differs from its layout beyond noise.
-    largest_misfit = NOISE * np.abs(fit.fun[: len(plans)]).max()
+    plan_residuals = fit.fun[: len(plans)]  # (r - m) / NOISE
+    largest_misfit = NOISE * np.abs(plan_residuals).max()
     if _suggests_slow_link(ratios, spans_pools) or largest_misfit > LARGEST_NOISE:
         return {}, ()
 
     # Speed up one pool at a time: if no run responds, that pool was never the bottleneck.
     probes = np.where(np.eye(len(pools)), PROBE_SPEEDUP * speeds, speeds)  # [probed pool, pool]
+    # A shorter prediction raises r, so a response is the largest speed-up of any plan.
     responses = np.exp([(log_ratios(probe) - ratios).max() for probe in probes])
     is_known = responses >= MIN_RESPONSE
     unknown = tuple(pools[index] for index in np.flatnonzero(~is_known))

@@ -81,18 +81,22 @@ class RunSurrogate:
         parts = (*costs.layers, costs.embedding, costs.output)
         zero = np.zeros_like(link_slowdown)  # Adding it gives a scalar cost one entry per set.
 
-        # Seconds of each stage per micro-batch, as [stage, set]. Each chunk has two passes.
+        # Seconds of each stage per micro-batch, as [stage, set]. A stage has `interleave` chunks
+        # (virtual stages) with two passes each, and every pass adds the overhead `handoff`.
         work = self._part_counts @ [zero + part.forward + part.backward for part in parts]
         work += 2 * layout.interleave * costs.handoff
 
         # The first stage has the last backward pass, so its gradient sync and update come last.
         closing = self._part_counts[0] @ [zero + part.sync + part.update for part in parts]
+
+        # Each tensor rank sends its slice of the `sent` bytes, and `send_time` is in s/GB.
         send_overhead = costs.sent / layout.tensor * calibration.send_time / 1e9
         seconds = self._schedule_time(work, send_overhead) + closing + costs.sync_latency
 
         # Of the simulated memory, only the buffers of the output layer (the logits) are varied.
         buffer_change = zero + costs.output.buffers - self._output_buffers
-        memory = self._stage_memory + self._part_counts[:, _OUTPUT:] * buffer_change
+        has_output_layer = self._part_counts[:, _OUTPUT:]  # [stage, 1]: 1 for the last, else 0.
+        memory = self._stage_memory + has_output_layer * buffer_change
         allocated = memory.max(axis=0)
         return Estimate(seconds, allocated, reserved_bytes(allocated, calibration))
 
@@ -107,6 +111,9 @@ class RunSurrogate:
 
         chunks = self._layout.interleave
         sends = self._transfer_times + send_overhead  # [boundary, set]
+
+        # To fill and drain the pipeline, a micro-batch goes through one chunk of every stage but
+        # the slowest, and crosses every boundary in both directions.
         bubble = (work.sum(axis=0) - work.max(axis=0)) / chunks + 2 * sends.sum(axis=0)
 
         if iteration.view.blocks_sends(chunks):  # Both neighbours wait for each transfer.

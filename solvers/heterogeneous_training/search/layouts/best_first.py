@@ -11,7 +11,9 @@ on the iteration time select it:
 
 Each public function is one stage of the search, and reads and updates the `LayoutSearch`. Its
 `cutoff` is the time above which plans are of no interest, and `unlisted_bound` is a lower bound for
-all configurations outside the shortlist.
+all configurations outside the shortlist. Its `target` is the time that a bound must reach to close
+the gap. `search.explore` builds and simulates plans for some configurations, within an effort that
+is counted in steps. A configuration is *interleaved* if each stage has several chunks of layers.
 """
 
 import math
@@ -29,6 +31,7 @@ from planner.solvers.heterogeneous_training.search.layouts.search import LayoutS
 def certify_work_bound(search: LayoutSearch) -> None:
     """List the families of configurations, and certify the lowest of their work bounds."""
     table = table_of(search.view, search.tick)
+    # If stages may be spread over their cluster's nodes, the bounds must hold for such plans too.
     search.table = table.for_all_placements if search.may_spread else table
 
     # In ascending order, for the families that may fit into memory. Without any, no plan exists.
@@ -82,7 +85,12 @@ def shortlist_configurations(search: LayoutSearch) -> None:
 
 
 def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configurations:
-    """Return the configurations with the lowest period bounds, and update `unlisted_bound`."""
+    """Return the configurations with the lowest period bounds, and update `unlisted_bound`.
+
+    This is a streaming selection of about the best `size`. Each batch is tested at a cutoff. Once
+    more than `size` configurations have passed, their bounds are computed, and the cutoff falls to
+    the first bound that does not make the list.
+    """
     table = search.table
     precision = parameters.RANKING_PRECISION
     size = search.budget.shortlist // search.cluster_count
@@ -107,7 +115,8 @@ def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configuratio
         cutoff = min(cutoff, first_excluded_bound * (1 + precision))
 
         if search.objective > cutoff and not search.is_collecting:
-            # The whole list may beat the best plan, and a better plan prunes the later batches.
+            # Every listed configuration may beat the best plan, so look for a better plan now: it
+            # prunes the later batches. A collecting search would gain nothing, as its cutoff stays.
             search.explore(newly_ranked, 2 * parameters.FIRST_STEPS)
             cutoff = min(cutoff, search.cutoff)
 
@@ -118,7 +127,7 @@ def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configuratio
 
 
 def tighten_lowest_bounds(search: LayoutSearch) -> None:
-    """Recompute the lowest bounds of the shortlist with a finer resolution of stage positions."""
+    """Recompute the lowest bounds of the shortlist with the tighter test, `FINE`."""
     count = int(parameters.TIGHTENED_SHARE * search.budget.shortlist / search.cluster_count)
     ranked = search.shortlist.by_bound()
     lowest = ranked.take(slice(count))
@@ -134,7 +143,8 @@ def prune_shortlist(search: LayoutSearch) -> None:
     search.shortlist = search.table.prune(
         search.shortlist, search.target, search.tick, positions=FINE
     )
-    search.bound = search.shortlist.bound.min(initial=min(search.unlisted_bound, search.target))
+    bound_outside_list = min(search.unlisted_bound, search.target)
+    search.bound = search.shortlist.bound.min(initial=bound_outside_list)
 
 
 def explore_shortlist(search: LayoutSearch) -> None:

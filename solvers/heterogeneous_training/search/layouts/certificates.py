@@ -13,6 +13,9 @@ A certificate stores only its value, so each function confirms that value by the
 verification will run. In the `LayoutSearch`, `target` is the time that a bound must reach to close
 the gap, and `unlisted_bound` holds for all configurations outside the `shortlist`. Effort is
 counted in steps of about a microsecond.
+
+`best_in_scope` says that the best plan is contiguous. `table.prune` returns the configurations that
+are open at a time; its test is either quick (`COARSE`) or tighter and slower (`FINE`).
 """
 
 import math
@@ -34,6 +37,7 @@ from planner.solvers.heterogeneous_training.search.layouts.search import LayoutS
 def certify_period_bound(search: LayoutSearch) -> None:
     """Certify the highest time that the period bound refutes for all configurations."""
     table = search.table
+    # The bounds leave out spread stages only if the instance allows them and this search does not.
     covers_all_placements = search.may_spread or not search.view.search.spread_stages
     if not covers_all_placements and not search.best_in_scope:
         return  # The bound would not apply to the best plan.
@@ -44,12 +48,14 @@ def certify_period_bound(search: LayoutSearch) -> None:
         refined = table.prune(batch, value, search.tick, parameters.BOUND_PRECISION, FINE)
         value = float(refined.bound.min(initial=value))
 
-    # Verification must refute this exact time, which the individual bounds do not imply. So the
-    # value is lowered in growing steps until no configuration is open.
+    # Verification runs the test once, at the certified value. The bounds above came from tests at
+    # other times, and do not guarantee that this one refutes every configuration. So the value is
+    # lowered in growing steps until no configuration is open.
     backoff = parameters.BOUND_PRECISION
     still_open = Configurations.concatenate([])
     while search.bound < value:
-        # Those that were open at the last value are few, and the likeliest to be open again.
+        # First test the few that were open at the last value, as the likeliest to be open again.
+        # Only if none of them is open are all configurations tested.
         for positions in (COARSE, FINE):
             still_open = table.prune(still_open, value, search.tick, positions=positions)
         if not len(still_open.bound):
@@ -60,7 +66,9 @@ def certify_period_bound(search: LayoutSearch) -> None:
                 search.certify(PeriodCertificate(value=None))
             elif covers_all_placements:
                 search.certify(PeriodCertificate(value=value))
-            else:  # It holds for contiguous placements, and leaves none of them to enumerate.
+            else:
+                # The bound holds only for contiguous placements, which is the scope of the
+                # exhaustion. It is certified as an exhaustion with nothing left to enumerate.
                 search.certify(ExhaustionCertificate(value=value))
             search.report("bound")
             return
@@ -81,7 +89,8 @@ def certify_by_exhaustion(search: LayoutSearch) -> None:
     steps = search.budget.exhaustion
     value = exhaustion.bound(search.shortlist, search.unlisted_bound, steps)
 
-    # This bound covers fewer placements, so it must close the gap or be clearly higher.
+    # The exhaustion covers fewer placements than the period bound. It replaces that bound only if
+    # it closes the gap, or is clearly higher.
     min_gain = 1.0 if value == search.target else parameters.MIN_EXHAUSTION_GAIN
     if not search.best_in_scope or value <= min_gain * search.bound:
         return
