@@ -173,8 +173,10 @@ def has_short_stage(view: View, layers: IntArray, interleave: int) -> BoolArray:
     stages = layers.shape[-1]
     min_layers = np.full(stages, view.costs.least_layers(interleave))
 
-    # A middle stage needs a layer for each chunk. The exception is a model with one or two layers
-    # fewer than there are chunks, such as 126 in 16 x 8, where any stage may be the short one.
+    # Under cost model 2, the first and the last stage may have one layer fewer than chunks, since
+    # the embedding and the loss can each fill a chunk. A middle stage needs a layer for each chunk.
+    # The exception is a model with one or two layers fewer than there are chunks in all, such as
+    # 126 layers on 16 stages of 8 chunks. There, any stage may be the short one.
     missing_layers = stages * interleave - view.layers
     if missing_layers not in (1, 2):
         min_layers[1:-1] = interleave
@@ -321,7 +323,8 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         metrics["pool_speeds"] = view.corrections.pool_speeds()
         metrics["time_ratio"] = iteration.time / Iteration(view.uncorrected, iteration.plan).time
 
-    # The rest of the step is the time for which the busiest stage is idle.
+    # The busiest stage stalls between its passes, and waits in the bubble before its first pass
+    # and after its last. The tail follows the last backward pass of the first stage.
     if passes := busiest.passes:
         end = stages[0].passes[-1].end
         metrics["stall_time"] = math.fsum(b.start - a.end for a, b in pairwise(passes))

@@ -7,6 +7,9 @@ Two settings can be left to the planner, which then solves *variants* of the ins
 - The expert load of a mixture of experts: the multiple of the mean load for which a GPU keeps
   memory. The values of `EXPERT_LOADS` are tried in order, until a plan fits.
 
+*Old* GPUs are those without bf16 and FlashAttention, such as the V100. A stage is *spread* if its
+replicas lie on as many nodes as possible, so that it can send through more NICs.
+
 The private methods without a caller here are hooks of `Instance`, whose docstrings say more.
 """
 
@@ -65,7 +68,7 @@ class HeterogeneousTraining(Fields):
         return "iteration_time" if self.scattered is None else "communication_time"
 
     def corrected(self) -> Self:
-        """Return the instance with its derived defaults, and with today's cost formulas."""
+        """Return the instance with its derived defaults, and with all corrections of the costs on."""
         return former.with_corrections(self._with_derived_defaults())
 
     def _with_derived_defaults(self) -> Self:
@@ -81,13 +84,15 @@ class HeterogeneousTraining(Fields):
             if update:
                 changes["training"] = training.model_copy(update=update)
 
-        # Files of version 1 keep their search space, and the plans that every export can write.
+        # Spreading is on by default where NICs limit the links between clusters. Files of schema
+        # version 1 keep their search space, since not every export can write a spread plan.
         is_spreading_open = self.search.spread_stages is None and self.schema_version > 1
         if is_spreading_open and has_nic_bound_links(self):
             changes["search"] = self.search.model_copy(update={"spread_stages": True})
 
         if self.limits.reserved is None:
-            # Whoever raises the share has chosen a smaller safety margin.
+            # By default, the memory that PyTorch reserves must fit too. A user who raises
+            # `memory_share` has chosen a smaller safety margin, and does not get this limit.
             is_usual = self.limits.memory_share <= Limits().memory_share
             changes["limits"] = self.limits.model_copy(update={"reserved": is_usual})
         return self.model_copy(update=changes) if changes else self
@@ -98,7 +103,8 @@ class HeterogeneousTraining(Fields):
         if is_decided or not needs_fp16(self.clusters):
             return {}
         if "flash_attention" in training.model_fields_set:
-            # A stored instance omits `true` as the default, so this field records the choice.
+            # The user has written `flash_attention: true`. That is the default, which a stored
+            # instance omits, so `attention_by_gpu: false` records that it was a choice.
             return {"attention_by_gpu": False}
 
         fields = {"flash_attention": False}
@@ -160,8 +166,11 @@ class HeterogeneousTraining(Fields):
         variant = self._with_flash_attention(not needs_fp16(used))
         yield variant
 
-        # The load that a search chose is no reason to refuse a given plan.
-        if (even := variant._with_expert_load(1.0)) is not variant:
+        # An expert load that a search chose is no reason to refuse a given plan, so the plan may
+        # also be evaluated at even routing, a load of 1.
+        even = variant._with_expert_load(1.0)
+        had_higher_load = even is not variant
+        if had_higher_load:
             yield even
 
     def _named_figures(self) -> dict[str, Any]:

@@ -40,8 +40,10 @@ def spread_gpus(first: int, count: int, block: int, nodes: int, node_gpus: int) 
     blocks = count // block
     position = np.arange(blocks)  # Of each block in the rank order of the stage.
 
-    # A round is one block on every node. Each complete round is rotated so that it starts on node
-    # 0. Its replicas then have all their stages on one node, and send over NVLink.
+    # A round is `nodes` consecutive blocks of the stage, one on every node. Each complete round is
+    # rotated so that it starts on node 0. With 4 nodes, a stage with the blocks 6 to 9 takes them
+    # in the order 8, 9, 6, 7. The same replica of every stage then lies on the same node, and
+    # sends over NVLink.
     round_start = position - position % nodes
     is_complete = round_start + nodes <= blocks
     rotated = round_start + (position - first_block) % nodes
@@ -97,7 +99,8 @@ class SpreadNetwork(Network):
         if hop is None or consecutive_ring is None:
             return None
 
-        # The node with the fewest members gives the ring the smallest share of its NICs.
+        # Each GPU has 1 / (GPUs per node) of its node's NIC rate, and a ring may use the shares of
+        # all its members on that node. So the node with the fewest members sets the pace.
         fewest_gpus = _fewest_gpus_on_a_node(len(gpus), place.spread, self._node_counts[cluster])
         members = fewest_gpus // place.tensor
         (nic_rate,) = hop.cards
@@ -143,6 +146,7 @@ class SpreadNetwork(Network):
         """Return into how many shares the NIC rate of a node with `senders` sending GPUs is split.
 
         There may be more shares than senders, since a GPU cannot use the NICs of idle neighbours.
+        On a node with 8 GPUs and 4 NICs, 2 senders get a quarter of the rate each, not a half.
         """
         return max(senders, min(self.nics[cluster][fabric].count, self._gpus_per_node[cluster]))
 

@@ -9,7 +9,9 @@ to protocols, and latencies are ignored. The bound is the largest of three times
 3. the gradient rings of all stages that share the NICs of a node.
 
 The bound limits the fast end of the likely range of a predicted time. Below, a *domain* is a set of
-GPUs that NVLink joins, and `INSIDE` marks traffic that stays in one.
+GPUs that NVLink joins, and `INSIDE` marks traffic that stays in one. The traffic of a process group
+(`Sent`) is the `size` in bytes that one GPU sends, to a group of `members` GPUs whose ranks lie
+`stride` apart.
 """
 
 from collections.abc import Iterator
@@ -47,7 +49,7 @@ def _at_line_rate(view: View) -> View:
 
 def _send_seconds(ideal: Iteration, stage: int) -> float:
     """Return the time for which the sends of a stage occupy the network in an iteration."""
-    # With interleaving a stage runs every p-th chunk of the model, and sends after each.
+    # With interleaving and p stages, a stage runs every p-th chunk of layers, and sends after each.
     boundaries = ideal.boundaries[stage :: len(ideal.stages)]
     per_micro_batch = sum(boundary.busy for boundary in boundaries if boundary.fabric != INSIDE)
     return ideal.batches * per_micro_batch
@@ -85,6 +87,8 @@ def _model_state_seconds(
     """Return the time of the rings that carry a stage's weights and gradients between nodes."""
     rings = ideal.view.prices.rings(ideal.layouts[stage], ideal.places[stage], sharing)
     assert rings is not None
+    # `shard` is the ring over the GPUs that divide the dense state, `expert_shard` that for the
+    # routed experts, and `copies` that between the shard groups of hybrid sharding.
     ring_of_group = {
         "data": rings.shard,
         "shards": rings.shard,
@@ -113,7 +117,8 @@ def _activation_seconds(ideal: Iteration, stage: int, traffic: dict[str, Sent]) 
     outgoing_bytes = domain_gpus * traffic["experts"].size
 
     context = traffic["context"]
-    if context.members * context.stride > domain_gpus:
+    context_leaves_domain = context.members * context.stride > domain_gpus
+    if context_leaves_domain:
         # A ring leaves a domain once, however many of its members are there.
         rings_per_domain = min(context.stride, domain_gpus)
         outgoing_bytes += rings_per_domain * context.size

@@ -165,6 +165,7 @@ class LayoutSearch(PipelineSearch):
         self.objective = objective
         self.best_in_scope = in_scope
         if not in_scope and self._period_certificate:
+            # Fall back on the period bound, a relaxation that holds for every placement.
             self.certify(self._period_certificate)  # The exhaustion does not cover this plan.
         self.report("search")
         return True
@@ -172,8 +173,8 @@ class LayoutSearch(PipelineSearch):
     def corrected(self, plan: PipelinePlan, seconds: float) -> float:
         """Return the time that counts for a plan whose candidate took `seconds`.
 
-        Candidates do not know whether their very plan was measured, so with measurements the
-        evaluator times the plan again.
+        A candidate is always timed as an untried plan, but a plan that the user has run keeps its
+        measured time. So if there are measured runs, the evaluator times the plan again.
         """
         return Iteration(self.view, plan).time if self.view.corrections.ran else seconds
 
@@ -200,6 +201,8 @@ class LayoutSearch(PipelineSearch):
         """
         configs = configs.by_bound()
         is_interleaved = configs.interleave > 1
+
+        # Each of the two groups is ranked on its own, and sorting by that rank merges them.
         rank_in_group = np.where(
             is_interleaved, is_interleaved.cumsum(), (~is_interleaved).cumsum()
         )
@@ -305,9 +308,9 @@ class LayoutSearch(PipelineSearch):
         """Return a balanced partition, improved by local search if the model's layers differ."""
         candidate = self._memoised(partial(balanced_partition, pipeline), pipeline, placement)
 
-        # Effort is counted only for the bisection. It grows with the size of `handoff`, which
-        # has one entry per recomputation, cluster and stage.
-        has_equal_layers = not self.view.prices.kinds.any()
+        # Of the balancing, only the bisection for unequal layers counts as effort. That grows with
+        # recomputations x clusters x stages, which is the size of the array `handoff`.
+        has_equal_layers = not self.view.prices.kinds.any()  # All layers are of kind 0.
         was_bisected = not has_equal_layers and pipeline.chunks == 1
         bisection_steps = 400 + 60 * pipeline.handoff.size
         self.spend(bisection_steps if was_bisected else 0)
