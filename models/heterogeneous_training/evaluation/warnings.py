@@ -167,7 +167,7 @@ def _blocking_sends(iteration: Iteration) -> Iterator[PlanWarning]:
     view = iteration.view
     plan = iteration.plan
     if view.model or view.sailor_fits or view.blocks_sends(1):
-        return
+        return  # The layers are not profiled, no schedule is simulated, or the sends block already.
     is_plain_pipeline = len(plan.stages) > 1 and not plan.stages[0].extra_warmup
     if not is_plain_pipeline:
         return
@@ -195,13 +195,13 @@ def _unpaired_passes(iteration: Iteration) -> Iterator[PlanWarning]:
     if len(plan.stages) == 1 and view.training.paired_passes:
         return  # The cost model already counts the unpaired passes of a single stage.
 
-    # The first stage runs `depth` passes alone in its warm-up, and as many while it drains. The
-    # fitted constants already cover a small share of such passes.
+    # The first stage runs `depth` forward passes alone in its warm-up, and as many backward passes
+    # while it drains. The fitted constants already cover a small share of such passes.
     unpaired_share = iteration.depth(0) / (iteration.batches * plan.interleave)
     if 1 - unpaired_share >= FITTED_PAIRED_SHARE or iteration.is_measured:
         return
 
-    # That share of the gain from overlap is lost.
+    # The unpaired passes gain nothing from overlap, so their share of the predicted gain is lost.
     job = view.uncorrected.training.model_copy(update={"overlap_experts": False})
     time_without_overlap = Iteration(view.uncorrected.with_fields(training=job), plan).time
     time_with_overlap = Iteration(view.uncorrected, plan).time

@@ -9,6 +9,8 @@ adds the *period* of the pipeline: the time per micro-batch in the steady state.
 
 The pipeline has p stages, and chunk c of the model's layers runs on stage c mod p. A transfer
 occupies its link for `busy`, and arrives after a further `delay`.
+
+The *depth* of a stage is the number of forward passes that it makes before its first backward pass.
 """
 
 from collections.abc import Callable
@@ -53,7 +55,9 @@ class PassTimes:
 
         modelled = batches
         if self._durations.blocks_sends:
-            if min(batches, 3 * stages) > max_batches:  # 3 p micro-batches would be exact.
+            # `_blocking_ends` is exact from at most 3 p micro-batches. If even those are too many,
+            # a single one is modelled.
+            if min(batches, 3 * stages) > max_batches:
                 modelled = 1
             ends = self._blocking_ends(modelled)
         else:
@@ -142,7 +146,8 @@ class PassTimes:
 
         is_interleaved = len(self._forward) != stages
         if not is_interleaved and not self._durations.blocks_sends:
-            # Only so many micro-batches can be on the round trip between two stages at once.
+            # A micro-batch goes from stage `first` to stage `last` and back. The warm-up depths
+            # allow only `in_flight` of them on that way, so period >= round trip / in flight.
             for first, last in combinations(range(stages), 2):
                 transfers = pulp.lpSum(self._busy[first:last] + self._delay[first:last])
                 round_trip = pulp.lpSum(loads[first : last + 1]) + 2 * transfers

@@ -84,7 +84,8 @@ def _boundary_times(mixes: IntArray, send: FloatArray) -> FloatArray:
     for threshold in thresholds[1:]:
         is_reachable = (region_sets @ (send <= threshold)) > 0  # [set, region]
         receivers = (is_reachable @ mixes.T).astype(np.int16)  # [set, mix]
-        has_matching = (senders[:, :, None] <= receivers[:, None, :]).all(axis=0)
+        meets_hall = senders[:, :, None] <= receivers[:, None, :]  # [set, mix, next mix]
+        has_matching = meets_hall.all(axis=0)
         times[has_matching] = threshold
     return times
 
@@ -109,7 +110,8 @@ def best_mixes_below(
         mixes = tables.mixes[allowed]
         boundary_times = tables.boundary_times[np.ix_(allowed, allowed)]
 
-        # One row per label: its mix in each stage so far, its unused devices, and its time.
+        # One row per label: its mix in each stage so far, its unused devices, and its time. That
+        # time is the threshold on the gradient exchange, plus the boundaries so far.
         paths = np.arange(len(mixes))[:, None]
         unused = devices - mixes
         costs = np.full(len(mixes), sync_limit)

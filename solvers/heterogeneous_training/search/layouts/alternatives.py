@@ -134,6 +134,8 @@ class Alternatives:
             cutoff = ranking[-1].time if len(ranking) == RUNNERS_UP else math.inf
             leader = self._best_candidate(seen_kinds, cutoff)
 
+            # The shortlist covers only the plans below `self._cutoff`, and slower ones may still
+            # rank.
             wider_list_may_help = cutoff > self._cutoff and self._margin < RUNNER_UP_MARGIN
             if leader is None and wider_list_may_help:
                 self._shortlist(RUNNER_UP_MARGIN)
@@ -173,6 +175,7 @@ class Alternatives:
     def _shortlist(self, margin: float) -> None:
         """List the configurations that may be within a margin of the given plan."""
         self._margin = margin
+
         # Shortlists are cached by their cutoff. It is rounded because the search and the
         # evaluator time the same plan differently in the last digits.
         self._cutoff = float(f"{self._given.time * (1 + margin):.9g}")
@@ -207,8 +210,9 @@ class Alternatives:
             if bound * (1 + _KIND_GAP) >= to_beat or self._kinds[degrees] in excluded:
                 continue
 
-            # Once the effort is spent, only cached candidates count. The exception is the widest
-            # shortlist, where the search continues until it has some time to beat.
+            # Once the effort is spent, configurations without cached candidates are skipped. On
+            # the widest shortlist there is no later chance, so nothing is skipped there while the
+            # cutoff is still infinite.
             is_spent = self._ranking_steps > self._effort
             may_skip = is_spent and (can_widen or cutoff < math.inf)
             if may_skip and degrees not in self._candidate_cache:

@@ -184,7 +184,8 @@ def exhaust_configs(search: ProfileSearch, effort: float) -> float:
 
     The `goal` is the bound to prove, at first the time of the best plan. It is lowered where a
     configuration has too many plans below it, and steadily once the effort is spent: a lower goal
-    prunes more, in all later configurations too.
+    prunes more, in all later configurations too. `search.proved` holds the bound that has been
+    proved for a configuration, and `bound` is the one that it had from the start.
     """
     max_steps = search.steps + effort
     goal = math.inf
@@ -200,13 +201,16 @@ def exhaust_configs(search: ProfileSearch, effort: float) -> float:
             try:
                 _exhaust_config(search, config, goal, allowance)
             except SpentError:
+                # The attempt was too large, so lower the goal. Without a plan there is no finite
+                # goal to lower, and it falls to the configuration's initial bound at once.
                 if search.oversized_graphs > oversized_before:
                     backoff = max(backoff, _BACKOFF_PER_OVERSIZED_GRAPH * search.oversized_graphs)
                 goal = max(bound, goal / (1 + backoff)) if search.solution else bound
                 backoff *= _BACKOFF_GROWTH
 
             if steps_before > max_steps:
-                # Beyond the effort, an attempt lowers the goal in proportion to its steps.
+                # The effort is spent. Each further attempt lowers the goal by up to 5 %, in
+                # proportion to its steps, so that the remaining configurations finish quickly.
                 goal /= 1 + min(0.1 * (search.steps - steps_before) / effort, 0.05)
             goal = min(goal, search.cutoff)
 
