@@ -68,7 +68,7 @@ class HeterogeneousTraining(Fields):
         return "iteration_time" if self.scattered is None else "communication_time"
 
     def corrected(self) -> Self:
-        """Return the instance with its derived defaults, and with all corrections of the costs on."""
+        """Return the instance with its derived defaults, and with the corrected cost formulas."""
         return former.with_corrections(self._with_derived_defaults())
 
     def _with_derived_defaults(self) -> Self:
