@@ -75,7 +75,8 @@ class Trial(NamedTuple):
         if self.on.fitted_time and self.on.speeds == speeds:
             return self._replace(slowdown=self.on.fitted_time / self.on.predicted_time)
 
-        # The run was not part of this fit, so its slowest pool is taken to have set the pace.
+        # The run was not among those to which these speeds were fitted, so it has no `fitted_time`
+        # for them. Instead, its slowest pool is taken to have set the pace.
         return self._replace(slowdown=1 / min(speeds.get(name, 1) for name in self.plan.clusters))
 
     def is_current(self, predicted: float) -> bool:
@@ -200,9 +201,13 @@ class Scaling:
     def _remove_noise(self, trials: list[Trial]) -> None:
         """Give the median factor to each kind whose own factor differs from it only by noise.
 
-        Otherwise noise would decide between these kinds. The new factor has a lower limit, though:
-        for each plan that ran, factor x predicted time must be at least the fastest measured time.
-        If it were less, the lower bound would stay below the best plan's time, and leave a gap.
+        Otherwise noise would decide between these kinds. The factor is raised above the median if
+        necessary, so that for each plan of the kind that ran,
+
+            factor x predicted time >= the fastest measured time of any plan.
+
+        The search's lower bound uses the left side. With a smaller factor, that bound would stay
+        below the time of the best plan, which could then not be proved optimal.
         """
         fastest_time = min(
             median(repeat.seconds for repeat in self.trials_of(trial.plan)) for trial in trials
@@ -320,8 +325,8 @@ class Corrections:
             share = MEMORY_BACKOFF * trial.on.predicted_memory
             self._kind_shares[kind] = min(share, self._kind_shares[kind])
 
-        # The limit for all kinds is that of the kind that failed lowest. It is raised if necessary,
-        # to `LEAST_COMMON_SHARE` and to the memory of every plan that is known to fit.
+        # The limit for all kinds is the smallest limit of any kind that failed. But it is at least
+        # `LEAST_COMMON_SHARE`, and at least the memory of every plan that is known to fit.
         tightest_share = min(self._kind_shares.values(), default=math.inf)
         successful_shares = [
             trial.on.predicted_memory for repeats in self.ran.values() for trial in repeats

@@ -368,8 +368,8 @@ class Network:
             domain_gpus = self.width[cluster]
             part_gpus = replicas * tensor
 
-            # The rings through a domain share the NICs of those nodes that the part has there.
-            # Stages that cross between the same clusters may lie in the same domain.
+            # In one domain the part has `nodes` nodes, whose NICs carry `rings` rings. If the part
+            # is smaller than a domain, several of the `stages` may lie there and divide these NICs.
             nodes = math.ceil(min(part_gpus, domain_gpus) / self._gpus_per_node[cluster])
             rings = min(tensor, domain_gpus)
             stages_in_domain = min(stages, math.ceil(domain_gpus / part_gpus))
@@ -435,9 +435,9 @@ class Network:
         of stages with the same clusters that share an NVLink domain of this cluster. The result is
         0 if no fabric leads to another cluster.
         """
-        # Such a ring includes some other cluster, on some fabric. Each choice of these two limits
-        # the ring to its share of the trunk and of the NICs at both ends, so the best choice is a
-        # bound.
+        # The ring visits at least one other cluster, over some fabric. It is then no faster than
+        # its share of the trunk to that cluster, or of the NICs at either end. Neither the cluster
+        # nor the fabric is known, so the bound is the maximum over all of them.
         best_rate = 0.0 * tensor  # It has the shape of `tensor`.
         for other in range(len(self.nics)):
             if other == cluster:

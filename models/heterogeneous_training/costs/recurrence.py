@@ -132,6 +132,7 @@ def pass_order(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
                 # A stage moves on to its next chunk after every `stages` micro-batches, and begins
                 # again after its last chunk. Its chunks lie `stages` steps apart. So with 4 stages
                 # and 2 chunks, stage 1 makes the forward steps 1, 1, 1, 1, 5, 5, 5, 5, 1, ...
+                # The stage's current chunk is number `done[stage] // stages % chunks`.
                 step = first_step + done[stage] // stages % chunks * stages
                 if not waiting[step]:
                     break
@@ -179,7 +180,9 @@ def simulate_passes(
     # Each stage sends on two links: number `stage` forwards, and `stages + stage` backwards.
     link_of = stage_of[:chunks] + [stages + stage for stage in stage_of[chunks:]]
 
-    # Transfers queue on a link only if one may last longer than the pass that produces the next.
+    # A transfer waits for its link only if the previous transfer there outlasts the pass between
+    # them. So each transfer is compared with every pass that sends on the same link. The other
+    # links are always free in time, and need no `maximum`.
     queued_links = set()
     for step in range(steps):
         for other_step in range(step % stages, steps, stages):

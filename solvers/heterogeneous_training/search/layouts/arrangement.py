@@ -10,7 +10,8 @@ cluster. A stage is *pure* if it uses one cluster, and *mixed* otherwise. For a 
 - `places` turns an arrangement into GPU numbers. A stage takes consecutive GPUs, or is *spread*
   over the nodes of its cluster, so that it can send through more NICs.
 
-`tensor` is always a TP degree, which is the number of GPUs of one replica.
+`tensor` is always a TP degree, which is the number of GPUs of one replica. A *block* is the fewest
+consecutive GPUs that split no parallel group, and a stage starts at a multiple of its block.
 """
 
 from collections import Counter
@@ -177,13 +178,15 @@ class Arranger:
             for may_mix in mixing_options:
                 yield tuple(self.available_stages(tensor, route, may_mix)[:stages])
 
-        # A supply lists all stages that the clusters can hold, those of the most capacity first.
+        # A *supply* lists all stages that the clusters can hold, beginning with the cluster whose
+        # stages can process the most layers. There is one without mixed stages, and one with them.
         supplies = [self.available_stages(tensor, by_capacity, mixes) for mixes in mixing_options]
         if self.view.search.every_cluster:
             supplies = [_one_of_each_first(supply) for supply in supplies]
 
-        # Put the best stages of each supply into several orders. Later stages end their backward
-        # passes first, which hides a slow synchronisation.
+        # Put the first `stages` entries of each supply into several orders. `by_sync` puts the
+        # clusters that synchronise slowly last: the last stages end their backward passes first,
+        # and can synchronise while the others still compute.
         by_sync = sorted(self.clusters, key=lambda cluster: sync_time[cluster])
         orders: list[Sequence[int]] = [by_sync, by_capacity]
         tries_all_orders = len(self.clusters) <= parameters.MAX_PERMUTED_CLUSTERS
@@ -194,7 +197,8 @@ class Arranger:
                 yield _sort_by_cluster(supply[:stages], order)
 
         if not tries_all_orders:
-            # The output layer may outweigh several layers, so a fast stage also comes last.
+            # The last stage has the output layer, which may cost as much as several layers. So
+            # also try the supply with its best stage moved to the end.
             for supply in supplies:
                 yield (*supply[1:stages], *supply[:1])
 

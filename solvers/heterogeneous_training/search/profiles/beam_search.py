@@ -136,14 +136,16 @@ def _prepend_stage(
         transfer = delay / 2
         period = np.maximum(period, later.front_work + delay)
     elif not is_closed_form:
-        # The later stages synchronise while this one makes its last backward pass. That is the
-        # pass of its first chunk, whose two passes together take `lead`.
+        # The later stages already synchronise during the last transfer to this stage and its last
+        # backward pass, which shortens their tail. That pass belongs to the stage's first chunk.
+        # `lead` is the time of both passes of this chunk, and `lead_forward` of its forward pass.
         last_backward = candidates.lead[rows] - candidates.lead_forward[rows]
         tail = tail - (last_backward + transfer)
 
         if view.blocks_sends(chunks):
-            # Both stages wait for the transfer, so it adds to the work of each. The round trip then
-            # has one direction in `work`, and gets the other from twice the halved `transfer`.
+            # Both stages wait for the transfer, so it adds to the work of each. The round trip
+            # below is `work + 2 * transfer`. As `work` now includes one of its two transfers,
+            # `transfer` is halved to count only the other.
             period = np.maximum(period, later.front_work + transfer)
             work = work + transfer
             transfer = transfer / 2

@@ -182,10 +182,12 @@ def branch_and_bound(search: ProfileSearch) -> None:
 def exhaust_configs(search: ProfileSearch, effort: float) -> float:
     """Run branch and bound on every configuration; return the bound for contiguous plans.
 
-    The `goal` is the bound to prove, at first the time of the best plan. It is lowered where a
-    configuration has too many plans below it, and steadily once the effort is spent: a lower goal
-    prunes more, in all later configurations too. `search.proved` holds the bound that has been
-    proved for a configuration, and `bound` is the one that it had from the start.
+    The `goal` is the bound to prove, at first the time of the best plan. A lower goal prunes more
+    and is cheaper to prove. So it is lowered whenever an attempt runs out of steps, and after every
+    attempt once the whole `effort` is spent. The later configurations keep the lowered goal.
+
+    Each configuration comes with an initial lower `bound`. `search.proved` holds the bounds that
+    branch and bound has proved since.
     """
     max_steps = search.steps + effort
     goal = math.inf
