@@ -11,6 +11,9 @@ A `Place` is the GPUs of one stage. With interleaving, a stage's layers form sev
 NVLink *domain* is a set of GPUs that NVLink joins, and `network.hop` is the path between the nodes
 of some clusters, or `None` without one. In hybrid sharding (HSDP), FSDP shards the state within
 each *shard group* of replicas, and replicates it between the groups.
+
+An instance has either `profiles` of measured layers, or a `model` whose costs are predicted. The
+field `cost_model` selects version 1 or 2 of the formulas for that prediction.
 """
 
 import functools
@@ -495,4 +498,5 @@ class Ranges:
         """Return whether FSDP may shard over all `replicas` of a stage."""
         if self._search.shard_group is None:
             return True
+        # This is `replicas in self.shard_groups`, in a form that also works for an array.
         return sum(replicas == size for size in self.shard_groups) > 0

@@ -126,7 +126,10 @@ class SharedRings:
         return sorted(set(ports))
 
     def _partial_node_ports(self, place: Place, part: Part, fabrics: set[str]) -> list[Port]:
-        """Return the ports of the nodes in whose middle the GPUs of a part begin or end."""
+        """Return the ports of the nodes that a part fills only partly, and so may share.
+
+        With 8 GPUs per node, a part with the GPUs 4 to 19 has the ports of the nodes 0 and 2.
+        """
         if place.spread:  # The rings of a spread stage already have only their share of the NICs.
             return []
 

@@ -41,8 +41,8 @@ OUTLIER = 0.2
 """Relative error beyond which the loss grows only logarithmically."""
 FOLDS = 5
 MIN_GROUPS_FOR_ERROR = 3
-"""With fewer groups of runs, cross-validation may not lower the shipped expected error. Runs of one
-group share their errors, so leaving out one of them says little about another model."""
+"""With fewer groups of runs, the expected error stays at least the shipped one. The runs of a group
+have similar errors, so a cross-validation on so few groups says little about another model."""
 SITE_SPREAD = 0.4
 """Prior standard deviation of the logarithm of a user's constant around the shipped one."""
 SITE_EFFICIENCY_SPREAD = 0.2
@@ -115,7 +115,7 @@ def _robust_loss(errors: FloatArray) -> FloatArray:
 
 
 def _robust_weights(errors: FloatArray) -> FloatArray:
-    """Return the weights for reweighted least squares: the slope of the loss over the error."""
+    """Return the weights for reweighted least squares, loss'(error) / error."""
     size = np.hypot(errors, NOISE)
     weights: FloatArray = 1 / (NOISE * size * (1 + (size - NOISE) / OUTLIER))
     return weights
@@ -270,7 +270,8 @@ class Regression:
             else:
                 damping *= 6
 
-            # A step that overshoots the minimum may gain nothing too, but its prediction is large.
+            # A small gain alone does not show convergence, since the step may have overshot the
+            # minimum. So the predicted gain must be small too.
             if max(abs(gain), predicted_gain) <= _CONVERGED * loss:
                 break
         return logs

@@ -128,7 +128,8 @@ class _CutProgram:
         """
         labels = {cuts[-1]: [_Label(0, 0, 0.0, ())]}
         for start in cuts[-2::-1]:
-            # The layers before this cut need at least their work / cutoff of the devices.
+            # To stay below the cutoff, the layers before this cut need at least work / cutoff
+            # devices. The stages after the cut can have only the rest.
             earlier_work = sum(self.work[name] for name in start)
             max_devices = self.graph.devices - earlier_work / cutoff + 1e-9
 
@@ -139,7 +140,8 @@ class _CutProgram:
                     names = tuple(name for name in self.work if name in end and name not in start)
                     candidates += self._prepend_stage(names, suffixes, max_devices, cutoff)
 
-            # In ascending order of devices, a label is undominated if it has fewer replicas.
+            # The labels are sorted by devices. One is undominated if it has fewer replicas than all
+            # labels before it.
             front: list[_Label] = []
             for label in sorted(candidates):
                 if not front or label.replicas < front[-1].replicas:
@@ -315,9 +317,9 @@ def _bisect(best: WorkBoundIncumbent, program: _CutProgram, cuts: Cuts, *, is_qu
                 # The quick search leaves little to gain, so the exact one starts at its plan.
                 cutoff = max(cutoff, high / step)
 
-        # A failure proves a bound only if the search was exhaustive, with all cuts and all labels.
-        # While the bound is still the work bound, even a quick search over all cuts is made
-        # exhaustive, since refuting a low cutoff is cheap and gives a first better bound.
+        # If no plan is found, the cutoff is a lower bound, provided that the search was exhaustive:
+        # it used all cuts and kept all labels. A quick search normally drops labels. But until some
+        # bound above the work bound is proved, it keeps them all, in order to prove a first one.
         wants_first_bound = best.bound == best.work_bound and program.is_exact
         is_exhaustive = cuts is program.all_cuts and (not is_quick or wants_first_bound)
 

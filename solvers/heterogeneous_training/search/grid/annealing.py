@@ -95,6 +95,7 @@ class _GridAnnealer:
         sync = with_whole_row - self.sync[grid, grid]  # A device is not its own peer.
         send = self.send[grid[:, :-1], grid[:, 1:]]
 
+        # The slowest exchange of the whole grid, plus the slowest link after each row.
         exact = sync.max(axis=(1, 2)) + send.max(axis=2).sum(axis=1)
         means = sync.sum(axis=(1, 2)) / self.size + send.sum(axis=(1, 2)) / self.width
         return np.asarray((1 - smoothing) * exact + smoothing * means)
@@ -189,7 +190,8 @@ class _GridAnnealer:
             neighbours = self._random_neighbours(current, step, rng)
             new_energy = self.times(neighbours, _SMOOTHING)
 
-            # The Metropolis rule: a rise d is accepted with probability exp(-d / temperature).
+            # The Metropolis rule: a rise d is accepted with probability exp(-d / temperature),
+            # which is the probability that an exponential variable exceeds d / temperature.
             temperature = initial_temperature * _COOLING ** (step / steps)
             accepted = new_energy <= energy + temperature * rng.exponential(size=len(new_energy))
             current[accepted] = neighbours[accepted]

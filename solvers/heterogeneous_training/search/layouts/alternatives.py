@@ -134,8 +134,8 @@ class Alternatives:
             cutoff = ranking[-1].time if len(ranking) == RUNNERS_UP else math.inf
             leader = self._best_candidate(seen_kinds, cutoff)
 
-            # The shortlist covers only the plans below `self._cutoff`, and slower ones may still
-            # rank.
+            # A plan enters the ranking if it is below `cutoff`, but the shortlist covers only the
+            # plans below `self._cutoff`. Those in between need a wider shortlist.
             wider_list_may_help = cutoff > self._cutoff and self._margin < RUNNER_UP_MARGIN
             if leader is None and wider_list_may_help:
                 self._shortlist(RUNNER_UP_MARGIN)
@@ -210,9 +210,9 @@ class Alternatives:
             if bound * (1 + _KIND_GAP) >= to_beat or self._kinds[degrees] in excluded:
                 continue
 
-            # Once the effort is spent, configurations without cached candidates are skipped. On
-            # the widest shortlist there is no later chance, so nothing is skipped there while the
-            # cutoff is still infinite.
+            # Once the effort is spent, no new candidates are built. The exception is the widest
+            # shortlist, which is the last chance: there, building goes on until `cutoff` is finite,
+            # that is, until the ranking is full or a candidate has been found.
             is_spent = self._ranking_steps > self._effort
             may_skip = is_spent and (can_widen or cutoff < math.inf)
             if may_skip and degrees not in self._candidate_cache:

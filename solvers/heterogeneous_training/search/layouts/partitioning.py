@@ -39,8 +39,9 @@ def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     paths = pipeline.path_bounds(costs)  # [bottleneck stage, plan]
     longest = paths.max(axis=0)
 
-    # Relieving one of several bottlenecks must lower the score, or a descent would stall. This
-    # term is 0 if all stages are bottlenecks, and approaches -1 if few of them are.
+    # If several stages have the longest path, relieving one of them leaves `longest` unchanged, and
+    # a descent would stall. So the score also counts the bottlenecks: the high power is 1 for such
+    # a stage and near 0 for a much faster one. The term is about their share of the stages, less 1.
     tie_break = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0) - 1
 
     overflow = np.maximum(costs.overflow, 0).sum(axis=0)
@@ -184,7 +185,8 @@ def neighbours(pipeline: PlacedPipeline, layers: IntArray) -> IntArray:
         slowest = donors[np.argsort(-urgency[donors])[: max_donors - 1]]
         donors = np.append(slowest, donors[exposed_sync[donors].argmax()])
 
-    # One row per donor and receiver, with -1 and +1; it is all zeros if they are the same stage.
+    # `moves` is [pair of donor and receiver, stage], with -1 at the donor and +1 at the receiver.
+    # A row is all zeros if the two are the same stage, and is then dropped.
     unit = np.eye(pipeline.stages, dtype=np.int64)
     moves = (unit - unit[donors, None]).reshape(-1, pipeline.stages)
     return np.vstack([layers, layers + moves[moves.any(axis=1)]])

@@ -8,7 +8,8 @@ all three, with a time that is first a cheap critical-path estimate and later a 
 placements with a balanced partition. Only the best of these candidates are improved by local search
 and simulated. `method` lists the search stages, which are functions that share this state.
 
-The strongest proof of a bound, the exhaustion, covers only *contiguous* placements, in which stages
+A lower bound has one of two proofs. The *period bound* is a relaxation that holds for every
+placement. The *exhaustion* is stronger, but covers only *contiguous* placements, in which stages
 take consecutive GPUs of one cluster after another. Such a plan is *in scope*, and is preferred.
 
 Times are seconds per iteration. Effort is counted in steps, so that answers do not depend on the
@@ -165,8 +166,8 @@ class LayoutSearch(PipelineSearch):
         self.objective = objective
         self.best_in_scope = in_scope
         if not in_scope and self._period_certificate:
-            # Fall back on the period bound, a relaxation that holds for every placement.
-            self.certify(self._period_certificate)  # The exhaustion does not cover this plan.
+            # The exhaustion does not cover this plan, so fall back on the period bound.
+            self.certify(self._period_certificate)
         self.report("search")
         return True
 
@@ -202,7 +203,8 @@ class LayoutSearch(PipelineSearch):
         configs = configs.by_bound()
         is_interleaved = configs.interleave > 1
 
-        # Each of the two groups is ranked on its own, and sorting by that rank merges them.
+        # Number the plain and the interleaved configurations separately, from 1. Sorting by that
+        # number gives the best of either group, then the second best of either, and so on.
         rank_in_group = np.where(
             is_interleaved, is_interleaved.cumsum(), (~is_interleaved).cumsum()
         )
@@ -308,8 +310,9 @@ class LayoutSearch(PipelineSearch):
         """Return a balanced partition, improved by local search if the model's layers differ."""
         candidate = self._memoised(partial(balanced_partition, pipeline), pipeline, placement)
 
-        # Of the balancing, only the bisection for unequal layers counts as effort. That grows with
-        # recomputations x clusters x stages, which is the size of the array `handoff`.
+        # `balanced_partition` ends with a bisection if the layers differ and there is no
+        # interleaving. Only that bisection is charged here. Its work grows with recomputations x
+        # clusters x stages, which is the size of the array `handoff`.
         has_equal_layers = not self.view.prices.kinds.any()  # All layers are of kind 0.
         was_bisected = not has_equal_layers and pipeline.chunks == 1
         bisection_steps = 400 + 60 * pipeline.handoff.size

@@ -7,7 +7,8 @@ within its pool, so its optimum is a lower bound for every placement on real GPU
 Pools are nested: a stage of a pool may use any of the clusters in `pool.members`, and one cluster
 can belong to several pools.
 
-A *family* is a choice of parallelism degrees without the number of stages. The search
+A *family* is a choice of parallelism degrees without the number of stages. Families that differ
+only in their DP degree may be bounded together, as one *group*. The search
 
 1. *opens* each family, that is, tabulates lower bounds for the first stages of its pipelines
    (`PrefixBounds`), among them the `root_bound` for a whole pipeline;
@@ -243,8 +244,8 @@ def _assign_replicas(
     replicas = [Counter[int]() for _ in kinds]
     slowest_first = sorted(order, key=lambda cluster: -pools.tier[cluster])
 
-    # The stages with the least choice come first: those whose pool is nested within other pools,
-    # and then those with large TP degrees.
+    # The stages with the least choice come first. `pool.rank` sorts a pool before the larger pools
+    # that include it, and within a pool the large TP degrees come first.
     sequence = sorted(
         range(len(kinds)), key=lambda stage: (*kinds[stage].pool.rank, -kinds[stage].tensor)
     )
