@@ -70,6 +70,7 @@ class RunSurrogate:
         calibration = self._calibration.model_copy(update=constants)
 
         # The link efficiency applies only to the collectives (rings) that use no NICs.
+        # `self._rings` were priced at the run's own efficiency, so they are rescaled.
         link_slowdown = self._calibration.link_efficiency / calibration.link_efficiency
         rings = Rings._make(
             ring if ring.uses_nics else Ring(ring.latency, ring.per_byte * link_slowdown)

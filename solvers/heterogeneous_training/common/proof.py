@@ -80,7 +80,8 @@ def certify_bound(
         max_steps = min(0.25 * seconds_left * STEPS_PER_SECOND, MAX_STEPS / 2)
     proof_run = run.part(0.5)  # Verification will later repeat the enumeration.
 
-    # The share of `max_steps` for each attempt. An infinite bound cannot be bisected.
+    # The share of `max_steps` for each attempt. The first attempt is at `bound` itself, and the
+    # others bisect below it. An infinite bound cannot be bisected, so it has a single attempt.
     closes_gap = bound * (1 + max(run.budget.gap, 1e-6)) >= (answer.objective or math.inf)
     shares = [1.0]
     if bound < math.inf:

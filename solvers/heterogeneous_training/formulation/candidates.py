@@ -80,7 +80,8 @@ def candidate_durations(
     for turn in range(chunks):
         for stage, (candidates, binaries) in enumerate(stages):
             # A stage's layers are split evenly into chunks. Only equal layers are interleaved, so
-            # a chunk costs the same wherever it lies in the model.
+            # a chunk costs the same wherever it lies in the model. The first chunks get the
+            # remainder: 7 layers in 3 chunks are split as 3, 2, 2.
             layers = candidates.end - candidates.start
             chunk_end = chunk_starts[stage] + (layers + chunks - 1 - turn) // chunks
             gpu_kind = tables.placements.kind[candidates.state]

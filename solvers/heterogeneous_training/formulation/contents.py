@@ -63,6 +63,7 @@ def _enumerate_contents(
     # mixes[n] has the distinct kind counts of any n consecutive layers, as [mix, kind].
     mixes = [np.unique(windows, axis=0) for windows in pipeline.windows]
     mix_counts = np.array([len(mixes_of_size) for mixes_of_size in mixes], float)
+    # A stage with a given layer count has as many contents as the product of its chunks' mixes.
     content_count = mix_counts[chunk_sizes].prod(axis=2).sum()
 
     approximation = None

@@ -16,7 +16,7 @@ Minimise the iteration time T subject to
                                                             and contents that give it to chunk c
 
 and `duration`, `precedence` and `finish`, which `schedule` states for the binaries y. The unit flow
-(4) is needed only where layers differ.
+(4) is needed only where layers differ. A *mix* is a number of layers of each kind.
 
 The program chooses among contents that `contents` has enumerated and priced before. Memory is no
 constraint, since a content that does not fit has no variable. Layers of one kind, such as dense or
@@ -125,9 +125,12 @@ def _order(
 ) -> None:
     """(4) The chunks hold consecutive layers: a unit flow over the model's cut points."""
     prefix_sums = pipeline.kind_prefix_sums  # The layers of each kind before each cut point.
-    arriving: dict[int, list[Any]] = {0: [1]}  # By the layer at which the next chunk starts.
+    # The flow into each cut point at which the next chunk may start; one unit enters at point 0.
+    arriving: dict[int, list[Any]] = {0: [1]}
     for chunk, (turn, stage) in enumerate(np.ndindex(pipeline.chunks, pipeline.stages)):
-        balance = defaultdict(list)  # By the mix of kinds: its runs, less its contents.
+        # For each mix of kinds, the terms of sum r - sum y = 0: first -y for each content that
+        # gives this chunk the mix, and below +r for each range of layers that has the mix.
+        balance = defaultdict(list)
         for kinds, binary in zip(contents[stage].kinds[turn], binaries[stage], strict=True):
             balance[tuple(kinds)].append(-binary)
 

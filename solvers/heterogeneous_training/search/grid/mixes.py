@@ -70,8 +70,9 @@ def _mix_tables(scattered: Scattered) -> _MixTables | None:
 def _boundary_times(mixes: IntArray, send: FloatArray) -> FloatArray:
     """Return for each two mixes the least time within which their devices can all be paired.
 
-    By Hall's theorem, a time suffices if, for every set of regions, the second mix has at least as
-    many devices within that time of the set as the first mix has in the set.
+    Take a time t, and a set S of regions. The *senders* are the first mix's devices in S. The
+    *receivers* are the second mix's devices that some region of S reaches within t. By Hall's
+    theorem, all devices can be paired within t exactly if senders <= receivers for every S.
     """
     # All non-empty sets of regions as 0/1 rows, from the bits of the numbers 1, 2, 3, ...
     regions = len(send)

@@ -55,8 +55,9 @@ def find_first_plan(search: LayoutSearch) -> None:
             bounded = table.prune(batch, math.inf, search.tick, parameters.FIRST_PRECISION)
             bounded_batches.append(bounded)
 
-            # Configurations that need every GPU may all fail for one reason, so a batch gets
-            # limited effort. A short probe suffices if its plan is close to the batch's bounds.
+            # A batch gets only limited effort, since its configurations may all fail for the same
+            # reason, such as needing every GPU. It first gets a short probe, and more steps only if
+            # that finds no plan close to the batch's bounds.
             for steps in (parameters.PROBE_STEPS, parameters.FIRST_STEPS):
                 search.explore(bounded, steps, may_overrun=False)
                 if np.all(search.objective < parameters.FIRST_PLAN_RATIO * bounded.bound):
@@ -115,8 +116,9 @@ def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configuratio
         cutoff = min(cutoff, first_excluded_bound * (1 + precision))
 
         if search.objective > cutoff and not search.is_collecting:
-            # Every listed configuration may beat the best plan, so look for a better plan now: it
-            # prunes the later batches. A collecting search would gain nothing, as its cutoff stays.
+            # Every listed configuration may beat the best plan, so look for a better plan now, to
+            # prune the later batches. That would not help a collecting search, which gathers all
+            # plans below a fixed cutoff.
             search.explore(newly_ranked, 2 * parameters.FIRST_STEPS)
             cutoff = min(cutoff, search.cutoff)
 

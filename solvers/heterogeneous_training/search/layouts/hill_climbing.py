@@ -31,8 +31,9 @@ def climb_placements(search: LayoutSearch) -> None:
     if search.cluster_count == 1 or search.is_closed:
         return
 
-    # A plan whose stages are not on contiguous GPUs must win by a margin. If the gap is smaller,
-    # only contiguous plans can win, and a later search stage enumerates those.
+    # A plan whose stages are not on contiguous GPUs must beat the best plan by a margin. If the
+    # lower bound is within that margin, no such plan can win. The contiguous plans are left to a
+    # later search stage, which enumerates them.
     is_brief = search.run.budget.is_default_effort
     if is_brief and search.objective <= search.bound * (1 + parameters.OUT_OF_SCOPE_MARGIN):
         return
@@ -44,7 +45,7 @@ def climb_placements(search: LayoutSearch) -> None:
         steps = search.budget.hill_climbing / rounds / len(survivors)
         climbed = [min(start, climb(search, start, steps, rng), key=by_time) for start in survivors]
 
-        # The best time if every climb repeated its relative gain.
+        # The best time if every climb repeated its relative gain: end x (end / start).
         forecast = min(
             end.time**2 / start.time for start, end in zip(survivors, climbed, strict=True)
         )

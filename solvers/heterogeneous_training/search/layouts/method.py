@@ -94,7 +94,8 @@ def _round_budget(clusters: int, scale: float) -> StepBudget:
     """Return the budget of a round that has `scale` times the usual effort."""
     steps = parameters.ROUND_STEPS * clusters**parameters.CLUSTER_EXPONENT
     steps = scale * min(steps, parameters.MAX_ROUND_STEPS)
-    growth = math.ceil(scale)  # A scale below 1 does not reduce the two limits that use this.
+    # Rounded up, so that a scale below 1 reduces neither `EXHAUSTION_STEPS` nor the shortlist.
+    growth = math.ceil(scale)
     return StepBudget(
         # One cluster needs no hill climbing, so exploration gets that half too.
         exploration=steps if clusters == 1 else steps / 2,

@@ -74,7 +74,8 @@ def _certify_for_all_placements(search: LayoutSearch, spread: LayoutSearch) -> N
     if not wants_bound or not isinstance(search.certificate, PeriodCertificate):
         return
 
-    # A bound rises only up to the objective, which so far was lowered by the margin.
+    # A search proves no bound above its own objective. That of `spread` began at a cutoff that may
+    # be lower by the margin, so it is reset to the time of the main search's best plan.
     spread.objective = search.objective
     certify_period_bound(spread)
     if isinstance(spread.certificate, PeriodCertificate) and spread.bound > search.bound:

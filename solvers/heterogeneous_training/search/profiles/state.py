@@ -114,8 +114,9 @@ class ProfileSearch(PipelineSearch):
         if objective >= self.objective * (1 + 2 * TIE):
             return False
 
-        # The plan is now at least tied with the best. A contiguous plan wins a tie against any
-        # other, since branch and bound can prove it optimal; clearing the objective ensures that.
+        # The plan is now at least tied with the best. A contiguous plan wins a tie against one that
+        # is not, since branch and bound can prove it optimal. The base class accepts only faster
+        # plans, so the objective is cleared to make it accept this one.
         is_contiguous = is_contiguous_placement(self.view, self.view.places(solution))
         if is_contiguous and not self.is_contiguous:
             self.objective = math.inf
