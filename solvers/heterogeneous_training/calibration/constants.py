@@ -14,6 +14,9 @@ The minimisation takes Levenberg-Marquardt steps. The simulation is too slow for
 differences, so they use a fast surrogate, which is shifted to agree with the simulation between
 rounds. Cross-validation over groups of similar runs gives the expected error. `calibrate` is the
 entry point for a user's runs.
+
+The *shipped* constants are those that come with the planner, and a *site* is the user's own
+cluster. Some constants are *shares* (`SHARES`), which cannot exceed 1.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -38,8 +41,8 @@ OUTLIER = 0.2
 """Relative error beyond which the loss grows only logarithmically."""
 FOLDS = 5
 MIN_GROUPS_FOR_ERROR = 3
-"""With fewer groups of runs, cross-validation may not lower the shipped expected error. Runs of one
-group share their errors, so leaving out one of them says little about another model."""
+"""With fewer groups of runs, the expected error stays at least the shipped one. The runs of a group
+have similar errors, so a cross-validation on so few groups says little about another model."""
 SITE_SPREAD = 0.4
 """Prior standard deviation of the logarithm of a user's constant around the shipped one."""
 SITE_EFFICIENCY_SPREAD = 0.2
@@ -106,13 +109,13 @@ class Sample(NamedTuple):
 
 def _robust_loss(errors: FloatArray) -> FloatArray:
     """Return each error's loss: quadratic to `NOISE`, linear to `OUTLIER`, then logarithmic."""
-    size = np.hypot(errors, NOISE)
+    size = np.hypot(errors, NOISE)  # A smooth absolute value, which is `NOISE` at an error of 0.
     loss: FloatArray = OUTLIER / NOISE * np.log1p((size - NOISE) / OUTLIER)
     return loss
 
 
 def _robust_weights(errors: FloatArray) -> FloatArray:
-    """Return the weights for reweighted least squares: the slope of the loss over the error."""
+    """Return the weights for reweighted least squares, loss'(error) / error."""
     size = np.hypot(errors, NOISE)
     weights: FloatArray = 1 / (NOISE * size * (1 + (size - NOISE) / OUTLIER))
     return weights
@@ -219,13 +222,16 @@ class Regression:
             memory = estimate.reserved if run.is_reserved else estimate.allocated
             residuals = np.log([estimate.seconds / run.seconds, memory / (run.memory or np.nan)])
 
+            # `residuals` is [2, point], for time and memory. The slopes are backward differences.
             errors[row] = residuals[:, 0] + self._offsets[index]
-            slopes_by_constant = (residuals[:, :1] - residuals[:, 1:]) / _DIFFERENCE_STEP
+            unchanged, lowered = residuals[:, :1], residuals[:, 1:]
+            slopes_by_constant = (unchanged - lowered) / _DIFFERENCE_STEP  # [2, constant]
 
             # A share that has reached 1 cannot rise, even if that would reduce the error.
             is_at_limit = points[:, 0] >= self._upper_limits
             should_rise = slopes_by_constant * errors[row, :, None] < 0
             usable_slopes = np.where(is_at_limit & should_rise, 0.0, slopes_by_constant)
+            # A factor has the slope of its constant if it applies to this sample, and otherwise 0.
             slopes[row] = usable_slopes[:, self._constant_of] * self._applies[index]
         return np.nan_to_num(errors), np.nan_to_num(slopes)
 
@@ -264,7 +270,8 @@ class Regression:
             else:
                 damping *= 6
 
-            # A step that overshoots the minimum may gain nothing too, but its prediction is large.
+            # A small gain alone does not show convergence, since the step may have overshot the
+            # minimum. So the predicted gain must be small too.
             if max(abs(gain), predicted_gain) <= _CONVERGED * loss:
                 break
         return logs

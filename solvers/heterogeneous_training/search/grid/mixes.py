@@ -70,8 +70,9 @@ def _mix_tables(scattered: Scattered) -> _MixTables | None:
 def _boundary_times(mixes: IntArray, send: FloatArray) -> FloatArray:
     """Return for each two mixes the least time within which their devices can all be paired.
 
-    By Hall's theorem, a time suffices if, for every set of regions, the second mix has at least as
-    many devices within that time of the set as the first mix has in the set.
+    Take a time t, and a set S of regions. The *senders* are the first mix's devices in S. The
+    *receivers* are the second mix's devices that some region of S reaches within t. By Hall's
+    theorem, all devices can be paired within t exactly if senders <= receivers for every S.
     """
     # All non-empty sets of regions as 0/1 rows, from the bits of the numbers 1, 2, 3, ...
     regions = len(send)
@@ -84,7 +85,8 @@ def _boundary_times(mixes: IntArray, send: FloatArray) -> FloatArray:
     for threshold in thresholds[1:]:
         is_reachable = (region_sets @ (send <= threshold)) > 0  # [set, region]
         receivers = (is_reachable @ mixes.T).astype(np.int16)  # [set, mix]
-        has_matching = (senders[:, :, None] <= receivers[:, None, :]).all(axis=0)
+        meets_hall = senders[:, :, None] <= receivers[:, None, :]  # [set, mix, next mix]
+        has_matching = meets_hall.all(axis=0)
         times[has_matching] = threshold
     return times
 
@@ -109,7 +111,8 @@ def best_mixes_below(
         mixes = tables.mixes[allowed]
         boundary_times = tables.boundary_times[np.ix_(allowed, allowed)]
 
-        # One row per label: its mix in each stage so far, its unused devices, and its time.
+        # One row per label: its mix in each stage so far, its unused devices, and its time. That
+        # time is the threshold on the gradient exchange, plus the boundaries so far.
         paths = np.arange(len(mixes))[:, None]
         unused = devices - mixes
         costs = np.full(len(mixes), sync_limit)

@@ -8,7 +8,8 @@ all three, with a time that is first a cheap critical-path estimate and later a 
 placements with a balanced partition. Only the best of these candidates are improved by local search
 and simulated. `method` lists the search stages, which are functions that share this state.
 
-The strongest proof of a bound, the exhaustion, covers only *contiguous* placements, in which stages
+A lower bound has one of two proofs. The *period bound* is a relaxation that holds for every
+placement. The *exhaustion* is stronger, but covers only *contiguous* placements, in which stages
 take consecutive GPUs of one cluster after another. Such a plan is *in scope*, and is preferred.
 
 Times are seconds per iteration. Effort is counted in steps, so that answers do not depend on the
@@ -165,15 +166,16 @@ class LayoutSearch(PipelineSearch):
         self.objective = objective
         self.best_in_scope = in_scope
         if not in_scope and self._period_certificate:
-            self.certify(self._period_certificate)  # The exhaustion does not cover this plan.
+            # The exhaustion does not cover this plan, so fall back on the period bound.
+            self.certify(self._period_certificate)
         self.report("search")
         return True
 
     def corrected(self, plan: PipelinePlan, seconds: float) -> float:
         """Return the time that counts for a plan whose candidate took `seconds`.
 
-        Candidates do not know whether their very plan was measured, so with measurements the
-        evaluator times the plan again.
+        A candidate is always timed as an untried plan, but a plan that the user has run keeps its
+        measured time. So if there are measured runs, the evaluator times the plan again.
         """
         return Iteration(self.view, plan).time if self.view.corrections.ran else seconds
 
@@ -200,6 +202,9 @@ class LayoutSearch(PipelineSearch):
         """
         configs = configs.by_bound()
         is_interleaved = configs.interleave > 1
+
+        # Number the plain and the interleaved configurations separately, from 1. Sorting by that
+        # number gives the best of either group, then the second best of either, and so on.
         rank_in_group = np.where(
             is_interleaved, is_interleaved.cumsum(), (~is_interleaved).cumsum()
         )
@@ -305,9 +310,10 @@ class LayoutSearch(PipelineSearch):
         """Return a balanced partition, improved by local search if the model's layers differ."""
         candidate = self._memoised(partial(balanced_partition, pipeline), pipeline, placement)
 
-        # Effort is counted only for the bisection. It grows with the size of `handoff`, which
-        # has one entry per recomputation, cluster and stage.
-        has_equal_layers = not self.view.prices.kinds.any()
+        # `balanced_partition` ends with a bisection if the layers differ and there is no
+        # interleaving. Only that bisection is charged here. Its work grows with recomputations x
+        # clusters x stages, which is the size of the array `handoff`.
+        has_equal_layers = not self.view.prices.kinds.any()  # All layers are of kind 0.
         was_bisected = not has_equal_layers and pipeline.chunks == 1
         bisection_steps = 400 + 60 * pipeline.handoff.size
         self.spend(bisection_steps if was_bisected else 0)
