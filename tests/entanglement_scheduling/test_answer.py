@@ -4,7 +4,8 @@ import pytest
 
 import planner as pl
 from planner.api.answer import answer_of
-from planner.models.entanglement_scheduling.reporting.explain import explain
+from planner.models.entanglement_scheduling.proofs.certificate import UtilisationCertificate
+from planner.models.entanglement_scheduling.reporting.explain import _binding_constraints, explain
 from planner.solvers.entanglement_scheduling.reporting.headline import _timetable_remark
 from planner.solvers.headline import Outcome
 
@@ -110,3 +111,12 @@ def test_explain_gives_the_highest_load_of_a_plan_that_serves_everything():
 def test_a_timetable_can_serve_at_most_the_demands_that_are_counted():
     note = answer_of(pl.solve(STAR | {"objective": "demands"})).comparison.note
     assert note.endswith("at most what was requested: 3 demands.")
+
+
+def test_explain_names_the_qubits_with_the_largest_dual_variable_first():
+    view = pl.load(STAR | {"mode": "timetable"}).view
+    duals = [1.0, 0.0, 3.0] + [0.0] * (len(view.pools) - 3)
+    certificate = UtilisationCertificate(value=60.0, price=duals, cliques=(), clique_price=())
+
+    (reason,) = _binding_constraints(view, certificate)
+    assert reason.where == f"{view.pools[2]}, {view.pools[0]}"
