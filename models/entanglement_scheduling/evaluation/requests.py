@@ -20,7 +20,8 @@ from planner.models.entanglement_scheduling.view import View
 
 HOUR = 3600
 NEGLIGIBLE_RATE = 1e-30
-"""Grants per second that count as none. The fixed point has tiny probabilities for zero."""
+"""Grants per second that count as none. The fixed-point iteration works with logarithms, so a route
+that is always refused may get a tiny positive rate instead of zero."""
 VIOLATIONS = {
     "allocation-mismatch": (
         "An allocation does not suit the workload, the routers or their given memories.",

@@ -3,6 +3,13 @@
 A link can trade fidelity against rate. A *capability* is one such pair of values, and a
 `LinkSetting` adds what it means in a schedule: the slots that one generation of a pair takes, and
 the probability that it succeeds. Pairs arrive as a Poisson process.
+
+`hardware.link_success` sets the duration of a generation:
+
+- If it is omitted, a generation lasts the mean time between two pairs.
+- If it is a probability, a generation lasts until it has succeeded with that probability.
+- Under `uniform`, the planner chooses that probability from `LINK_SUCCESSES`.
+- Under `fitted`, each protocol chooses its own durations, and a setting gives only their minimum.
 """
 
 import functools
@@ -41,10 +48,9 @@ class LinkSetting:
     rate: float
     """Mean pairs per second."""
     slots: int
-    """Duration of one generation, which follows from `hardware.link_success`; under `fitted`, the
-    shortest one."""
+    """Duration of one generation; under `link_success: fitted`, its minimum duration."""
     success: float
-    """Probability that a pair comes within them: 1 - exp(-rate * slots * slot length)."""
+    """Probability that a pair comes in that time: 1 - exp(-rate * slots * slot length)."""
     bright: float | None = None
     """Bright-state population of single-click generation, where the pair is of that form."""
 
@@ -147,7 +153,8 @@ def _setting(capability: Capability, length: float, hardware: Hardware) -> LinkS
     if hardware.link_success is None:  # The mean time between pairs.
         slots = period_slots(rate, slot)
     elif hardware.link_success == "fitted":
-        # The herald must arrive, unless a given rate shows that the link is faster than its length.
+        # A generation lasts at least the flight time over the link, which the signal of success
+        # (the herald) needs. If the given rate yields pairs sooner than that, 1 / rate counts.
         slots = min(math.ceil(min(length / FIBRE_SPEED, 1 / rate) / slot), MAX_PERIOD)
     else:  # Solve 1 - exp(-rate * time) = target for the time.
         given = hardware.link_success

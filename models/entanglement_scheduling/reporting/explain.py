@@ -62,7 +62,7 @@ def explain(
 
 
 def _without_repeats(reasons: list[Reason]) -> list[Reason]:
-    """Return the reasons, in which a rejection with an earlier one's text only refers to that."""
+    """Return the reasons, with each repeated text of a rejection replaced by a cross-reference."""
     first_with_text: dict[str, Reason] = {}
     shortened = []
     for reason in reasons:

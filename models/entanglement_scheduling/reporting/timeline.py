@@ -1,4 +1,12 @@
-"""A schedule as a Gantt chart: which qubit is held for which demand, and when."""
+"""A schedule as a Gantt chart: which qubit is held for which demand, and when.
+
+The chart has one lane (horizontal line) per physical qubit, and one bar per interval in which that
+qubit is held. It covers the hyperperiod, after which the schedule repeats.
+
+The bars come from the plan's timetable, which has one row per admitted demand. A demand repeats its
+protocol once per period, and each repetition makes one or more parallel attempts. The timetable and
+the chart's details also call these attempts lanes; they are unrelated to the lanes of the chart.
+"""
 
 import numpy as np
 
@@ -14,7 +22,7 @@ from planner.models.entanglement_scheduling.view import View
 
 
 def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeline:
-    """Return a lane per qubit in use; bars start within the hyperperiod and may end beyond it.
+    """Return the chart of a plan; bars start within the hyperperiod and may end beyond it.
 
     Raises `CapabilityError` if the plan is malformed or has no assignment of physical qubits.
     """
@@ -24,23 +32,32 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
         raise CapabilityError(f"the plan does not match `{instance.name}` and has no schedule")
     held = rows.held  # The intervals in which a qubit is held; each becomes a bar.
 
-    # The qubits are ordered by pool. Within one, shorter names come first, so C2 precedes C10.
-    names, first, qubit = np.unique(qubit_names(view, rows), return_index=True, return_inverse=True)
-    lanes = np.lexsort((np.array([len(name) for name in names]), held.pool[first]))
+    # Number the qubits in use alphabetically.
+    names, first_bar, qubit_of_bar = np.unique(
+        qubit_names(view, rows), return_index=True, return_inverse=True
+    )
+
+    # The chart lists them by pool, which is a node's communication or storage qubits. Within a
+    # pool, shorter names come first, so C2 precedes C10.
+    name_length = np.array([len(name) for name in names])
+    qubit_of_lane = np.lexsort((name_length, held.pool[first_bar]))
+    lane_of_qubit = np.argsort(qubit_of_lane)  # The inverse permutation.
+    lane_of_bar = lane_of_qubit[qubit_of_bar]
 
     # The bars are ordered by their start, and then by qubit.
     start = held.begin % view.hyperperiod
-    order = np.lexsort((qubit, start))
+    order = np.lexsort((qubit_of_bar, start))
 
     attempt = attempt_numbers(rows)
     details = {"repetition": attempt[order]}
-    if view.counts_pairs:
-        details["lane"] = (attempt % rows.lanes[held.row])[order]
+    if view.counts_pairs:  # Only rates of delivered pairs call for parallel attempts.
+        attempt_in_repetition = attempt % rows.lanes[held.row]
+        details["lane"] = attempt_in_repetition[order]
 
     return Timeline(
-        lanes=names[lanes].tolist(),
+        lanes=names[qubit_of_lane].tolist(),
         groups=[view.demands[demand].name for demand in rows.demand],
-        lane=np.argsort(lanes)[qubit[order]],
+        lane=lane_of_bar[order],
         group=held.row[order],
         start=start[order],
         end=(start + held.end - held.begin)[order],
@@ -55,20 +72,25 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
 def attempt_numbers(rows: Timetable) -> IntArray:
     """Return the number of the attempt that each held interval belongs to.
 
-    A repetition makes m parallel attempts, its lanes. Lane l of repetition k is attempt k m + l.
+    If a demand makes m parallel attempts, attempt l of its repetition k has the number k m + l.
     """
     held = rows.held
-    lanes = rows.lanes
+    parallel_attempts = rows.lanes  # (rows,): the m of each row.
 
-    # A shape lists its intervals lane by lane, equally many for each.
-    per_lane = np.array([len(shape.pool) // shape.lanes for shape in rows.shapes], dtype=np.int64)
-    return held.repetition * lanes[held.row] + held.segment // per_lane[held.row]
+    # A row's shape lists the intervals of one repetition, attempt by attempt and equally many for
+    # each. `held.row` is the row of an interval, and `held.segment` its position in that list.
+    intervals_per_attempt = np.array(
+        [len(shape.pool) // shape.lanes for shape in rows.shapes], dtype=np.int64
+    )
+    earlier_attempts = held.repetition * parallel_attempts[held.row]
+    attempt_in_repetition = held.segment // intervals_per_attempt[held.row]
+    return earlier_attempts + attempt_in_repetition
 
 
 def qubit_names(view: View, rows: Timetable) -> list[str]:
     """Return the qubit of each held interval of a schedule, as `<node>-C0` or `<node>-S0`."""
     pools = rows.held.pool.tolist()
-    if view.is_rigid:
+    if view.is_rigid:  # Rigid tasks name their qubits, so each pool is a single qubit.
         return [view.pools[pool] for pool in pools]
     qubit = assign_qubits(view, rows)
     if qubit is None:

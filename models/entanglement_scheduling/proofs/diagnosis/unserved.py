@@ -177,6 +177,9 @@ def _candidates_of_any_length(
 def _settings_hint(view: View, demand: DemandSpec) -> str:
     """Return the end of a list of fixes: the settings under which a demand would be served."""
     rules = view.instance.protocols
+
+    # If rates count attempts rather than delivered pairs, any candidate protocol serves the demand,
+    # so the test is whether `candidates_for` returns any.
     is_served = is_served_under if view.counts_pairs else View.candidates_for
     wider_searches = (*more_protocols(rules), *more_distillation(rules))
     helpful = [text for text, wider in wider_searches if is_served(view, demand, wider)]

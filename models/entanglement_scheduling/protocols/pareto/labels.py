@@ -8,6 +8,9 @@ the probabilities of the Bell states Phi+, Phi-, Psi+ and Psi-; its first entry 
 `link_labels` gives the labels of one link. `swap_labels` and `distil_labels` combine every label of
 one set with every label of another, and keep the results that are not dominated in fidelity and
 qubit time. The formulas for states are those of `physics`, applied to arrays.
+
+The search ranks labels by qubit time, not by rate, so the trees of swaps and distillations have a
+placeholder rate of zero. BBPSSW, DEJMPS and EPL are the three schemes of distillation.
 """
 
 from collections.abc import Callable
@@ -110,8 +113,9 @@ def swap_labels(chain: Chain, node: int, first: Labels, second: Labels) -> Label
         right = second.trees[int(j[row])]
         fidelity = float(combined.state[row, FIDELITY])
         path_time = max(left.path_time, right.path_time) + swap_time
-        inputs = ((left, 0), (right, left.hops))
-        return ProtocolTree("swap", left.hops + right.hops, fidelity, 0.0, path_time, inputs)
+        inputs = ((left, 0), (right, left.hops))  # Each subtree, with the offset of its first node.
+        hops = left.hops + right.hops
+        return ProtocolTree("swap", hops, fidelity, rate=0.0, path_time=path_time, inputs=inputs)
 
     return _non_dominated(combined, tree_of)
 
@@ -143,7 +147,15 @@ def distil_labels(chain: Chain, first: Labels, second: Labels, scheme: Scheme) -
         fidelity = float(combined.state[row, FIDELITY])
         path_time = max(one.path_time, other.path_time) + distil_time
         inputs = ((one, 0), (other, 0))
-        return ProtocolTree("distil", one.hops, fidelity, 0.0, path_time, inputs, scheme=scheme)
+        return ProtocolTree(
+            "distil",
+            one.hops,
+            fidelity,
+            rate=0.0,
+            path_time=path_time,
+            inputs=inputs,
+            scheme=scheme,
+        )
 
     return _non_dominated(combined, tree_of)
 

@@ -80,8 +80,9 @@ def generation_rounds(pairs: int, parallel: int, qubits: int) -> int:
     return rounds
 
 
-# The next two functions keep the floating-point order of the published code, in which the last bit
-# of the fidelity decides between a protocol and its mirror image.
+# The next two functions keep the floating-point order of the published code. A protocol and its
+# mirror image, which is the same protocol from the other end of the chain, have equal fidelities
+# in exact arithmetic. The last bit of the computed fidelity therefore decides between them.
 
 
 def fidelity_after_swap(first: float, second: float) -> float:
