@@ -70,8 +70,8 @@ class Traffic:
     need
         (2, S): the memories that each size needs at an end, and at a swap.
     duration, cycle, retry
-        (R,): seconds for which a reservation lasts; from its start to that of the caller's next
-        one, if that is granted at once; and of the pause after a refusal.
+        (R,), in seconds. A reservation lasts `duration`. The caller's next one starts `cycle` after
+        its start, if no request is refused. After a refusal, the caller pauses for `retry`.
     arrivals
         (R,): Poisson requests per second; 0 for callers that retry.
     offered
@@ -104,11 +104,12 @@ class Traffic:
         _, self.first = np.unique(self.caller, return_index=True)
 
         self.use = _memories_per_size(self.routes, list(paths))
-        has_role = self.use[..., None] == (1, 2)
+        has_role = self.use[..., None] == (1, 2)  # (R, n, 2): is an end, and swaps.
         self.roles = csr_array(has_role.reshape(len(groups), -1), dtype=float)
 
-        # Sizes are uniform within each stream's range; `largest` is (R, 1) as well.
-        self.smallest, largest = np.array([group.size for group in groups]).T[..., None]
+        # Sizes are uniform within each stream's range.
+        size_range = np.array([group.size for group in groups])  # (R, 2)
+        self.smallest, largest = size_range.T[..., None]  # Both (R, 1).
         all_sizes = np.arange(largest.max() + 1)
         is_in_range = (self.smallest <= all_sizes) & (all_sizes <= largest)
         share = np.where(is_in_range, 1 / (largest - self.smallest + 1), 0.0)
@@ -125,15 +126,18 @@ class Traffic:
         self.offered = np.where(self.arrivals, self.arrivals, 1 / (self.cycle * destinations))
 
         # `erlangs` (R, S) is the mean number of active reservations. If that number is Poisson,
-        # its variance equals its mean.
+        # its variance equals its mean. Reservations of b memories at a router then add erlangs * b
+        # to the mean of its use, and erlangs * b^2 to the variance.
         erlangs = (self.offered * self.duration)[:, None] * self.share
         self.load = erlangs @ self.sizes @ self.use
         deviation = np.sqrt(erlangs @ self.sizes**2 @ self.use**2)
 
-        # A caller that retries has one reservation at a time, but Poisson requests have no peak.
+        # A caller that retries has one reservation at a time, so a router's peak use is the sum of
+        # its callers' largest requests. Poisson requests can overlap without limit.
         peak_by_caller = np.maximum.reduceat(self.use * largest, self.first)  # (callers, n)
         largest_request = peak_by_caller.max(axis=0)
-        peak = np.where(self.arrivals @ self.use, np.inf, peak_by_caller.sum(axis=0))
+        poisson_use = self.arrivals @ self.use  # (n,): positive where a Poisson stream passes.
+        peak = np.where(poisson_use, np.inf, peak_by_caller.sum(axis=0))
         self.is_contended = peak > largest_request
         rarely_exceeded = self.load + TAIL * deviation + 2 * largest_request
         self.ample = np.ceil(np.minimum(peak, rarely_exceeded)).astype(np.int64)

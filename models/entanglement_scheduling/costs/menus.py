@@ -10,7 +10,8 @@ odd base b, the periods of b 2^i and 3 b 2^i slots. `Menus` prepares that search
 3. For a given base, `Menus.options` takes the menu's periods within a demand's range, and returns
    protocols whose generation times are fitted to each period.
 
-The numeric factors in this module are tuning values, unless a reason is given.
+A rate guarantee asks that every time window of a given length brings its pairs with a given
+probability. The numeric factors in this module are tuning values, unless a reason is given.
 """
 
 from collections.abc import Iterable
@@ -42,8 +43,8 @@ SHORT_PERIOD = 32
 """Up to this many slots, where rounding matters most, a period need not be a multiple of the base.
 It only has to divide the menu's longest period."""
 SPREAD = 16
-"""The periods of a slow demand are limited to about this multiple of `Menus.fast`. It then makes
-shorter attempts more often."""
+"""The periods of a slow demand are limited to about this multiple of `Menus.fast`, the period of a
+typical fast demand. The slow demand then makes shorter attempts more often."""
 WINDOW_PERIODS = 6
 """Fewest periods in the time window of a rate guarantee. A window that begins in the middle of a
 period loses one of them."""
@@ -136,12 +137,15 @@ class Menus:
         doublings = (limit // cycle).bit_length() - 1
         cycle <<= doublings
 
-        # The range to try, in seconds. It reaches a little beyond the sampled range at both ends,
-        # but omits periods that are short both for this demand and for the fastest one.
+        # The range to try, in seconds, reaches a little beyond the sampled range at both ends. Its
+        # upper end is limited by `SPREAD`, which must leave time for a few shortest protocols.
         spread_limit = max(SPREAD * self.fast, 4 * useful.shortest)
         longest = 1.25 * min(useful.longest, spread_limit)
         longest = min(longest, cycle * view.slot)
-        shortest = max(0.8 * useful.shortest, min(longest / 6, self.fastest / 3))
+
+        # Omit periods that are short both for this demand and for the fastest one.
+        short_for_both = min(longest / 6, self.fastest / 3)
+        shortest = max(0.8 * useful.shortest, short_for_both)
 
         periods = []
         for period in divisors_of(cycle):
@@ -154,7 +158,11 @@ class Menus:
 
 
 def _view_at(instance: Fields, slot: float) -> View:
-    """Compile an instance in a slot, with placeholder periods that keep all its jitter limits."""
+    """Compile an instance in slots of `slot` seconds, with placeholders for the periods.
+
+    Compilation drops a jitter limit of a period or more, so the placeholders are as long as
+    possible.
+    """
     periods = [MAX_PERIOD] * count_demands(instance)
     return compile_view(instance._with_chosen("hardware", slot=slot)._with_periods(periods))
 
@@ -172,13 +180,15 @@ def _range_of(view: View, index: int) -> PeriodRange | None:
     if not reaches_rate.any():
         return None
 
-    # Each protocol's period is the longest one with the fewest lanes that leave time to run it.
+    # With m lanes of success s, the rate R is met in periods of up to m s / R. Each protocol takes
+    # the smallest m for which that period is at least its length, or else all lanes that fit.
     length = sampled.length[reaches_rate]
     one_lane_period = sampled.success[reaches_rate] / demand.requested_rate
     lanes = np.minimum(np.ceil(length / one_lane_period), sampled.lanes[reaches_rate])
     period = one_lane_period * lanes
     if demand.request.window is not None:
-        period = np.minimum(period, np.maximum(length, demand.request.window / WINDOW_PERIODS))
+        longest_for_guarantee = np.maximum(length, demand.request.window / WINDOW_PERIODS)
+        period = np.minimum(period, longest_for_guarantee)
 
     qubit_time_per_pair = (sampled.load / sampled.success)[reaches_rate]
     is_useful = qubit_time_per_pair <= 2 * qubit_time_per_pair.min()

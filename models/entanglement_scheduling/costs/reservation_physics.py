@@ -20,7 +20,8 @@ Two corrections shorten the rounds:
 - Working ahead. A span's finished pair blocks only its first and last link. Its inner links already
   generate for the next pair, which therefore comes sooner; see `_Span`.
 
-All times are in seconds.
+A swap takes messages: the repeater asks both ends, has their replies, and sends them the outcome.
+These are the `SWAP_MESSAGES`. All times are in seconds.
 """
 
 import math
@@ -151,8 +152,10 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     if any(savings):
         both_ready, round_variance = _later_of(left, right, pooling, savings)
 
-    # The number of rounds is geometric. A span describes one memory, and the next swap applies its
-    # own pooling, so the variance is scaled back by the factor that `_later_of` divided it by.
+    # The number of rounds is geometric. For the success p and a round of length T, the total has
+    # the mean E[T] / p and the variance Var[T] / p + (1 - p) mean^2. The result must describe one
+    # memory without pooling, since the next swap applies its own. `round_variance` is therefore
+    # multiplied by the factor that `_later_of` divided by.
     mean = (both_ready + swap_time) / success
     variance = pooling * round_variance / success + (1 - success) * mean**2
 
@@ -166,12 +169,15 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
             # two hops, and it becomes part of the side's next pair if two swaps succeed.
             wait += (side.hops // 2) * success**2 * (idle + swap_time)
 
-    # Both qubits of a pair decay, so the factor is the mean of exp(-2 wait / lifetime). The wait is
-    # taken as gamma distributed: exponential for one memory, and more regular in a queue.
+    # Both qubits of a pair decay, so the factor is the mean of exp(-2 W / lifetime) over the wait
+    # W. This wait is taken as gamma distributed: exponential for one memory, and more regular in a
+    # queue. For the shape k, E[exp(-s W)] = (1 + s E[W] / k)^-k.
     lifetime = depolarising_time(hardware)
     wait_shape = 1 + other_memories
     decay = (1 + 2 * wait / (wait_shape * lifetime)) ** -wait_shape
-    # The repeater's two qubits then wait for the ends' replies, and the outer two for the outcome.
+
+    # The repeater's two qubits then wait 2 `delay` for the ends' replies, and the two outer qubits
+    # wait `swap_time` for the outcome.
     decay *= math.exp(-2 * (2 * delay + swap_time) / lifetime)
 
     # The savings of the joined span. If only its leftmost link has to generate, the right side is
@@ -194,9 +200,10 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
 def _expected_saving(side: _Span, both_ready: float, swap_time: float, success: float) -> float:
     """Return the mean time that one side of a swap saves because its inner links work ahead.
 
-    The side saves `inner_saving` if these links finish while its previous pair is still held. They
-    are given the time of one of the side's rounds. If both times are exponential, the round ends
-    first with probability hold_time / (hold_time + round_time).
+    The side's previous pair is held for `hold_time`, until the other side is ready and the swap
+    has ended. The side saves `inner_saving` if its inner links finish within that time. They are
+    assumed to need `round_time`, the mean length of one of the side's own rounds. If both times are
+    exponential, the links finish first with probability hold_time / (hold_time + round_time).
     """
     hold_time = both_ready - side.mean + swap_time
     round_time = side.mean * success

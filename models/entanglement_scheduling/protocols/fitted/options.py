@@ -11,7 +11,8 @@ period to the next. An `Option` is one such combination of period, lanes and pro
 - distilling protocols, which `distillation` offers in a fixed set of lengths.
 
 The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
-of node v, and pool 2v + 1 its storage qubits. Load is the time held per qubit of a pool.
+of node v, and pool 2v + 1 its storage qubits. Load is the time held per qubit of a pool. A chain
+is a route cut out of the network, with its nodes and links numbered from 0 along the route.
 """
 
 from collections.abc import Iterator, Sequence
@@ -120,7 +121,11 @@ def _swap_protocol(chain: Chain, generations: list[Generation]) -> Protocol:
 
 
 def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[Route]:
-    """Yield the routes to try; unless `rules.widened`, only the shortest, without distillation."""
+    """Yield the routes to try.
+
+    At first that is only the shortest route, without distillation. If this rejects a demand, the
+    solver sets `rules.widened`, which allows further routes and distillation.
+    """
     source, sink, fidelity = demand.ends_and_fidelity
     target = Target(fidelity, rules.fidelity == "decohered")
 
@@ -200,15 +205,18 @@ def _swap_fits(
     lane_counts.update(layout.lanes.tolist())
     lane_counts.discard(0)
 
-    # Keep the cases whose needed success is below that of the swaps alone.
+    # A lane succeeds if all its generations and all its swaps do. A case is therefore possible only
+    # if it needs less than `swap_success`, and the generations must then reach the quotient.
     period, lanes = np.meshgrid(periods, sorted(lane_counts))
     needed_success = request.least_success(period, lanes)
     swap_success = chain.physics.swap_success ** (chain.hops - 1)
     is_possible = needed_success < swap_success
     period = period[is_possible]
     lanes = lanes[is_possible]
-    fitted = fit(chain, target, needed_success[is_possible][:, None] / swap_success)
+    generation_success = needed_success[is_possible][:, None] / swap_success  # (cases, 1)
+    fitted = fit(chain, target, generation_success)
 
+    # (cases, layouts): the fidelity, as a Werner parameter, the length and the lanes must all fit.
     is_feasible = (
         (fitted.werner >= target.werner)
         & (fitted.length <= period[:, None])
@@ -242,6 +250,9 @@ def _winners_by_period(
     layout_indices: IntArray,
 ) -> list[list[int]]:
     """Return for each period the best feasible protocol by each of six criteria.
+
+    The criteria are the least load, the shortest length, a first link that runs after the second,
+    one that runs before the second, the fewest lanes, and the fewest stored qubits.
 
     `period` and `lanes` have one entry per case. Feasible protocol i is the layout
     `layout_indices[i]` fitted to the case `cases[i]`, and the result holds such indices i.

@@ -13,6 +13,10 @@ succeed with a given joint probability. With a Lagrange multiplier u, the optimu
 
 and Newton's method finds u, for all V layouts and N probabilities at once.
 
+A node generates pairs with its communication qubits, and may move a finished pair to a storage
+qubit. A link is early if it must end before a neighbouring link begins, because the two take turns
+on a repeater's communication qubit. All other links are late, and end just as the swaps start.
+
 The quality of a pair is measured by its Werner parameter (4 F - 1) / 3, for the fidelity F. A swap
 multiplies the parameters of its inputs, and a qubit that waits for t in a memory with the coherence
 time T multiplies the parameter by exp(-t / T).
@@ -102,8 +106,9 @@ class Survey(NamedTuple):
 def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list[tuple[int, ...]]:
     """Return choices of one setting per link, by greedy upgrades from the fastest settings.
 
-    An upgrade gives one link a setting of higher fidelity. The result samples the choices that
-    reach the target without noise (see `UPGRADES`), and ends with the highest fidelities.
+    An upgrade gives one link a setting of higher fidelity. After some upgrades, the choice reaches
+    the target if there is no noise. The result has the choices 0, 1, 2, ... upgrades after that
+    point, at the growing distances of `UPGRADES`, and finally the one with the highest fidelities.
     """
     chosen = [
         max(settings, key=lambda setting: (setting.rate, setting.fidelity))
@@ -165,16 +170,22 @@ def _generation_orders(chain: Chain) -> list[BoolArray]:
 def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> list[BoolArray]:
     """Return three values of `Layouts.stored`, (h, 2), for one order of the links.
 
-    They store only the qubits that must make way for a later link; also the other qubits of the
-    early links; or as many qubits as possible. `rate` is the highest rate of each link.
+    The first stores only the qubits that must make way for a late link. The second also stores
+    the other qubit of each early link, where storage allows. The third stores as many qubits as
+    possible. `rate` is the highest rate of each link.
     """
     node, is_repeater = _link_ends(chain)
     storage = np.array(chain.storage)
     has_storage_for_all = storage[node] >= np.where(is_repeater, 2, 1)
 
-    # A repeater's only storage qubit goes to the earlier link, or else to the slower one.
-    is_unclaimed = (storage - _at_nodes(precedes))[node] > 0
-    is_slower = np.stack([rate < np.roll(rate, 1), rate <= np.roll(rate, -1)], axis=1)
+    # A repeater's only storage qubit goes to its early link, if it has one.
+    unclaimed_storage = storage - _at_nodes(precedes)  # (h + 1,)
+    is_unclaimed = unclaimed_storage[node] > 0
+
+    # Otherwise the qubit goes to the slower of the repeater's links, and in a tie to the left one.
+    is_slower_than_left = rate < np.roll(rate, 1)
+    is_slower_than_right = rate <= np.roll(rate, -1)
+    is_slower = np.stack([is_slower_than_left, is_slower_than_right], axis=1)  # (h, 2)
     can_store = has_storage_for_all | (is_unclaimed & is_slower)
 
     is_early = precedes.any(axis=1, keepdims=True)
@@ -201,8 +212,9 @@ def layouts(chain: Chain, target: Target) -> Layouts:
         late_weights = LATE_WEIGHTS if is_early.any() else (1.0,)
         storage_choices = _storage_choices(chain, precedes, rate)
 
-        # The power 0 minimises the qubit time. The power 2 lengthens the fast links and shortens
-        # the slow ones, which shortens the protocol.
+        # Weights grow with a power of the link's rate. With the power 0, `fit` minimises the qubit
+        # time. The power 2 lengthens the fast links and shortens the slow ones, which shortens the
+        # protocol.
         for late_weight, power in itertools.product(late_weights, (0, 2)):
             weight = np.where(is_early, 1, late_weight) * (rate / rate.min()) ** power
             setting_choices = _upgraded_settings(chain, weight, target)
@@ -217,7 +229,10 @@ def layouts(chain: Chain, target: Target) -> Layouts:
 
 
 def _loss_of(mean_pairs: FloatArray) -> FloatArray:
-    """Return the loss -ln(success) of a generation with the mean r d; this is its own inverse."""
+    """Return the loss -ln(1 - exp(-r d)) of a generation, given its mean number of pairs r d.
+
+    The function is its own inverse: applied to a loss, it returns the r d that has this loss.
+    """
     return np.asarray(-np.log(-np.expm1(-np.maximum(mean_pairs, 1e-300))))
 
 
@@ -243,13 +258,15 @@ def _durations(
         excess = np.log1p(failure_odds).sum(axis=0) - allowed_loss
         slope = (failure_odds / (1 + failure_odds)).sum(axis=0)
         multiplier *= np.exp(-excess / slope)
-    slots = np.maximum(np.ceil(np.log1p(scale / multiplier[..., None]) / rate), min_slots)
+    optimal_duration = np.log1p(scale / multiplier[..., None]) / rate  # d = ln(1 + r w / u) / r
+    slots = np.maximum(np.ceil(optimal_duration), min_slots)
 
     # Rounding up to slots leaves some loss unused. Spend it on shortening one link after another.
     loss = _loss_of(rate * slots)
     for link in range(rate.shape[1]):
         unused_loss = allowed_loss - loss.sum(axis=2)
-        enough = np.ceil(_loss_of(loss[..., link] + unused_loss) / rate[:, link])
+        needed_mean_pairs = _loss_of(loss[..., link] + unused_loss)  # From a loss back to r d.
+        enough = np.ceil(needed_mean_pairs / rate[:, link])
         slots[..., link] = np.maximum(np.minimum(slots[..., link], enough), min_slots[:, link])
         loss[..., link] = _loss_of(rate[:, link] * slots[..., link])
 
@@ -297,7 +314,10 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
     end_decay = qubit_decay[:, 0, LEFT] + qubit_decay[:, -1, RIGHT]
     noise = (pair_decay * wait).sum(axis=2) + end_decay * swap_slots + physics.swap_noise * swaps
     if physics.herald_wait:
-        # A pair also waits for the rest of its own generation; see `physics.herald_loss`.
+        # A pair arrives at a random time t within its generation, and decays at the rate c =
+        # `pair_decay` for the remaining d - t. With g(x) = (1 - exp(-x)) / x, the mean factor is
+        #     E[exp(-c (d - t))] = exp(-min(r, c) d) g(|r - c| d) / g(r d).
+        # `correction` is the quotient of the two g, and the noise grows by -ln of the factor.
         spread = np.maximum(abs(rate - pair_decay) * duration, 1e-12)
         correction = -np.expm1(-spread) / spread * rate * duration / link_success
         noise += (np.minimum(rate, pair_decay) * duration - np.log(correction)).sum(axis=2)
@@ -320,12 +340,14 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
 @lru_cache(maxsize=1024)
 def survey_swaps(chain: Chain, target: Target) -> Survey:
     """Return a sample of the swap-only protocols that reach a target, for all layouts."""
-    on_grid = fit(chain, target, 1 / (1 + np.exp(-LOG_ODDS[:, None])))
+    grid_success = 1 / (1 + np.exp(-LOG_ODDS[:, None]))  # (N, 1)
+    on_grid = fit(chain, target, grid_success)
 
     # A higher success needs longer generations, and so lowers the fidelity. Add for each layout the
     # success that just meets the target. `interp` needs rising values, hence the minus signs.
     limits = [np.interp(-target.werner, -werner, LOG_ODDS) for werner in on_grid.werner.T]
-    at_limit = fit(chain, target, 1 / (1 + np.exp(-np.array([limits]))))
+    limit_success = 1 / (1 + np.exp(-np.array([limits])))  # (1, V), from log odds.
+    at_limit = fit(chain, target, limit_success)
     samples = Fit._make(np.concatenate(both) for both in zip(on_grid, at_limit, strict=True))
 
     lanes = np.broadcast_to(layouts(chain, target).lanes, samples.length.shape)
