@@ -40,8 +40,9 @@ def collisions(shapes: Sequence[Shape], capacity: IntArray) -> Flags:
                 intervals = holding.setdefault((pool, qubits), [])
                 intervals.extend((index, begin, end) for begin, end in spans.tolist())
 
-    # An interval with q qubits must not overlap one with capacity + 1 - q. They overlap if
-    # begin - other_end < d < end - other_begin. Mark both ends of that range, and sum over d.
+    # An interval with q qubits must not overlap one with capacity + 1 - q. If the other shape
+    # starts d slots later, they overlap for begin - other_end < d < end - other_begin. Add 1 where
+    # that range begins and -1 after it, so that the running sum over d counts the overlaps.
     change = np.zeros((len(shapes), len(shapes), 2 * longest + 1), np.int32)
     for (pool, qubits), intervals in holding.items():
         incompatible = holding.get((pool, int(capacity[pool]) + 1 - qubits))
@@ -88,7 +89,8 @@ class Automaton:
         best = np.full((horizon + int(self.slots.max())) * states, -np.inf)
         best[0] = 0.0
         arrival = self.slots * states + self.target  # Relative to the slot of departure.
-        for slot, move_gain in enumerate(gain.T @ self.moves.T):
+        gain_by_move = gain.T @ self.moves.T  # (H, moves): summed over the kinds that start.
+        for slot, move_gain in enumerate(gain_by_move):
             from_now = best[slot * states :]
             np.maximum.at(from_now, arrival, from_now[self.source] + move_gain[self.move])
         return float(best.max())
@@ -110,7 +112,9 @@ def build_automaton(
 
     # A start constrains only the present and the future, which are the offsets d >= 0.
     zero_offset = kind_collisions.shape[2] // 2
-    forbids = tuple(bits_of(row.T.ravel()) for row in kind_collisions[:, :, zero_offset:])
+    future_collisions = kind_collisions[:, :, zero_offset:]  # [started kind, other kind b, d]
+    # Flattening a started kind's table in the order [d, b] puts each entry at the bit d K + b.
+    forbids = tuple(bits_of(row.T.ravel()) for row in future_collisions)
 
     # Breadth-first search: `vectors` grows while it is traversed.
     vectors = [0]
@@ -120,7 +124,8 @@ def build_automaton(
     for state, vector in enumerate(vectors):
         # List each set of kinds that may start together now, with the vector that results.
         options = [(0, vector)]
-        for free_kind in set_bits(~vector & ((1 << kinds) - 1)):
+        may_start_now = ~vector & ((1 << kinds) - 1)  # The clear bits among those with d = 0.
+        for free_kind in set_bits(may_start_now):
             bit = 1 << free_kind
             options += [
                 (started | bit, forbidden | forbids[free_kind])
@@ -163,6 +168,7 @@ def _kinds(shapes: Sequence[Shape], collide: Flags, pools: Sequence[int]) -> tup
         return kind, collide[:0, :0]
 
     # Two groups collide at an offset if every shape of one collides with every shape of the other.
+    # `group_with_shape` is (groups, shapes, offsets), and `by_group` is (groups, groups, offsets).
     group_with_shape = np.stack([collide[group].all(axis=0) for group in groups])
     by_group = np.stack([group_with_shape[:, group].all(axis=1) for group in groups], axis=1)
 

@@ -5,6 +5,9 @@ which are consecutive intervals of one period. Each run is a repetition. The sha
 says when it holds qubits of which pool. Its slack is the period minus its length: the latest start
 within a window. In cyclic time (`view.wraps`), a demand's windows may begin in any slot.
 
+A demand's jitter limit bounds how far the time between two starts may differ from the period. With
+a limit of 0, the demand is strictly periodic.
+
 Whether two shapes overload a pool depends only on the difference d of their starts. Strictly
 periodic demands meet at exactly the d of one residue class modulo the gcd of their periods (Korst,
 Aarts, Lenstra and Wessels 1991), so their test is exact. With jitter the test is only sufficient:
@@ -133,6 +136,8 @@ class ConflictOracle:
 
         if self._blocks_window(i, j, offsets, slack_i, slack_j):
             return True
+
+        # Exchange the roles of the demands, which negates the differences of their starts.
         mirrored = ForbiddenOffsets(1 - second.length, offsets.mask[::-1])
         return self._blocks_window(j, i, mirrored, slack_j, slack_i)
 
@@ -146,6 +151,7 @@ class ConflictOracle:
         if self.view.wraps or slack_i + slack_j + 1 >= modulus:  # Every residue can be reached.
             return bool(is_allowed.any())
 
+        # The first starts lie in [0, slack_i] and [0, slack_j], which limits their difference.
         reachable = np.arange(-slack_j, slack_i + 1) % modulus
         return bool(is_allowed[reachable].any())
 
@@ -161,8 +167,8 @@ class ConflictOracle:
 
         `offsets` are starts of `victim` minus starts of `blocker`.
         """
-        # A window offers victim_slack + 1 consecutive starts. A moving sum finds the offsets from
-        # the blocker's start at which a window opens whose starts are all forbidden.
+        # A window that opens o slots after the blocker's start offers the offsets o to
+        # o + victim_slack. It is blocked if all are forbidden; a moving sum finds each such o.
         starts_per_window = victim_slack + 1
         if starts_per_window > len(offsets.mask):
             return False
@@ -173,8 +179,8 @@ class ConflictOracle:
         if not blocked_openings.size:
             return False
 
-        # The victim's windows open at multiples of its period, so only the blocker's start modulo
-        # that period matters.
+        # The victim's windows open at multiples of its period. A start s of the blocker thus blocks
+        # one of them if s + o is such a multiple, that is, if s = -o modulo the period.
         period = int(self.view.period[victim])
         is_blocking = np.zeros(period, dtype=bool)
         is_blocking[-blocked_openings % period] = True
@@ -186,7 +192,8 @@ class ConflictOracle:
         distinct_windows = period // math.gcd(period, blocker_period)
         openings = np.arange(distinct_windows) * blocker_period % period
         starts = (openings[:, None] + np.arange(blocker_slack + 1)) % period
-        return bool(is_blocking[starts].all(axis=1).any())
+        always_blocks = is_blocking[starts].all(axis=1)  # `starts` is (windows, starts per window).
+        return bool(always_blocks.any())
 
 
 def find_conflicts(view: View) -> list[tuple[int, int]]:
@@ -220,12 +227,15 @@ def _may_conflict(view: View, demands: list[int], shapes: list[Shape]) -> BoolAr
         uses_pool[row, shape.pool] = 1
     share_a_pool = uses_pool @ uses_pool.T > 0
 
-    # A conflict must forbid more than `freedom` differences of the starts.
+    # A conflict must forbid more than `freedom` differences of the starts. To block a window, it
+    # must forbid all slack + 1 starts of one of the two demands.
     period = view.period[demands]
     length = np.array([shape.length for shape in shapes], dtype=np.int64)
     slack = period - length
     freedom = np.minimum(slack[:, None], slack[None, :])
     if any(spec.jitter == 0 for spec in view.demands):
+        # Strictly periodic demands conflict if every reachable residue is forbidden. They reach
+        # min(gcd of the periods, sum of the slacks + 1) residues or more.
         if_periodic = np.minimum(np.gcd.outer(period, period) - 1, slack[:, None] + slack[None, :])
         freedom = np.minimum(freedom, if_periodic)
 

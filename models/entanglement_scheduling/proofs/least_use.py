@@ -8,7 +8,8 @@ a dynamic program computes the best quality that u slots of its communication qu
 bound is the least u that reaches the required fidelity.
 
 Quality is measured by the height of a pair, the largest of its four Bell probabilities. The height
-is at least the fidelity, and equals it for fresh pairs, which are Werner states.
+is at least the fidelity, and equals it for fresh pairs, which are Werner states. BBPSSW, DEJMPS and
+EPL are the three schemes of distillation.
 
 End nodes
 ---------
@@ -213,7 +214,8 @@ def _close_under_distillation(
     for slots in range(2 * cheapest, len(height)):
         height[slots] = max(height[slots], height[slots - 1])
 
-        # Try every split slots = u1 + u2 with cheapest <= u1 <= u2.
+        # Try every split slots = u1 + u2 with cheapest <= u1 <= u2. `smaller` has the heights at
+        # rising u1, and `larger` those at the matching, falling u2.
         smaller = height[cheapest : slots // 2 + 1]
         larger = height[slots - cheapest : slots - slots // 2 - 1 : -1]
         distilled = float(distil(smaller, larger).max())
@@ -221,7 +223,8 @@ def _close_under_distillation(
             height[slots] = distilled
             last_rise = slots
 
-        # Beyond twice the slots of the last rise, all useful combinations have been tried.
+        # No input gains from more than `last_rise` slots. Beyond twice that number, every useful
+        # pair of inputs has therefore been tried.
         if height[slots] >= target or slots > 2 * last_rise:
             height[slots:] = np.maximum(height[slots:], height[slots])
             break

@@ -6,10 +6,14 @@ communication qubit at both nodes of its link. `node_use_bound` prices that qubi
 variable per node. `chain_bound` bounds the sum of the protocols' lengths.
 
 Swaps never raise the largest probability of a Bell-diagonal state, and a distillation takes two
-pairs between the same nodes. By induction over the operations, a pair of fidelity F therefore costs
-at least as much as the cheapest route whose links each count min(d_F, 2 d) time slots. Here d_F is
-the duration of the link's shortest setting with the fidelity F, and d that of its shortest setting
-of all. `least_use` gives a second bound from the ends and cut vertices; the higher one counts.
+pairs between the same nodes. For a pair of fidelity F, a link thus either generates with that
+fidelity, or takes part in a distillation, which needs a second pair. By induction over the
+operations, the pair costs at least as much as the cheapest route whose links each count
+min(d_F, 2 d) time slots. Here d_F is the duration of the link's shortest setting (operating point)
+with the fidelity F, and d that of its shortest setting of all.
+
+`least_use` gives a second bound, from the two ends and the cut vertices, which are the nodes that
+every route passes. The higher of the two bounds counts.
 """
 
 import heapq
@@ -35,7 +39,7 @@ def node_use_bound(view: View, duals: FloatArray) -> float | None:
     The bound is sum_v y_v C_v + sum_j max(0, v_j - need_j / p_j). Node v has the dual y_v and C_v
     communication qubits. Demand j has the value v_j and the period p_j, and need_j is the least
     dual-weighted qubit time of any protocol. A mandatory demand counts even if its term is
-    negative.
+    negative. Rigid tasks have a fixed qubit usage instead of protocols, so it does not apply.
 
     Parameters
     ----------
@@ -52,7 +56,8 @@ def node_use_bound(view: View, duals: FloatArray) -> float | None:
         for j in range(len(view.demands))
     ]
 
-    # A qubit budget's spare qubits are worth most at the node with the largest dual.
+    # The first sum. Under a qubit budget, each node has its `minimum`, and the `spare` qubits may
+    # go anywhere; they are worth most at the node with the largest dual.
     terms = [*(duals * view.network.minimum).tolist(), view.network.spare * float(duals.max())]
 
     # `lower` and `upper` round to the safe side, by the error of that many operations.
@@ -62,6 +67,8 @@ def node_use_bound(view: View, duals: FloatArray) -> float | None:
         gain = value - lower(need, len(duals) + 4) / _slots_per_attempt(view, demand)
         terms.append(gain if demand.mandatory else max(0.0, gain))
 
+    # Add a margin for the rounding errors of all terms. Every objective value is a multiple of the
+    # gcd of the demands' values, so `round_down` may then lower the bound to such a multiple.
     total = math.fsum(terms)
     magnitude = math.fsum(abs(term) for term in terms) + float(values.sum())
     return round_down(total + upper(magnitude, len(terms) + 16) - magnitude, values)
@@ -89,10 +96,12 @@ def chain_bound(view: View) -> float | None:
 def _slots_per_attempt(view: View, demand: DemandSpec) -> float:
     """Return p_j: the longest mean time between two runs of a protocol that meets a demand."""
     if view.counts_pairs:
-        # Every delivered pair takes a run, whatever the period and the number of parallel copies.
+        # The rate counts delivered pairs. Each takes at least one run, whatever the period and the
+        # number of parallel copies, so runs are on average at most 1 / rate seconds apart.
         return upper((1 + float(RATE_SLACK)) / (demand.rate * view.slot), 8)
 
-    # The bound is for all plans, so it must also hold if the period had not been shortened.
+    # The planner may have shortened the period to reduce the hyperperiod. The bound is for all
+    # plans, so it uses the longest period that meets the rate.
     return max(demand.period, demand.longest_period)
 
 

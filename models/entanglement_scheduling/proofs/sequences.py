@@ -4,8 +4,11 @@ An admitted demand runs one of its alternatives (candidate protocols) once in ea
 which are consecutive intervals of one period. The schedule repeats after the hyperperiod of H
 slots. The shape of an alternative says when it holds qubits of which pool.
 
-The pools are watched in groups, and there is one multiplier y >= 0 per group and window. The
-relaxation then falls into independent parts, whose optima add up to an upper bound:
+A pool is the communication or storage qubits of one node, and a certificate names groups of pools.
+Each group gets its own copy of the schedule. The constraint that ties the copies together says: if
+a demand's alternative uses the group, the copy has a start in each window of that demand. It is
+relaxed with one multiplier y >= 0 per group and window. The problem then falls into independent
+parts, whose optima add up to an upper bound:
 
 - A demand gains the value of its best alternative, but pays the multipliers of all its windows to
   each group that this alternative uses. An optional demand may instead be rejected, and gain zero.
@@ -134,13 +137,15 @@ class WindowModel:
         starts[np.isin(demand, rejected)] = False
 
         for required in np.flatnonzero(self.required(fixings)).tolist():
-            is_blocking = self._blocking(required)[self.shape]
+            # A required demand needs a start in each window, so no other demand may block one.
+            is_blocking = self._blocking(required)[self.shape]  # (A, H)
             is_same_demand = (demand == required)[:, None]
             starts &= ~is_blocking | is_same_demand
 
         # An alternative needs a start in every one of its windows.
         for by_slot, windows in zip(starts, self.count[demand].tolist(), strict=True):
-            if not by_slot.reshape(windows, -1).any(axis=1).all():
+            window_has_start = by_slot.reshape(windows, -1).any(axis=1)
+            if not window_has_start.all():
                 by_slot[:] = False
         return starts
 
@@ -155,10 +160,13 @@ class WindowModel:
             # A window offers `width` consecutive starts. Prefix sums over the offsets find runs of
             # that many collisions; `before` is the index just before such a run.
             width = int(self.slack[alternative]) + 1
-            prefix = np.cumsum(self.collide[:, self.shape[alternative]], axis=1)
-            shape, before = np.nonzero(prefix[:, width:] - prefix[:, :-width] == width)
+            collides_at = self.collide[:, self.shape[alternative]]  # (shapes, offsets)
+            prefix = np.cumsum(collides_at, axis=1)
+            collisions_in_run = prefix[:, width:] - prefix[:, :-width]
+            shape, before = np.nonzero(collisions_in_run == width)
 
-            # The blocked window opens this long after the start, and at a multiple of the period.
+            # A start in slot s blocks a window that opens in slot s + opens_after. Windows open at
+            # multiples of the period, so the blocking starts are s = -opens_after modulo it.
             opens_after = before + 1 - zero_offset
             blocks = np.zeros_like(blocks_all)
             blocks[shape, -opens_after % period] = True
@@ -181,7 +189,7 @@ class WindowModel:
         for automaton, group_multipliers in zip(automata, multipliers, strict=True):
             earned += self._earnings(automaton, group_multipliers, allowed)
             payment_by_demand = np.add.reduceat(group_multipliers, self.first)
-            uses_group = automaton.kind[self.shape] >= 0
+            uses_group = automaton.kind[self.shape] >= 0  # Shapes that it ignores have the kind -1.
             reduced_value -= np.where(uses_group, payment_by_demand[table.demand], 0.0)
 
         # Each demand takes its best alternative that has starts; an optional one may take none.
@@ -191,7 +199,8 @@ class WindowModel:
         if np.isinf(surplus).any():
             return -math.inf
 
-        # Allow for the rounding errors of all sums.
+        # Allow for the rounding errors of all sums. `round_down` then lowers the bound to a
+        # multiple of the gcd of the values, as every objective value is such a multiple.
         magnitude = earned + float(multipliers.sum() + np.abs(table.value).sum())
         operations = multipliers.size + self.view.hyperperiod + 2 * len(reduced_value) + 16
         rounding_margin = upper(magnitude, operations) - magnitude

@@ -12,6 +12,9 @@ Wehner (arXiv 2111.13124) and their code, github.com/mdskrzypczyk/LinkScheduling
 
 The rate of a new tree is an estimate. Mapping the tree, which schedules it on the qubits, gives its
 true rate of one pair per schedule length. That is slower, so only the best trees are mapped.
+
+A node generates pairs with its communication qubits, and keeps waiting pairs in its storage qubits.
+A setting of a link is one of its operating points: a fidelity, with the rate at which it is made.
 """
 
 import math
@@ -132,7 +135,8 @@ class _SwapSchemeSearch:
         """Move the pivot towards equal rates of both sides, and return the fastest tree seen."""
         candidates: list[ProtocolTree] = []
 
-        # The pivot lies midway between `low` and `high`, which count links from `begin`.
+        # The pivots that remain lie `low` to `high` - 1 links from `begin`. Each step tries the
+        # middle one, and then drops one pivot from an end of that range.
         low, high = 1, end - begin
         while low < high:
             pivot = begin + (high + low + 1) // 2 - 1
@@ -142,7 +146,7 @@ class _SwapSchemeSearch:
             if split.tree.fidelity >= fidelity and split.tree.rate >= rate:
                 candidates.append(split.tree)
 
-            # Shorten the slower side.
+            # Shorten the slower side: lowering `high` moves the middle to the left.
             if split.left_rate == split.right_rate:
                 break
             if split.left_rate < split.right_rate:
@@ -158,7 +162,12 @@ class _SwapSchemeSearch:
     def best_split(
         self, begin: int, pivot: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
     ) -> _Split | None:
-        """Return the fastest tree that swaps at `pivot`, over all numbers of pumping rounds."""
+        """Return the fastest tree that swaps at `pivot`, over all numbers of pumping rounds.
+
+        The targets are derived backwards. For a number of rounds, `swapped_fidelity` is what the
+        swap must give so that pumping reaches `fidelity`. Both sides then need `side_fidelity`,
+        from which a swap of two equal pairs gives `swapped_fidelity`.
+        """
         # The pivot stores the pair of one side while the other side generates.
         storage_for_swap = _reserve_storage(storage, pivot)
 
@@ -168,7 +177,9 @@ class _SwapSchemeSearch:
             side_storage = storage_for_swap
             side_rate = rate
             if rounds:
-                # Pumping takes rounds + 1 swapped pairs, and both ends store the pumped pair.
+                # Pumping takes rounds + 1 swapped pairs, so the rate asked of each side grows by
+                # that factor, divided by twice the pivot's communication qubits. Both ends also
+                # need a storage qubit for the pumped pair.
                 side_rate = rate * (rounds + 1) / self.chain.communication[pivot] / 2
                 side_storage = _reserve_storage(_reserve_storage(storage_for_swap, begin), end)
             if min(side_storage[begin], side_storage[end]) < 0:
@@ -199,7 +210,10 @@ class _SwapSchemeSearch:
     def is_slower(
         self, begin: int, pivot: int, end: int, rounds: int, candidates: list[_Split]
     ) -> bool:
-        """Return whether every tree with at least `rounds` is slower than the best candidate."""
+        """Return whether every tree with at least `rounds` is slower than the best candidate.
+
+        A swap is at most as fast as its slower side, and pumping uses rounds + 1 swapped pairs.
+        """
         best_rate = max((split.tree.rate for split in candidates), default=0.0)
         swap_rate_bound = min(self.rate_bound(begin, pivot), self.rate_bound(pivot, end))
         return swap_rate_bound / (rounds + 1) < best_rate
