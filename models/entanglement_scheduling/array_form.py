@@ -9,6 +9,10 @@ Choices that the vector leaves out are taken from a given plan, `around`.
 - `RouteMemories` is for standing reservations: the memories (communication qubits) on each route.
   The link settings are fixed.
 - `Memories` is for random requests: the memories of each router.
+
+A pool is the communication or storage qubits of one node. A timetable repeats after the
+hyperperiod. Rigid tasks are demands whose qubit usage is given in the input, in place of a
+protocol. Under a qubit budget, the nodes share some spare communication qubits.
 """
 
 from dataclasses import replace
@@ -136,6 +140,7 @@ class StartSlots(ArrayForm):
 
         # Every admitted demand must run within its periods, and within its jitter limit.
         timing = regularity(view, replace(template, start=plans, end=ends))
+        # `excess` is the slots by which each repetition leaves its period; take each row's worst.
         in_periods = np.maximum.reduceat(timing.excess, self._first, axis=1) <= 0
         is_served = self._is_valid & in_periods & (timing.start_jitter <= self._max_jitter)
         feasible &= (is_served | ~admitted).all(axis=1)
@@ -148,8 +153,10 @@ class StartSlots(ArrayForm):
 
         # If a repetition wraps around the hyperperiod, a peak that fits does not ensure that
         # physical qubits can be assigned. That takes a circular-arc colouring of each such plan.
-        wraps = (admitted[:, template.row] & (ends > view.hyperperiod)).any(axis=1)
-        for index in np.flatnonzero(feasible & wraps & (peak.max(axis=1) > 1)):
+        is_running = admitted[:, template.row]  # (plans, repetitions)
+        wraps = (is_running & (ends > view.hyperperiod)).any(axis=1)
+        holds_several_qubits = peak.max(axis=1) > 1  # Otherwise there is nothing to assign.
+        for index in np.flatnonzero(feasible & wraps & holds_several_qubits):
             timetable, _ = self._parse(self.plan(plans[index]))
             feasible[index] = not any(pool_violations(view, timetable))
 
@@ -157,8 +164,9 @@ class StartSlots(ArrayForm):
 
     def plan(self, array: IntArray) -> SchedulePlan:
         """Return the schedule of the demands that have all their repetitions."""
-        admitted = self._admitted(array)
-        return self._schedule(self._template.demand[admitted], array[admitted[self._template.row]])
+        admitted = self._admitted(array)  # (rows,)
+        is_running = admitted[self._template.row]  # (repetitions,)
+        return self._schedule(self._template.demand[admitted], array[is_running])
 
     def array(self, plan: EntanglementPlan) -> IntArray:
         """Return the starts of a plan that runs the same protocols."""

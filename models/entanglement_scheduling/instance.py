@@ -83,7 +83,10 @@ class EntanglementScheduling(Fields):
         return f"{len(graph.nodes)} nodes, {len(graph.links)} links, {workload}"
 
     def corrected(self) -> Self:
-        """Return the instance with the meaning of its rates, and with today's formulas."""
+        """Return the instance with `limits.rates` decided, and the current physical model.
+
+        Older results were computed before some corrections to that model; `former` lists them.
+        """
         return former.with_corrections(self._with_meaning_of_rates())
 
     def _with_meaning_of_rates(self) -> Self:
@@ -135,8 +138,8 @@ class EntanglementScheduling(Fields):
         if self._has_cached_view and self._has_open_timing:
             return cast("Self", self.view.instance)  # Building the view has made the choices.
 
-        # With given periods, fitted generations need no search. All routes and distillation are
-        # then allowed (`widened`).
+        # With given periods, fitted generations need no search. If the timing was still open, the
+        # protocols may then use further routes and distillation, which `widened` allows.
         has_periods = self.limits.periods is not None
         if self._is_fitted and has_periods:
             if not self._has_open_timing:
@@ -164,8 +167,8 @@ class EntanglementScheduling(Fields):
     def _for_search(self, method: str) -> Self:
         """Return an instance whose periods will be chosen for a search method.
 
-        Periods that are chosen already stay, except that the method `strict` always gets a new
-        preparation, without jitter.
+        An instance that has its periods already is returned as it is. The exception is the method
+        `strict`, whose periods must suit a schedule without jitter, so it always gets a new copy.
         """
         has_periods = self._has_cached_view or self.limits.periods is not None
         if has_periods and method != "strict":
@@ -207,7 +210,8 @@ class EntanglementScheduling(Fields):
 
         if self._has_open_timing:
             link_success = stored_hardware.get("link_success")
-            is_undecided = link_success in (None, "auto", "uniform")  # Only timetables store one.
+            # Only the result of a timetable stores a decided `link_success`.
+            is_undecided = link_success in (None, "auto", "uniform")
             is_unsupported = link_success == "fitted" and not self._allows_fitting
             if is_undecided or is_unsupported:
                 return self._prepared()

@@ -4,6 +4,10 @@ Qubits are counted in *pools*: pool 2 v holds the communication qubits of node v
 its storage qubits. A *candidate* is a protocol or a reservation that could serve a demand. If a
 rejected demand has candidates, the cause is the fullest pool that it shares with admitted demands,
 its *rivals*. If it has none, the cause is what it could get at best alone.
+
+A plan is either a timetable of protocols, or standing reservations, in which each demand keeps its
+own qubits. *Rigid* tasks have a given qubit usage instead of candidates. Under a qubit budget, the
+*spare* qubits are those that the planner may give to any node.
 """
 
 from typing import NamedTuple
@@ -54,15 +58,23 @@ def mean_use(view: View, plan: EntanglementPlan | ReservationPlan) -> FloatArray
     use = np.zeros((len(view.demands), len(view.pools)))
     if isinstance(plan, ReservationPlan):
         for each in plan.reservations:
+            # Reservations hold only communication qubits, which are the even pools.
             use[each.demand, ::2] += memories_held(view, [each])
     elif (rows := parse_plan(view, plan).rows) is not None:
-        share = (rows.held.end - rows.held.begin) / view.hyperperiod
-        np.add.at(use, (rows.demand[rows.held.row], rows.held.pool), share)
+        # A timetable has one row per admitted demand, and repeats after the hyperperiod.
+        held = rows.held  # The intervals in which one qubit is held.
+        share = (held.end - held.begin) / view.hyperperiod
+        holder = rows.demand[held.row]
+        np.add.at(use, (holder, held.pool), share)
     return use
 
 
 def in_mode_of(view: View, plan: EntanglementPlan | ReservationPlan) -> View:
-    """Return the view in a plan's mode; `--method formulation` and given plans leave it `auto`."""
+    """Return the view with `mode: reservations` if the plan consists of reservations.
+
+    The instance may still have `mode: auto`, if the plan was given or came from
+    `--method formulation`.
+    """
     if isinstance(plan, ReservationPlan) and view.instance.mode != "reservations":
         return compile_view(view.instance._with_fields(mode="reservations"))
     return view
@@ -86,7 +98,8 @@ def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Content
     used = use.sum(axis=0)
     size = np.maximum(view.capacity, 1)
 
-    # The utilisation with a candidate added, of the pools that both it and the plan use.
+    # For each candidate, the utilisation of each pool if it were added. Pools count only if both
+    # the candidate and the plan use them. The candidate with the lowest maximum fits best.
     loads = (np.where(need * used > 0, (used + need) / size, 0) for need in needs)
     load = min(loads, key=np.max)
     pool = int(load.argmax())
@@ -99,7 +112,14 @@ def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Content
 
 
 def _limit(view: View, path: tuple[int, ...], reachable: list[Attainable], demand: int) -> str:
-    """Return a clause on an unfinished search, or on the slowest link if the rate is the limit."""
+    """Return a clause on an unfinished search, or on the slowest link if the rate is the limit.
+
+    `path` is the demand's shortest route, and `reachable` the rates and fidelities that it can get
+    alone.
+    """
+    # Where generations are fitted to the periods, a solve first tries swaps on the shortest routes.
+    # It then sets `widened`, to try detours and distillation. If the solve has chosen periods but
+    # not set that flag, it ended early.
     instance = view.instance
     is_final = instance.protocols.widened or instance._is_written("limits.periods")
     if view.is_fitted and instance.limits.periods and not is_final:
@@ -129,12 +149,14 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         cannot_swap = [node for node in nodes[1:-1] if qubits[node] < 2]
         if cannot_swap and not reachable:
             return f"a swap needs two qubits, and {network.names[cannot_swap[0]]} has one"
-        if reachable != [Attainable(spec.requested_rate, fidelity, "")]:
+        is_served_alone = reachable == [Attainable(spec.requested_rate, fidelity, "")]
+        if not is_served_alone:
             return in_words(view, spec, reachable) + _limit(view, paths[0], reachable, demand)
 
-        # Alone it could be served, but in a period that does not suit the other demands. A token
-        # need for the communication qubits of its route finds these rivals.
-        needs = [np.where(np.isin(range(len(view.pools)), 2 * nodes), 1e-9, 0)]
+        # The demand could be served alone, but only in a period that does not suit the others. To
+        # find its rivals, pretend that it needs a tiny share of its route's communication qubits.
+        is_on_route = np.isin(range(len(view.pools)), 2 * nodes)
+        needs = [np.where(is_on_route, 1e-9, 0)]
 
     return _contention_words(view, use, _contention(view, use, needs))
 

@@ -5,7 +5,9 @@ are each tested by first-fit insertion into the free slots.
 
 A *pool* is the communication or the storage qubits of a node. A `Shape` says which pools a protocol
 holds in which slots. *Rigid* tasks have one given shape. Otherwise a demand's rate counts either
-attempts, one per period, or delivered pairs (`counts_pairs`), for which the period is chosen.
+attempts, one per period, or delivered pairs (`counts_pairs`), for which the period is chosen. The
+schedule has P pools, and repeats after the hyperperiod of H slots. Under a qubit budget, the plan
+also decides how many communication qubits each node gets; this is its *allocation*.
 """
 
 import math
@@ -88,6 +90,8 @@ class InsertionProbe:
         if view.is_rigid:
             return self.fits(view.shapes[view.demands.index(self.spec)], demand.period)
         if view.is_fitted:
+            # Each period has its own protocols, whose generation times are fitted to it. An option
+            # is one such period and protocol, with the parallel copies (lanes) that the rate needs.
             options = options_of(view.network, demand, rules, divisors_of(view.hyperperiod))
             return any(
                 self.fits([option.shape.with_lanes(option.lanes)], option.period)
@@ -95,7 +99,8 @@ class InsertionProbe:
             )
 
         if view.counts_pairs:
-            # As in a new solve, the period follows from the demand.
+            # As in a new solve, choose the period for the protocol that would serve the demand
+            # alone (`reference`). A divisor of the present hyperperiod is preferred.
             if (reference := reference_for(view, demand, rules)) is None:
                 return False
             period = cheapest_period(reference, np.array(divisors_of(view.hyperperiod)))
@@ -106,11 +111,14 @@ class InsertionProbe:
         return self.fits([candidate.shape for candidate in candidates], demand.period)
 
     def lower_rate(self) -> tuple[int | None, float | None]:
-        """Return the period, if it alone sets the rate, and the highest rate at which it fits."""
+        """Return a period and the highest lower rate at which the demand fits, if there is one.
+
+        The period is `None` if rates count delivered pairs, since it then does not set the rate.
+        """
         view = self.view
         demand = self.spec
         if view.counts_pairs:
-            if not self.shapes:  # The reason already says which rate has a protocol.
+            if not self.shapes:  # `why_unserved` reports the attainable rate instead.
                 return None, None
             return None, highest_rate(demand, self.admits)
 
@@ -325,7 +333,8 @@ def _message(view: View, demand: DemandSpec, rejection: Rejection) -> str:
     if rejection.qubit is not None or view.is_rigid:
         return message
 
-    # A trial in the fixed schedule cannot rule an upgrade out: protocols and periods change too.
+    # One more qubit did not help in the fixed schedule. It may still help in a new solve, which
+    # also changes protocols and periods, so suggest that.
     topology = view.instance.topology
     field = pool_field(view, rejection.pool)
     count = view.capacity[rejection.pool]
@@ -363,6 +372,7 @@ def _describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str
     if not fixes:
         return ""
 
+    # Under a positive jitter limit or a qubit budget, the insertion tries only periodic starts.
     is_periodic = demand.jitter or view.network.spare
     tried = "strictly periodic starts" if is_periodic else "all starts"
     return f" With the other demands unchanged, it fits {' or '.join(fixes)} ({tried} were tried)."

@@ -2,6 +2,8 @@
 
 An allocation gives each router a number of memories. The probabilities of refusal come from the
 `equilibrium` of a loss network, in which a router serves requests as an end or as a repeater.
+These are its two roles. The size of a request is the memories that it needs at an end; a repeater
+needs twice as many. A stream is the requests of one caller to one destination.
 """
 
 from collections.abc import Iterator
@@ -33,12 +35,19 @@ def allocation_table(instance: EntanglementScheduling, plan: AllocationPlan) -> 
     traffic = instance.view.traffic
     state = equilibrium(traffic, plan.memories[None])  # A batch of one allocation.
 
-    # The probability of refusal and the offered load, by [router, role, size of the request].
+    # The probability of refusal, by [router, role, size]. `log_fit` is the log probability that
+    # enough memories are free; a request for more than the router has is always refused.
     is_possible = traffic.need <= plan.memories[:, None, None]
     refusal = 1 - np.exp(state.log_fit[0]) * is_possible
-    offered = (traffic.roles.T @ (traffic.offered[:, None] * traffic.share)).reshape(refusal.shape)
+
+    # Average over roles and sizes, weighted by the requests per second that reach the router. The
+    # `clip` avoids a division by zero at routers without traffic.
+    offered_by_stream = traffic.offered[:, None] * traffic.share  # By [stream, size].
+    offered_by_role = traffic.roles.T @ offered_by_stream  # By [(router, role), size].
+    offered = offered_by_role.reshape(refusal.shape)
     refused = (offered * refusal).sum(axis=(1, 2)) / offered.sum(axis=(1, 2)).clip(1e-300)
 
+    # Add up the grants of the streams by the router of their caller.
     sources = [plan.routers.index(route[0]) for route in traffic.routes]
     grants = per_hour(np.bincount(sources, state.grants[0], len(plan.routers)))
 

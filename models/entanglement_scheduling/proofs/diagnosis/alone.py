@@ -7,6 +7,7 @@ reservations), DEJMPS distillation, and other periods, generation times or slots
 called an override, and is written as the argument of `--set`. `in_words` phrases the findings.
 
 An instance is fitted if the duration of each generation is adapted to its demand's period.
+Instances are immutable: `_with_fields` and `_with_chosen` return copies with some fields changed.
 """
 
 from collections.abc import Iterator
@@ -74,7 +75,10 @@ def _requested(demand: DemandSpec) -> _Targets:
 
 
 def _is_served(view: View, demand: DemandSpec, instance: Fields, targets: _Targets) -> bool:
-    """Return whether `instance`, a variant of the view's, serves a demand alone at some targets."""
+    """Return whether a demand is served alone, with `targets` in place of its own.
+
+    `instance` supplies the settings, which may differ from those of `view.instance`.
+    """
     source, target, _ = demand.ends_and_fidelity
     guarantee: dict[str, Any] = {
         "window": demand.request.window,
@@ -145,7 +149,7 @@ def _timing_overrides(instance: Fields) -> Iterator[tuple[str, Fields]]:
 def _variants(view: View, instance: Fields) -> dict[str, Fields]:
     """Return the instance and its variants in the other mode or with DEJMPS, by override."""
     variants = {"": instance}
-    if not instance._against_reservations():
+    if not instance._against_reservations():  # No setting rules reservations out.
         other_mode = "timetable" if instance.mode == "reservations" else "reservations"
         variants[f"mode={other_mode}"] = instance._with_fields(mode=other_mode)
     if view.is_fitted and instance.protocols.distillation == ("bbpssw",):
@@ -162,7 +166,8 @@ def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[_Ta
     """
     requested = _requested(demand)
 
-    # In a fitted instance, each fidelity with distillation takes a protocol search of its own.
+    # In a fitted instance, distillation needs a new protocol search for each fidelity that is
+    # tried. To save time, the bisections on the fidelity use swaps alone where they can.
     swaps_only = instance
     if instance._is_fitted:
         swaps_only = instance._with_chosen("protocols", distillation=())
