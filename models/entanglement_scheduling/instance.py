@@ -83,9 +83,10 @@ class EntanglementScheduling(Fields):
         return f"{len(graph.nodes)} nodes, {len(graph.links)} links, {workload}"
 
     def corrected(self) -> Self:
-        """Return the instance with `limits.rates` decided, and the current physical model.
+        """Return the instance with `limits.rates` decided, and all corrections switched on.
 
-        Older results were computed before some corrections to that model; `former` lists them.
+        A correction is a change to the physical model or to the protocol search, which the stored
+        results of earlier releases lack. `former` lists them.
         """
         return former.with_corrections(self._with_meaning_of_rates())
 

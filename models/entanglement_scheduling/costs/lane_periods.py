@@ -126,6 +126,7 @@ def choose_periods(
         priority[fits] += count * weight
         total_cost[fits] += count * cost[fits]
 
+    # Only the hyperperiods of the highest priority compete; the others get an infinite cost.
     mean_cost = np.where(priority == priority.max(), total_cost / np.maximum(served, 1), np.inf)
     is_near_best = mean_cost <= mean_cost.min() + tolerance
     hyperperiod = 1 + int(np.argmax(is_near_best))
@@ -181,6 +182,7 @@ def _period_costs(reference: ReferenceProtocol, periods: IntArray) -> FloatArray
     fewest_lanes = np.ceil(reference.request.attempts(reference.success, reference.length))
 
     cost = np.full(len(periods), np.inf)
+    # max(lanes / attempts, lanes / fewest_lanes), as one quotient.
     cost[fits] = np.ceil(attempts[fits]) / np.minimum(attempts[fits], fewest_lanes)
     return cost
 
@@ -197,7 +199,7 @@ def _divisors(longest: int) -> tuple[IntArray, IntArray]:
     factor = 1 + ragged_arange(multiples)
     product = divisor * factor
 
-    first = np.cumsum(np.bincount(product))
+    first = np.cumsum(np.bincount(product))  # Entry h counts the divisors of 1 to h.
     return divisor[np.argsort(product, kind="stable")], first
 
 

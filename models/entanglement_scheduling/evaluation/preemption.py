@@ -140,7 +140,8 @@ def _piece_violation(
     view: View, plan: PreemptedPlan, pieces: _Pieces, job_length: IntArray
 ) -> Violation | None:
     """Return a violation for the first job whose pieces leave a gap or overlap, if any."""
-    # Compare each piece with its neighbours. The slices matter only if there are no pieces.
+    # Compare each piece with its neighbours. Without any pieces, `append` would still give one
+    # entry, which `[:count]` removes.
     count = len(pieces.job)
     is_first = np.append(True, pieces.job[1:] != pieces.job[:-1])[:count]
     is_last = np.append(is_first[1:], True)[:count]

@@ -32,8 +32,9 @@ def knapsack_bound(view: View, pool: int) -> float | None:
     """
     items = alternatives_of(view)
 
-    # Sum each item's mean use of the pool over its segments. Periods divide the hyperperiod, so
-    # the qubit-slots are integers up to rounding error.
+    # An item consists of segments, each of which holds one qubit for a `share` of the time; `owner`
+    # is the item of each segment. Periods divide the hyperperiod, so the qubit-slots are integers
+    # up to rounding error.
     in_pool = items.pools == pool
     mean_use = np.bincount(items.owner[in_pool], items.share[in_pool], minlength=len(items.demand))
     slots = np.rint(mean_use * view.hyperperiod).astype(np.int64)
@@ -51,7 +52,8 @@ def knapsack_bound(view: View, pool: int) -> float | None:
     if best is None:
         return None
 
-    # `upper` allows for the rounding errors of that many operations; integer sums have none.
+    # `upper` allows for the rounding errors of that many operations; integer sums have none. Every
+    # objective value is a multiple of the values' gcd (`grid`), to which `round_down` rounds.
     if integer_value is None:
         return round_down(upper(best, len(weight) + 2), items.value)
     grid = value_grid(items.value)

@@ -120,7 +120,9 @@ def _diverse_routes(
 ) -> list[Path]:
     """Return routes that avoid the `banned` nodes, by `rounds` penalised searches per link cost.
 
-    Routes that were found in an earlier round come first.
+    Routes that were found in an earlier round come first. A path with more than `DETOUR_HOPS` extra
+    links is a long detour. These count only if `network.ring_detours` is set, and there are fewer
+    than `FEW_ROUTES` other routes.
     """
     network = key.network
     graph = _Graph(network)
@@ -162,6 +164,8 @@ def _penalise(cost: FloatArray, network: Network, path: Path, source: int, targe
     is_used_repeater[network.ends[list(path)]] = True
     is_used_repeater[[source, target]] = False
     used_ends = is_used_repeater[network.ends].sum(axis=1)  # Per link: 0, 1 or 2.
+
+    # With `ring_detours`, a link between two such repeaters is penalised twice, otherwise once.
     if network.ring_detours:
         cost *= PENALTY**used_ends
     else:

@@ -10,7 +10,8 @@ in three steps on a repeater chain:
 3. Stretch each kept template to the lengths in `MEAN_WAITS`, until it misses the fidelity.
 
 The mean wait of a link is the mean time until it generates a pair, 1 / rate. The load of a protocol
-is the time for which it holds each qubit of its busiest pool.
+is the time for which it holds each qubit of its busiest pool, where a pool is the communication or
+the storage qubits of one node. Gates are the swaps and distillations.
 """
 
 import math
@@ -138,6 +139,8 @@ def _stretched(template: Protocol, factor: float, chain: Chain) -> Protocol:
 @lru_cache(maxsize=8192)
 def _at_length(chain: Chain, template: Protocol, waits: float) -> ChainCandidate | None:
     """Return a template with generations of `waits` mean waits; `None` if it does not fit."""
+    # In a template, the longest mean wait lasts `SEARCH_SLOTS` slots. In the chain's own slots it
+    # lasts `_longest_wait` / slot, and the generations are to take `waits` times as long.
     factor = waits * _longest_wait(chain) / chain.physics.slot / SEARCH_SLOTS
     protocol = _stretched(template, factor, chain)
     candidates = assessed(chain, [("pareto", protocol)], ANY_FIDELITY, "ideal")
