@@ -85,7 +85,8 @@ def _affordable_lanes(shape: Shape, network: Network) -> int:
     if not network.spare:
         return lane_limit
 
-    # Even pools are communication qubits. Bisection counts the lane numbers within the budget.
+    # `communication` is one lane's peak use at each node; these pools have the even indices. The
+    # position of the first unaffordable count in 1, 2, ... equals the largest affordable count.
     communication = peak_use(shape, len(network.capacity))[::2]
     counts = range(1, lane_limit + 1)
     return bisect_left(counts, True, key=lambda lanes: not network.affords(lanes * communication))
@@ -116,7 +117,8 @@ def choose_periods(
     total_cost = np.zeros(longest)
     for reference, count in demands_with.items():
         cost_of_period = _period_costs(reference, np.arange(1, longest + 1))
-        # The cost of each hyperperiod's cheapest divisor.
+        # The cost of each hyperperiod's cheapest divisor: `reduceat` takes the minimum over each
+        # hyperperiod's run of `divisors`, and `first` says where these runs begin.
         cost = np.minimum.reduceat(cost_of_period[divisors - 1], first[:-1])
         fits = np.isfinite(cost)
 
@@ -146,7 +148,8 @@ def harmonic_periods(references: Sequence[ReferenceProtocol | None], limit: int)
     """
     rank: dict[tuple[int, ...], tuple[int, float]] = {}
     for base in range(1, min(limit, LARGEST_BASE) + 1, 2):
-        allowed = base * 2 ** np.arange((limit // base).bit_length())
+        powers_within_limit = (limit // base).bit_length()
+        allowed = base * 2 ** np.arange(powers_within_limit)
         chosen = [
             None if reference is None else cheapest_period(reference, allowed)
             for reference in references

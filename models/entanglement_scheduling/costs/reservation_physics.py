@@ -162,6 +162,7 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     # The mean time that pairs are idle before the swap, added up over both sides.
     wait = 0.0
     for side, saving in zip((left, right), savings, strict=True):
+        # The side is ready after side.mean - saving, and then waits until `both_ready`.
         idle = both_ready - side.mean + saving
         wait += idle
         if side.hops > 2:
@@ -231,6 +232,7 @@ def _later_of(
 
     first_moment = second_moment = 0.0
     for (mean, shape), (other_mean, other_shape) in (gammas, gammas[::-1]):
+        # The scale is mean / shape, and E[X^2] = mean^2 (1 + 1 / shape).
         x = mean * other_shape / (mean * other_shape + other_mean * shape)
         first_moment += mean * float(betainc(other_shape, shape + 1, x))
         second_moment += mean**2 * (1 + 1 / shape) * float(betainc(other_shape, shape + 2, x))

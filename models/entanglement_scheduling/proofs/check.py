@@ -194,6 +194,7 @@ def _check_tree(
     if isinstance(certificate, SequencesCertificate):
         if any(pool >= len(view.pools) for group in certificate.groups for pool in group):
             return refused("certificate-shape", "a group names a pool that does not exist")
+        # A window is one period of one demand. Each has a dual variable per group of pools.
         windows = sum(view.hyperperiod // demand.period for demand in view.demands)
         tables = [(certificate.price, len(certificate.groups) * windows)]
     else:
@@ -203,6 +204,7 @@ def _check_tree(
             (certificate.crowd_price, len(certificate.crowds)),
         ]
 
+    # Each leaf lists the demands that its branches admit, and those that they leave out.
     leaves = len(certificate.admitted)
     if not leaves or len(certificate.left_out) != leaves:
         return refused("certificate-shape", "there is not one case per leaf")
@@ -216,6 +218,7 @@ def _check_tree(
         if refusal is not None:
             return refusal
 
+    # `fixings` has these decisions per leaf, or is `None` if a leaf contradicts itself.
     fixings = leaf_fixings(certificate)
     highest_demand = max((demand for leaf in fixings or () for demand in leaf), default=0)
     if fixings is None or highest_demand >= len(view.demands):

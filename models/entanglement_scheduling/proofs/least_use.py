@@ -37,7 +37,8 @@ Bounds on a distillation
 - If BBPSSW is the only scheme, all states are Werner states, and its own formula is used. It grows
   with both fidelities above 1/2.
 - DEJMPS gives at most M1 M2 / (M1 M2 + (1 - M1)(1 - M2)) for heights of 1/2 or more. To see this,
-  let p and q be the two probabilities of one parity. Each probability of the result is at most
+  note that it groups the four Bell states into two parities, and succeeds if those of the inputs
+  agree. Let p >= q be an input's probabilities of one parity. Each resulting probability is at most
   (p1 p2 + q1 q2) / ((p1 + q1)(p2 + q2) + (1 - p1 - q1)(1 - p2 - q2)). Numerator and denominator are
   linear in each q, so the maximum has q = 0 or q = 1 - p. The four cases give
   p1 p2 / (p1 p2 + (1 - p1)(1 - p2)), p1, p2 and p1 p2 + (1 - p1)(1 - p2); the first is the largest.
@@ -209,6 +210,8 @@ def _close_under_distillation(
     if not entangled.size:
         return height
 
+    # `cheapest` is the least u with a height above 1/2, and so the least that an input takes.
+    # `last_rise` is the greatest u known so far at which the height rises.
     cheapest = int(entangled[0])
     last_rise = int(np.flatnonzero(np.diff(height, prepend=0.0)).max())
     for slots in range(2 * cheapest, len(height)):
@@ -233,6 +236,7 @@ def _close_under_distillation(
 
 def _bbpssw(first: FloatArray, second: FloatArray) -> FloatArray:
     """Return the fidelities after BBPSSW distillation of Werner states with these fidelities."""
+    # b and c are the probabilities of each of the three wrong Bell states, in the two inputs.
     b, c = (1 - first) / 3, (1 - second) / 3
     return np.asarray(
         (first * second + b * c) / (first * second + first * c + second * b + 5 * b * c)

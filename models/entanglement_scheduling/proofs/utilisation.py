@@ -113,8 +113,9 @@ def alternatives_of(view: View) -> Alternatives:
 
 def capacity_value(view: View, duals: FloatArray) -> FloatArray:
     """Return y_q C_q for each pool, (P,), under the best allocation of a qubit budget."""
-    # `view.capacity` counts the budget's spare qubits in every communication pool, which are the
-    # even ones. Leave them only in the pool with the largest dual.
+    # A budget lets the plan distribute `spare` qubits over the communication pools, which have the
+    # even indices. `view.capacity` counts all of them in each such pool. The bound must hold for
+    # every distribution, and sum_q y_q C_q is greatest if all go to the pool of the largest dual.
     capacity = view.capacity.copy()
     capacity[::2] -= view.network.spare
     capacity[2 * np.argmax(duals[::2])] += view.network.spare
@@ -181,7 +182,8 @@ def dual_bound(
         [capacity_value(view, duals), clique_duals, conflict_duals * max_admitted, gain]
     )
 
-    # One margin covers the rounding errors of all terms.
+    # The rounding error of a sum grows with the size of its terms and the number of operations.
+    # Adding one margin for both keeps the computed bound above the exact one.
     magnitude = float(np.abs(terms).sum() + np.abs(table.value).sum() + cost.sum())
     rounding_margin = upper(magnitude, len(terms) + len(table.owner) + 16) - magnitude
     return round_down(float(terms.sum()) + rounding_margin, table.value)

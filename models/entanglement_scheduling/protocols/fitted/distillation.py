@@ -114,8 +114,9 @@ def _stretched(template: Protocol, factor: float, chain: Chain) -> Protocol:
     spans = [(op.start, op.start + op.duration) for op in template.operations]
     gate_slots = {"swap": chain.physics.swap_slots, "distil": chain.physics.distil_slots}
 
-    # Move each event to the first slot that follows the previous event, and leaves enough time for
-    # all operations that end at it.
+    # An event is a time at which an operation starts or ends, and `new_time` maps it to its new
+    # slot. That is the earliest slot that is not before the previous event, and that gives every
+    # operation which ends at the event its new duration.
     new_time: dict[int, int] = {}
     latest = 0
     for time in sorted({time for span in spans for time in span}):
@@ -191,6 +192,7 @@ def _best_templates(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -
     screened_operations = 0
     for template in _templates(chain, target, schemes):
         candidates = _lengths_reaching(chain, template, SCREENED_WAITS, target)
+        # `candidates` ends early once the template misses the target.
         for scores, candidate in zip(scores_by_length, candidates, strict=False):
             scores[template] = candidate.quality.success / candidate.shape.load(capacity)
 
@@ -216,7 +218,8 @@ def distilling_protocols(
     screening_chain = _resampled(chain, SCREENING_SLOTS)
     chains = [screening_chain]
     if serial:
-        # More qubits give more small templates, which can use up `MAX_SCREENED` before a good one.
+        # With more qubits, the search finds many small templates first. They can use up
+        # `MAX_SCREENED` before a good one comes, so a chain with one qubit per node is added.
         chains.append(replace(screening_chain, communication=(1,) * (chain.hops + 1)))
 
     # Each scheme is also screened alone, so that the templates of another cannot crowd it out.

@@ -132,12 +132,14 @@ def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[
     # Despite its name, `reservation_routes` overrides `routes` for fitted protocols too.
     count = (rules.reservation_routes or rules.routes) if rules.widened else 1
 
-    # Under a qubit budget, `network` gives each node all spare qubits. Nodes with fewer qubits need
-    # other protocols, so each route is also tried with the budget spread evenly.
+    # A qubit budget lets the plan distribute spare qubits over the nodes. `network` then counts all
+    # of them at every node, which no plan can afford everywhere. Each route is therefore also tried
+    # on `network.even`, in which they are spread evenly.
     allocations = [network] if network.even is None else [network, network.even]
 
     for rank, path in enumerate(routes_of(network, source, sink, count)):
         links = list(path)
+        # With an automatic number of routes, long routes after the first get no distillation.
         is_long_detour = count == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
         schemes = rules.distillation if rules.widened and not is_long_detour else ()
         for allocated in allocations:
@@ -172,6 +174,8 @@ def _swap_shape(generations: list[Generation], length: int) -> Shape:
     """Return the shape of a swap-only protocol of `length` slots, on the pools of its chain."""
     segments = []  # (pool, begin, end)
     for link, (start, duration, _, stored) in enumerate(generations):
+        # Link i joins the nodes i and i + 1. A stored qubit frees its communication qubit when the
+        # generation ends; any other keeps it until the protocol ends.
         for node, is_stored in enumerate(stored, start=link):
             if is_stored:
                 segments.append((2 * node + 1, start, length))
@@ -205,8 +209,8 @@ def _swap_fits(
     lane_counts.update(layout.lanes.tolist())
     lane_counts.discard(0)
 
-    # A lane succeeds if all its generations and all its swaps do. A case is therefore possible only
-    # if it needs less than `swap_success`, and the generations must then reach the quotient.
+    # A lane succeeds if all its generations and all its swaps do. The generations must therefore
+    # succeed with needed_success / swap_success, which is possible only if that is below 1.
     period, lanes = np.meshgrid(periods, sorted(lane_counts))
     needed_success = request.least_success(period, lanes)
     swap_success = chain.physics.swap_success ** (chain.hops - 1)
@@ -271,7 +275,8 @@ def _winners_by_period(
         layout.stored[layout_indices].sum(axis=(1, 2)),
     )
 
-    # Sort by period, then criterion, then load. The first protocol of each period wins.
+    # `rankings` is (criteria, protocols). Each row sorts the protocols by period, then criterion,
+    # then load. A period thus begins at the same column in every row, and its winners stand there.
     rankings = np.array([np.lexsort((load, criterion, period[cases])) for criterion in criteria])
     _, first_of_period = np.unique(np.sort(period[cases]), return_index=True)
     winners: list[list[int]] = rankings[:, first_of_period].T.tolist()
@@ -316,6 +321,8 @@ def options_of(
         options += _swap_options(route, demand.request, periods, rules.most)
         if route.distillation:
             options += _distilling_options(route, demand.request, periods, rules.most)
+
+    # `spare` counts the qubits that a budget leaves to distribute; without any, all options stand.
     if not network.spare:
         return options
 

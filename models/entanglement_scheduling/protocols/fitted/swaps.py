@@ -98,7 +98,7 @@ class Survey(NamedTuple):
     length: FloatArray
     """Seconds."""
     load: FloatArray
-    """Busy seconds per qubit of the busiest pool."""
+    """Busy seconds per qubit of the busiest pool: a node's communication or storage qubits."""
     lanes: FloatArray
     """Parallel copies that the qubits can hold."""
 
@@ -106,9 +106,10 @@ class Survey(NamedTuple):
 def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list[tuple[int, ...]]:
     """Return choices of one setting per link, by greedy upgrades from the fastest settings.
 
-    An upgrade gives one link a setting of higher fidelity. After some upgrades, the choice reaches
-    the target if there is no noise. The result has the choices 0, 1, 2, ... upgrades after that
-    point, at the growing distances of `UPGRADES`, and finally the one with the highest fidelities.
+    An upgrade gives one link a setting of higher fidelity, and upgrades continue until none is
+    left. A choice is sufficient if it reaches the target without noise. Noise may call for more, so
+    the result samples the sufficient choices at the positions `UPGRADES`. It always ends with the
+    last choice, which has the highest fidelities.
     """
     chosen = [
         max(settings, key=lambda setting: (setting.rate, setting.fidelity))
@@ -194,8 +195,8 @@ def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> lis
 
 def _max_lanes(chain: Chain, precedes: BoolArray, stored: BoolArray) -> int:
     """Return how many copies of a layout the qubits of a chain can hold."""
-    # Both arrays are (2, h + 1), for communication and storage qubits. A link that precedes its
-    # neighbour passes its communication qubit on.
+    # Both arrays are (2, h + 1), for communication and storage qubits. Each end of a link needs a
+    # communication qubit, unless it precedes the neighbour there, with which it then shares one.
     available = np.array([chain.communication, chain.storage])
     needed = _at_nodes(np.array([~precedes, stored]))
     return int((available[needed > 0] // needed[needed > 0]).min())
@@ -248,15 +249,16 @@ def _durations(
     allowed_loss = -np.log(success) * (1 - 1e-9)  # Rounding errors must not miss the success.
     scale = rate * weight
 
-    # Newton's method in ln u. It starts where one link alone has all the allowed loss, which is
-    # above the root; the total loss is convex in ln u, so the steps never overshoot.
+    # Solve sum ln(1 + u / (r w)) = allowed_loss for the `multiplier` u, (N, V), by Newton's method
+    # in ln u. The first u gives all the allowed loss to the link of least r w, so it is too large.
+    # The sum is convex in ln u, so the steps approach the root from above.
     multiplier = np.expm1(allowed_loss) * scale.min(axis=1)
     # NumPy sums over a short first axis several times as fast as over a short last one.
-    scale_by_link = np.ascontiguousarray(scale.T)[:, None]
+    scale_by_link = np.ascontiguousarray(scale.T)[:, None]  # (h, 1, V)
     for _ in range(NEWTON_STEPS):
-        failure_odds = multiplier / scale_by_link
+        failure_odds = multiplier / scale_by_link  # (h, N, V)
         excess = np.log1p(failure_odds).sum(axis=0) - allowed_loss
-        slope = (failure_odds / (1 + failure_odds)).sum(axis=0)
+        slope = (failure_odds / (1 + failure_odds)).sum(axis=0)  # Of `excess`, in ln u.
         multiplier *= np.exp(-excess / slope)
     optimal_duration = np.log1p(scale / multiplier[..., None]) / rate  # d = ln(1 + r w / u) / r
     slots = np.maximum(np.ceil(optimal_duration), min_slots)
@@ -280,7 +282,7 @@ def _link_parameters(chain: Chain, setting: IntArray) -> tuple[FloatArray, Float
     for link, offered in enumerate(chain.settings):
         table = np.array([(s.rate * slot, parameter(s.fidelity), s.slots) for s in offered])
         by_link.append(table[setting[:, link]])
-    rate, werner, min_slots = np.array(by_link).T
+    rate, werner, min_slots = np.array(by_link).T  # From (h, V, 3) to (3, V, h).
     return rate, werner, min_slots
 
 
@@ -309,10 +311,11 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
     # Noise multiplies the Werner parameter by exp(-noise). Both qubits of a pair decay while it
     # waits, but only the qubits at the two ends of the chain decay during the swaps.
     lifetime = np.where(layout.stored, physics.storage_time, physics.communication_time)
-    qubit_decay = physics.slot / lifetime
-    pair_decay = qubit_decay.sum(axis=2)
-    end_decay = qubit_decay[:, 0, LEFT] + qubit_decay[:, -1, RIGHT]
-    noise = (pair_decay * wait).sum(axis=2) + end_decay * swap_slots + physics.swap_noise * swaps
+    qubit_decay = physics.slot / lifetime  # (V, h, 2), per slot.
+    pair_decay = qubit_decay.sum(axis=2)  # (V, h)
+    end_decay = qubit_decay[:, 0, LEFT] + qubit_decay[:, -1, RIGHT]  # (V,)
+    waiting_noise = (pair_decay * wait).sum(axis=2)  # (N, V)
+    noise = waiting_noise + end_decay * swap_slots + physics.swap_noise * swaps
     if physics.herald_wait:
         # A pair arrives at a random time t within its generation, and decays at the rate c =
         # `pair_decay` for the remaining d - t. With g(x) = (1 - exp(-x)) / x, the mean factor is

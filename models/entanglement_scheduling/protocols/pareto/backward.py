@@ -227,12 +227,14 @@ class _BackwardScheduler:
         right_pool = 2 * task.end
 
         # The pool that holds a half needs a free qubit all the way from generation to release.
+        # Going back from the release, the first full slot thus limits how early the start can be.
         earliest_start = min(
             self.next_full_slot(left_pool + 1 if left_stored else left_pool, left.release),
             self.next_full_slot(right_pool + 1 if right_stored else right_pool, right.release),
         )
 
-        # A stored half also needs a communication qubit during the generation itself.
+        # A stored half also needs a communication qubit during the generation itself. `clash` is
+        # the earliest slot of the generation without one, or -1. Retry with an end just before it.
         end = max(left.ready, right.ready)
         while end + duration <= earliest_start:
             clash = max(
@@ -250,7 +252,8 @@ class _BackwardScheduler:
         duration = self.chain.physics.swap_slots
         left_input, right_input = _inputs(self.tasks, task)
 
-        # A swap acts only on the inner halves, so it may end as late as the outer ones are held.
+        # A swap measures the two inner halves, at the node where its inputs meet. It does not act
+        # on the outer halves `left` and `right`, so it need only end by their earlier release.
         end = max(left.release, right.release)
         while self.trials_left > 0:
             self.end_slot[index] = end
@@ -271,6 +274,8 @@ class _BackwardScheduler:
         while self.trials_left > 0:
             self.end_slot[index] = end
             start = end + duration
+            # All four halves must be ready at `start`. The surviving ones keep their qubits until
+            # their later release, and the measured ones only until `end`.
             surviving = (surviving_input, Use(left.release, start), Use(right.release, start))
             measured = Use(end, start)
             if self.place_both(surviving, (measured_input, measured, measured)):

@@ -236,7 +236,9 @@ def _distil_states(
     if scheme == "bbpssw":
         x, y = _werner(x[:, FIDELITY]), _werner(y[:, FIDELITY])
 
-    # DEJMPS succeeds if both pairs have the same parity; Phi+ (a) and Psi- (d) are even.
+    # DEJMPS succeeds if both pairs have the same parity. With a, b, c, d for the probabilities of
+    # Phi+, Phi-, Psi+ and Psi-, a pair is even with a + d, and odd with b + c. The new state lists
+    # the products of equal parity, divided by the success.
     a1, b1, c1, d1 = x.T
     a2, b2, c2, d2 = y.T
     even1, even2 = a1 + d1, a2 + d2
@@ -269,7 +271,10 @@ def _epl(
 
 
 def _bright_links(chain: Chain, labels: Labels) -> dict[int, physics.BrightPair]:
-    """Return, by index, the states of the labels that are one single-click generation."""
+    """Return, by index, the states of the labels that are one single-click generation.
+
+    Single-click settings are those with a bright-state population, `bright`.
+    """
     pairs = {}
     for index, tree in enumerate(labels.trees):
         if tree.kind != "link":

@@ -198,7 +198,11 @@ def _starts(chain: Chain, durations: list[int], window: int, early_parity: int) 
 
 
 def _is_stored(chain: Chain, starts: list[int], link: int, node: int) -> bool:
-    """Return whether a link's qubit at `node` moves to storage; the earlier link has precedence."""
+    """Return whether a link's qubit at `node` moves to storage; the earlier link has precedence.
+
+    Link i joins the nodes i and i + 1. Of a repeater's two links, the one that starts first needs
+    the repeater to have one storage qubit, and the other needs it to have a second.
+    """
     other_link = node - 1 if link == node else node
     is_end_node = other_link < 0 or other_link >= chain.hops
     if is_end_node:

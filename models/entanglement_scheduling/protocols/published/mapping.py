@@ -135,6 +135,7 @@ class _ListScheduler:
     def order(self) -> list[int]:
         """Return the tasks in post-order, the input with the longer critical path first."""
         order: list[int] = []
+        # Start at the root, the last task. A task is expanded once its inputs have been pushed.
         stack = [(len(self.tasks) - 1, False)]
         while stack:
             index, is_expanded = stack.pop()
@@ -174,6 +175,7 @@ class _ListScheduler:
         if right_storage is not None and right_storage.free_from <= start:
             right = right_storage
 
+        # `left` and `right` now hold the halves. An unstored half's qubit is listed only once.
         qubits = tuple(dict.fromkeys((*generating, left, right)))
         stored = (left.is_storage, right.is_storage)
         self.occupy(index, ScheduledTask(task, start, duration, qubits, stored))
@@ -251,7 +253,10 @@ class _ListScheduler:
 
 
 def _distinct_free_qubits(qubits: list[Qubit]) -> list[Qubit]:
-    """Return one representative of each class of interchangeable free qubits."""
+    """Return one representative of each class of interchangeable free qubits.
+
+    Two qubits are interchangeable if they are free from the same slot, and both or neither is used.
+    """
     distinct: dict[tuple[bool, int], Qubit] = {}
     for qubit in qubits:
         if not qubit.holds_pair:

@@ -136,7 +136,7 @@ class _SwapSchemeSearch:
         candidates: list[ProtocolTree] = []
 
         # The pivots that remain lie `low` to `high` - 1 links from `begin`. Each step tries the
-        # middle one, and then drops one pivot from an end of that range.
+        # middle one, rounded down. Unlike a bisection, it then drops only one pivot from the range.
         low, high = 1, end - begin
         while low < high:
             pivot = begin + (high + low + 1) // 2 - 1
@@ -155,7 +155,8 @@ class _SwapSchemeSearch:
                 low += 1
 
         best = _last_fastest(candidates)
-        if best is None or end - begin == 2:  # Over two links, `best_split` has mapped the tree.
+        is_mapped = end - begin == 2  # Over two links, `best_split` has mapped the tree.
+        if best is None or is_mapped:
             return best
         return self.with_scheduled_rate(begin, best)
 
@@ -173,6 +174,7 @@ class _SwapSchemeSearch:
 
         candidates: list[_Split] = []
         rounds = 0
+        # `target_before` returns `None` when there are no more numbers of rounds to try.
         while (swapped_fidelity := target_before(rounds, fidelity)) is not None:
             side_storage = storage_for_swap
             side_rate = rate
@@ -250,7 +252,7 @@ class _SwapSchemeSearch:
         if raw:
             return _last_fastest(raw)
 
-        # Pumping holds two pairs at a time.
+        # No raw pair is good enough. Pumping holds two pairs at a time, so it needs two qubits.
         if qubits < 2:
             return None
         pumped = [self.pump_link(index, setting, parallel, fidelity) for index, setting in usable]
@@ -342,6 +344,7 @@ def _pumped_link(
     hardware: Physics, index: int, setting: LinkSetting, parallel: int, rounds: int
 ) -> ProtocolTree:
     """Return the tree that distils a fresh pair with `rounds` more, one by one."""
+    # The estimate counts the further pairs, made `parallel` at a time, and their distillations.
     generation_time = math.ceil(rounds / parallel) / setting.rate
     rate = 1.0 / (generation_time + rounds * hardware.distil_slots * hardware.slot)
 
@@ -359,7 +362,10 @@ def _nested_link(
     tree = _raw_link(index, setting)
     for _ in range(levels):
         tree = _distilled(hardware, tree, tree, setting.rate)
-    return replace(tree, rate=setting.rate / generation_rounds(2**levels, parallel, qubits))
+
+    # Each level doubles the raw pairs. The rate falls by the number of batches that make them all.
+    batches = generation_rounds(2**levels, parallel, qubits)
+    return replace(tree, rate=setting.rate / batches)
 
 
 @lru_cache(maxsize=TREE_CACHE_SIZE)
@@ -376,6 +382,7 @@ def _swap_and_pump(
 
 def _swapped(hardware: Physics, left: ProtocolTree, right: ProtocolTree) -> ProtocolTree:
     """Return the swap of two trees, with the slower one as first input."""
+    # An input is a subtree, with the number of links between the new tree's first node and its own.
     inputs = sorted(((left, 0), (right, left.hops)), key=lambda item: item[0].rate)
     time = hardware.swap_slots * hardware.slot
     return ProtocolTree(
