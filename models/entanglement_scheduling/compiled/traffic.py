@@ -121,7 +121,7 @@ class Traffic:
         self.duration = np.array([group.duration for group in groups])
         self.cycle = self.duration + [group.lead for group in groups]
         self.retry = np.array([group.retry for group in groups])
-        destinations = np.bincount(self.caller)[self.caller]
+        destinations = np.bincount(self.caller)[self.caller]  # (R,): of each stream's caller.
         self.arrivals = np.array([group.arrival_rate or 0 for group in groups]) / destinations
         self.offered = np.where(self.arrivals, self.arrivals, 1 / (self.cycle * destinations))
 
@@ -129,8 +129,10 @@ class Traffic:
         # its variance equals its mean. Reservations of b memories at a router then add erlangs * b
         # to the mean of its use, and erlangs * b^2 to the variance.
         erlangs = (self.offered * self.duration)[:, None] * self.share
-        self.load = erlangs @ self.sizes @ self.use
-        deviation = np.sqrt(erlangs @ self.sizes**2 @ self.use**2)
+        mean_by_stream = erlangs @ self.sizes  # (R,), at an end of the route.
+        variance_by_stream = erlangs @ self.sizes**2
+        self.load = mean_by_stream @ self.use
+        deviation = np.sqrt(variance_by_stream @ self.use**2)
 
         # A caller that retries has one reservation at a time, so a router's peak use is the sum of
         # its callers' largest requests. Poisson requests can overlap without limit.
@@ -142,6 +144,7 @@ class Traffic:
         rarely_exceeded = self.load + TAIL * deviation + 2 * largest_request
         self.ample = np.ceil(np.minimum(peak, rarely_exceeded)).astype(np.int64)
 
+        # The loss model tabulates for every router each number of busy memories.
         occupancy_levels = np.minimum(self.ample, network.communication).max() + self.need.max()
         self.work_size = int(max(self.share.size, len(paths) * occupancy_levels))
 

@@ -60,8 +60,9 @@ def equilibrium(
     streams_by_role = traffic.roles.T  # (2n, R)
     can_ever_fit = need <= memories[..., None, None]
 
-    # Poisson traffic has no peak, so the recursion would refuse even where all callers fit at once.
-    # Such routers are passed to it with 0 memories, for which it returns a probability of 1.
+    # The recursion assumes unbounded Poisson traffic, so it predicts refusals even at a router with
+    # room for all its callers. A router that sees one reservation at a time, or has `ample`
+    # memories, is therefore passed with 0 memories, for which the recursion returns a fit of 1.
     can_refuse = traffic.is_contended & (memories < traffic.ample)
     scarce_memories = np.where(can_refuse, memories, 0)
 
@@ -84,7 +85,8 @@ def equilibrium(
         target = kaufman_roberts(offered, need, scarce_memories[active]).clip(np.log(NEVER))
         residual = target - current
 
-        # Barzilai-Borwein step s.y / y.y, for the last move s and the fall y in the residual.
+        # The Barzilai-Borwein step is (s . y) / (y . y). The last move s was the last step times
+        # the last residual, and y is the `fall` in the residual since then.
         if iteration > 0:
             fall = last_residual[active] - residual
             progress = (last_residual[active] * fall).sum(axis=per_allocation)
@@ -111,8 +113,9 @@ def _grants(traffic: Traffic, log_fit: FloatArray) -> FloatArray:
     accepted = np.exp(log_route_fit) * traffic.share
     tries_per_grant = 1 / (accepted.sum(axis=2) + NEVER)
 
-    # A caller that retries keeps its destination until it is granted. On average, each of its
-    # streams thus gets one grant in the sum of their times per grant, which is (P, callers).
+    # A grant takes one `cycle`, plus a pause of `retry` for each refusal. A caller that retries
+    # keeps its destination until it is granted, so all its streams get equally many grants. Each
+    # gets one per `caller_seconds` (P, callers), the sum of these times over the caller's streams.
     seconds_per_grant = traffic.cycle + traffic.retry * (tries_per_grant - 1)
     caller_seconds = np.add.reduceat(seconds_per_grant, traffic.first, axis=1)
     retrying_rate = tries_per_grant / caller_seconds[:, traffic.caller]
@@ -141,7 +144,8 @@ def kaufman_roberts(erlangs: FloatArray, need: IntArray, memories: IntArray) -> 
     # Row max_need - b holds b a(b), so that the rows line up with g(k - max_need) ... g(k - 1).
     load = np.zeros((max_need, routers))
     for role, sizes in enumerate(need):
-        load[max_need - sizes] += (erlangs[..., role, :] * sizes).reshape(routers, -1)[order].T
+        memory_load = (erlangs[..., role, :] * sizes).reshape(routers, -1)  # (routers, S)
+        load[max_need - sizes] += memory_load[order].T
 
     # Row max_need + k of `g` is g(k), after zeros for negative k. Each step rescales the rows that
     # are still needed to G(k) = 1, so that nothing overflows.
@@ -149,6 +153,7 @@ def kaufman_roberts(erlangs: FloatArray, need: IntArray, memories: IntArray) -> 
     g[max_need] = 1
     growth = np.ones((max_capacity + 1, routers))  # Row k is G(k) / G(k - 1).
     levels = np.arange(1, max_capacity + 1)
+    # For k = 1, 2, ..., the number of routers with C >= k.
     columns_by_level = np.searchsorted(-capacity, -levels, "right").tolist()
     for k, columns in enumerate(columns_by_level, 1):
         window = g[k : k + max_need + 1, :columns]  # g(k - max_need) ... g(k)

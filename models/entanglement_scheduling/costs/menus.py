@@ -108,7 +108,8 @@ class Menus:
             slot = _slot_for(instance, list(self.ranges.values()), refinement)
         self.view = _view_at(instance, slot)
 
-        # The quartile is weighted by value, so that one minor demand cannot shorten all periods.
+        # Sort the demands from fast to slow. `fast` is the period at which they reach a quarter of
+        # their total value in the objective, so one minor demand cannot shorten all periods.
         order = sorted(self.ranges, key=lambda demand: self.ranges[demand].longest)
         cumulative_value = demand_values(self.view)[order].cumsum()
         quartile = np.searchsorted(cumulative_value, cumulative_value.max(initial=0) / 4)
@@ -120,7 +121,8 @@ class Menus:
         """Return a base whose menu comes within 1 % of a demand's safest period."""
         slots = self.ranges[demand].safest / self.view.slot
 
-        # Round to seven significant bits, and then divide out the remaining factors of two.
+        # Round to seven significant bits, and then divide out the remaining factors of two. For
+        # example, 1001 slots round to 125 * 8, which gives the base 125.
         halvings = max(0, int(slots).bit_length() - 7)
         rounded = max(1, round(slots / (1 << halvings)))
         lowest_set_bit = rounded & -rounded
@@ -137,8 +139,8 @@ class Menus:
         doublings = (limit // cycle).bit_length() - 1
         cycle <<= doublings
 
-        # The range to try, in seconds, reaches a little beyond the sampled range at both ends. Its
-        # upper end is limited by `SPREAD`, which must leave time for a few shortest protocols.
+        # The range to try, in seconds, reaches a little beyond the sampled range at both ends.
+        # `SPREAD` caps its upper end, but never below four times the demand's shortest protocol.
         spread_limit = max(SPREAD * self.fast, 4 * useful.shortest)
         longest = 1.25 * min(useful.longest, spread_limit)
         longest = min(longest, cycle * view.slot)
@@ -172,8 +174,9 @@ def _range_of(view: View, index: int) -> PeriodRange | None:
     demand = view.demands[index]
     sampled = survey(view.network, demand, view.instance.protocols)
 
-    # A protocol's margin is its success probability over the one that the rate needs, if as many
-    # lanes as fit run back to back. The best protocol may lie between two samples, so 0.99 counts.
+    # Let a protocol run back to back, in as many lanes as fit. Its margin is its success
+    # probability divided by the one that the rate then needs, so a margin of 1 meets the rate. A
+    # better protocol may lie between two samples, so a margin of 0.99 is accepted too.
     slots = np.rint(sampled.length / view.slot).astype(np.int64)
     margin = sampled.success / demand.request.least_success(slots, sampled.lanes.astype(np.int64))
     reaches_rate = margin >= 0.99

@@ -113,7 +113,8 @@ class Route:
         self.view = view
         _, _, self.min_fidelity = view.demands[demand].ends_and_fidelity
 
-        # The nesting of swaps depends on the direction from three links on.
+        # Either end may make the request. That matters from three links on, where it changes the
+        # nesting of the swaps, and for links with `speedups`, whose rate depends on the direction.
         is_directed = len(links) > 2 or any(link in view.network.speedups for link in links)
         directions = (1, -1) if is_directed else (1,)
         self.variants = [
@@ -156,6 +157,7 @@ class Route:
     def _needs_no_more(self, variant: int, rate: float, memories: int) -> bool:
         """Return whether a rate is reached, and the fidelity suffices or has passed its peak."""
         promise = self._promise(variant, memories)
+        # The fidelity has passed its peak if one more memory would not raise it.
         return promise.rate >= rate and (
             promise.fidelity >= self.min_fidelity
             or promise.fidelity >= self._promise(variant, memories + 1).fidelity
@@ -176,7 +178,8 @@ class Route:
         fewest = limit + 1
         for variant in range(len(self.variants)):
             # The rate rises with the size, but the fidelity has a peak: on unequal links, the
-            # pairs of many memories wait in a queue. The search must not pass that peak.
+            # pairs of many memories wait in a queue. The search therefore stops at that peak, and
+            # its result counts only if it has the fidelity. Only sizes below `fewest` are tried.
             memories = _first_true(partial(self._needs_no_more, variant, rate), fewest - 1)
             if self._promise(variant, memories).fidelity >= self.min_fidelity:
                 fewest = memories
@@ -194,7 +197,10 @@ def _first_true(condition: Callable[[int], bool], limit: int) -> int:
     high = 1
     while high <= limit and not condition(high):
         high *= 2
-    return bisect.bisect_left(range(min(high, limit + 1)), True, lo=high // 2 + 1, key=condition)
+
+    first_untested = high // 2 + 1
+    numbers = range(min(high, limit + 1))  # Each number is its own index.
+    return bisect.bisect_left(numbers, True, lo=first_untested, key=condition)
 
 
 def _settings_to_try(view: View, links: Path, min_fidelity: float) -> Iterator[tuple[int, ...]]:
@@ -256,7 +262,9 @@ def candidates_at(view: View, demand: int, rate: float) -> list[Candidate]:
     """Return the candidates that a demand would have if it requested this rate."""
     # A route is usable if some size that fits reaches the fidelity, at whatever rate.
     routes = [
-        route for route in routes_for(view, demand) if route.fewest(0, route.most) <= route.most
+        route
+        for route in routes_for(view, demand)
+        if route.fewest(rate=0, limit=route.most) <= route.most
     ]
     fitting = itertools.islice(_fitting_candidates(view, routes, rate), len(routes) + MAX_SPLITS)
 

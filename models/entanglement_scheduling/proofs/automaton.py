@@ -85,7 +85,8 @@ class Automaton:
         states = len(self.states)
         _, horizon = gain.shape
 
-        # Dynamic program: entry slot * states + state is the best gain on arriving there.
+        # Dynamic program. `best` is a flattened table (slots, states) of the best gain with which a
+        # path arrives at a state in a slot. Each step extends the paths of one slot by all edges.
         best = np.full((horizon + int(self.slots.max())) * states, -np.inf)
         best[0] = 0.0
         arrival = self.slots * states + self.target  # Relative to the slot of departure.
@@ -122,7 +123,8 @@ def build_automaton(
     move_numbers: dict[int, int] = {}  # The started kinds as a bit mask -> row of `moves`.
     edges: list[tuple[int, int, int, int]] = []
     for state, vector in enumerate(vectors):
-        # List each set of kinds that may start together now, with the vector that results.
+        # List each set of kinds that may start together now, with the vector that results. Begin
+        # with the empty set, and add each free kind to every set so far that does not forbid it.
         options = [(0, vector)]
         may_start_now = ~vector & ((1 << kinds) - 1)  # The clear bits among those with d = 0.
         for free_kind in set_bits(may_start_now):
@@ -136,6 +138,7 @@ def build_automaton(
                 return None
 
         for started, forbidden in options:
+            # One slot passes, and then all further slots in which no kind may start.
             next_vector, waited = skip_blocked_slots(forbidden >> kinds, kinds)
             if next_vector not in states:
                 states[next_vector] = len(vectors)
@@ -189,7 +192,8 @@ def segments(shape: Shape) -> tuple[tuple[int, int, int], ...]:
 
 def skip_blocked_slots(vector: int, kinds: int) -> tuple[int, int]:
     """Advance a collision vector until some kind may start; return it and the slots skipped."""
-    # Adding 1 flips the trailing ones and the zero above them. Each `kinds` ones block one slot.
+    # A slot is blocked if all its `kinds` bits are set, so count the ones at the low end. Adding 1
+    # flips them and the zero above them: 0b1011 ^ 0b1100 = 0b111, for two trailing ones.
     trailing_ones = (vector ^ (vector + 1)).bit_length() - 1
     slots = trailing_ones // kinds
     return vector >> (slots * kinds), slots

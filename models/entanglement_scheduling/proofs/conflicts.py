@@ -55,8 +55,9 @@ def forbidden_offsets(
             if not 0 <= rest < len(second_levels[pool]):
                 continue
 
-            # Two intervals overlap if other_begin - end < d < other_end - begin. Mark both ends of
-            # that range for every two intervals; the sum over d then counts the overlaps.
+            # Two intervals overlap if other_begin - end < d < other_end - begin. For every two
+            # intervals, add 1 to `change` where that range begins, and -1 just after it. The
+            # running sum of `change` then counts the overlaps at each d.
             begin, end = spans.T
             other_begin, other_end = second_levels[pool][rest].T
             range_begin = other_begin - end[:, None] + 1
@@ -102,7 +103,7 @@ class ConflictOracle:
         ]
 
     def levels(self, demand: int, alternative: int) -> Levels:
-        """Return the level sets of an alternative's resource profile."""
+        """Return per pool and level l when an alternative holds more than l qubits."""
         key = demand, alternative
         if key not in self._levels:
             self._levels[key] = levels_of(self.view.shapes[demand][alternative])
@@ -187,7 +188,8 @@ class ConflictOracle:
         if self.view.wraps or blocker_slack + 1 >= period:  # The blocker can choose any residue.
             return bool(is_blocking.all())
 
-        # Look for a window of the blocker in which every start is blocking.
+        # Look for a window of the blocker in which every start is blocking. Modulo the victim's
+        # period, the openings of these windows repeat after `distinct_windows`.
         blocker_period = int(self.view.period[blocker])
         distinct_windows = period // math.gcd(period, blocker_period)
         openings = np.arange(distinct_windows) * blocker_period % period
@@ -227,8 +229,8 @@ def _may_conflict(view: View, demands: list[int], shapes: list[Shape]) -> BoolAr
         uses_pool[row, shape.pool] = 1
     share_a_pool = uses_pool @ uses_pool.T > 0
 
-    # A conflict must forbid more than `freedom` differences of the starts. To block a window, it
-    # must forbid all slack + 1 starts of one of the two demands.
+    # Two demands can conflict only if more than `freedom` differences of their starts are
+    # forbidden. Blocking a window takes slack + 1 of them, so `freedom` is the smaller slack.
     period = view.period[demands]
     length = np.array([shape.length for shape in shapes], dtype=np.int64)
     slack = period - length

@@ -39,7 +39,8 @@ def node_use_bound(view: View, duals: FloatArray) -> float | None:
     The bound is sum_v y_v C_v + sum_j max(0, v_j - need_j / p_j). Node v has the dual y_v and C_v
     communication qubits. Demand j has the value v_j and the period p_j, and need_j is the least
     dual-weighted qubit time of any protocol. A mandatory demand counts even if its term is
-    negative. Rigid tasks have a fixed qubit usage instead of protocols, so it does not apply.
+    negative. The bound does not apply to rigid tasks, which have a fixed qubit usage instead of
+    protocols.
 
     Parameters
     ----------

@@ -119,6 +119,8 @@ class WindowModel:
         self.count = view.hyperperiod // view.period
         self.first = np.cumsum(self.count) - self.count
         self.slack = view.period[demand] - np.array([shape.length for shape in all_shapes])
+
+        # Both are (A, H): which of the demand's windows a slot lies in, and where in that window.
         repetition, offset = np.divmod(np.arange(view.hyperperiod), view.period[demand, None])
         self.window = self.first[demand, None] + repetition
         self._ends_in_window: Flags = offset <= self.slack[:, None]
@@ -157,8 +159,9 @@ class WindowModel:
         # The pattern repeats with the period. A start must block each alternative of the demand.
         blocks_all = np.ones((len(self.shapes), period), bool)
         for alternative in np.flatnonzero(self.table.demand == demand).tolist():
-            # A window offers `width` consecutive starts. Prefix sums over the offsets find runs of
-            # that many collisions; `before` is the index just before such a run.
+            # A window offers `width` consecutive starts, so a shape blocks it if it collides at
+            # `width` consecutive offsets. prefix[i + width] - prefix[i] counts the collisions at
+            # the indices i + 1 to i + width, and `before` holds each i at which all collide.
             width = int(self.slack[alternative]) + 1
             collides_at = self.collide[:, self.shape[alternative]]  # (shapes, offsets)
             prefix = np.cumsum(collides_at, axis=1)
@@ -188,6 +191,7 @@ class WindowModel:
         reduced_value = table.value.copy()
         for automaton, group_multipliers in zip(automata, multipliers, strict=True):
             earned += self._earnings(automaton, group_multipliers, allowed)
+            # Sum the multipliers over each demand's windows.
             payment_by_demand = np.add.reduceat(group_multipliers, self.first)
             uses_group = automaton.kind[self.shape] >= 0  # Shapes that it ignores have the kind -1.
             reduced_value -= np.where(uses_group, payment_by_demand[table.demand], 0.0)

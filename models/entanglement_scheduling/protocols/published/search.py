@@ -174,7 +174,7 @@ class _SwapSchemeSearch:
 
         candidates: list[_Split] = []
         rounds = 0
-        # `target_before` returns `None` when there are no more numbers of rounds to try.
+        # `target_before` returns `None` once it finds no fidelity that needs exactly `rounds`.
         while (swapped_fidelity := target_before(rounds, fidelity)) is not None:
             side_storage = storage_for_swap
             side_rate = rate
