@@ -100,7 +100,8 @@ class StartSlots(ArrayForm):
         self._mandatory = np.array([spec.mandatory for spec in view.demands])
 
         # Objectives are sums over demands, and no start changes the validity of a protocol. Each
-        # row is therefore evaluated once, alone and strictly periodic.
+        # row is therefore evaluated once, alone and strictly periodic. Such a plan lacks the other
+        # mandatory demands, so that violation does not count against the row.
         self._value = np.zeros(len(demands))
         self._is_valid = np.zeros(len(demands), dtype=bool)
         for row, spec in enumerate(specs):
@@ -113,6 +114,7 @@ class StartSlots(ArrayForm):
 
         labels = zip(template.row.tolist(), template.repetition.tolist(), strict=True)
         self.axes = {"repetition": [(specs[row].name, number) for row, number in labels]}
+        # `work_size` is the larger of one plan's table of pools by slots and its list of holds.
         self.limits = (-1, 2 * view.hyperperiod - 1)
         self.work_size = max(len(view.pools) * view.hyperperiod, len(template.held.pool))
 
@@ -171,7 +173,8 @@ class StartSlots(ArrayForm):
     def array(self, plan: EntanglementPlan) -> IntArray:
         """Return the starts of a plan that runs the same protocols."""
         given, protocols = self._parse(plan)
-        if not protocols.items() <= self._protocols.items():
+        runs_same_protocols = protocols.items() <= self._protocols.items()
+        if not runs_same_protocols:
             raise CapabilityError(
                 "the plan runs other protocols; give it to `evaluator` as `around`"
             )
@@ -261,7 +264,8 @@ class RouteMemories(ArrayForm):
     def __init__(self, instance: EntanglementScheduling, around: ReservationPlan) -> None:
         self._view = view = instance.view
         evaluation = evaluate_reservations(instance, around)
-        if not evaluation.metrics:
+        is_malformed = not evaluation.metrics
+        if is_malformed:
             raise CapabilityError(
                 f"the plan does not fit the instance: {evaluation.violations[0].where}"
             )

@@ -194,6 +194,8 @@ class _StartTimeSearch:
         """Return the slots in which the next repetition may start, given the earlier `starts`.
 
         The delay of repetition k is its start minus k periods. `is_first` marks the first demand.
+        A repetition ends within its period if its delay is between 0 and the `slack`. The jitter
+        limit bounds the difference between consecutive delays. `low` and `high` bound the delay.
         """
         view = self.view
         demand, alternative = mode
@@ -204,12 +206,14 @@ class _StartTimeSearch:
         if not view.wraps:
             low, high = 0, slack
         elif delays:
-            # In cyclic time the periods may begin in any slot, so only the spread is limited.
+            # In cyclic time (`wraps`), a demand's periods may begin in any slot. Its delays need
+            # then only differ from each other by at most the slack.
             low, high = max(delays) - slack, min(delays) + slack
         elif is_first:
             # A cyclic schedule can be rotated, so its very first repetition is fixed to slot 0.
             low, high = 0, 0
         else:
+            # The first period begins in one of `period` slots, and the start may add the slack.
             low, high = 0, spec.period - 1 + slack
 
         if delays and spec.jitter is not None:

@@ -99,6 +99,7 @@ def find_candidates(
     feasible = _within_budget(feasible, network)
     front = _undominated(feasible, 2 * len(network.names))
 
+    # Select from the whole front at once, or from each route's part of it.
     groups = [front]
     if rules.routes == "auto":
         # Select route by route: a detour is last in every ranking, but may be the only free route.
@@ -121,7 +122,8 @@ def _within_budget(
     if not network.spare:
         return candidates
 
-    # The budget covers only communication qubits, which are the even pools.
+    # A budget lets the plan distribute `spare` communication qubits over the nodes. `affords` tests
+    # whether they can cover the peak use of the communication pools, which have the even indices.
     pools = len(network.capacity)
     return [
         candidate
@@ -147,8 +149,8 @@ def all_candidates(
     raise_if_stopped()
     candidates: list[CandidateProtocol] = []
     for rank, path in enumerate(routes_of(network, source, target, rules.routes)):
-        # Long alternative routes get swaps only. The second route is searched in full if the first
-        # one gave no protocol.
+        # Under `routes: auto`, long alternative routes get swaps only, which saves time. Every
+        # route after the first is an alternative, except the second if the first gave no protocol.
         schemes = rules.schemes
         distillation = rules.distillation
         is_alternative = rules.routes == "auto" and (rank > 1 or bool(candidates))
@@ -294,7 +296,9 @@ def without_storage(chain: Chain, protocol: Protocol) -> Protocol:
 
 def on_nodes(shape: Shape, nodes: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Shape:
     """Translate a shape from a chain's pools to the network's; the chain's node i is `nodes[i]`."""
-    pool = 2 * nodes[shape.pool // 2] + shape.pool % 2
+    chain_node = shape.pool // 2
+    storage_offset = shape.pool % 2
+    pool = 2 * nodes[chain_node] + storage_offset
     return Shape(shape.length, pool, shape.begin, shape.end)
 
 

@@ -278,6 +278,7 @@ class _Tracer:
         second_inner, second_outer = _inner_and_outer(second.pair, node)
         self.check_ready(index, operation, (first_inner, second_inner))
 
+        # The outer halves count 0 here, since a later step accounts for their whole wait.
         waits = (
             (self.wait(first_inner, operation.start), 0.0),
             (self.wait(second_inner, operation.start), 0.0),

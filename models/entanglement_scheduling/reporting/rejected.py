@@ -204,7 +204,8 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
     held = occupation(view, rows)
 
-    # Under a budget, fix the plan's allocation, and share out the unused qubits in proportion.
+    # Under a budget, analyse a copy of the view in which each node has a fixed number of qubits.
+    # The whole budget is divided among the nodes in proportion to what the plan uses there.
     fixed = view
     budget = view.instance.topology.qubit_budget
     if budget:
@@ -268,6 +269,8 @@ def _in_reservations(view: View, demand: int) -> str:
         return ""
     if view.candidates_of(demand):
         return ""
+
+    # The zeros say that no memories are held yet, so the demand has the network to itself.
     reason = reservations.rejection(view, demand, np.zeros_like(view.network.minimum))
     return f" {reason.message}"
 
@@ -307,11 +310,13 @@ def _bottleneck(
     view: View, free: IntArray, shapes: Sequence[Shape], period: int
 ) -> tuple[int, float]:
     """Return the tightest pool that all shapes need, and their least mean use of it."""
+    # `busy` is (shapes, P): the qubits that a shape holds on average over the period.
     busy = np.stack([shape.busy(len(view.capacity)) for shape in shapes]) / period
     needed = busy.min(axis=0)
     if not (needed > 0).any():  # The shapes share no pool, so the first stands for all.
         needed = busy[0]
 
+    # The tightest pool has the least share of its qubits left once the demand is added.
     free_share = (free.mean(axis=1) - needed) / np.maximum(view.capacity, 1)
     pool = int(np.argmin(np.where(needed > 0, free_share, np.inf)))
     return pool, float(needed[pool])

@@ -172,6 +172,7 @@ def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[_Ta
     if instance._is_fitted:
         swaps_only = instance._with_chosen("protocols", distillation=())
 
+    # Targets hold if the demand is served both at their rate and at a slightly higher one.
     def holds(variant: Fields, rate: float, fidelity: float) -> bool:
         return all(
             _is_served(view, demand, variant, _Targets(rate * margin, fidelity))
@@ -223,6 +224,8 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
     if _is_served(view, demand, instance, requested):
         return [Attainable(requested.rate, requested.fidelity, "")]
 
+    # Each variant of the settings contributes the requested targets if it serves them, or else
+    # lower ones. The first variant has the empty override, and is known not to serve them.
     results: list[Attainable] = []
     for override, variant in _variants(view, instance).items():
         reaches_fidelity = any(result.fidelity == requested.fidelity for result in results)

@@ -130,6 +130,7 @@ def _undistilled_labels(chain: Chain, distillation: tuple[Scheme, ...]) -> Label
         raise_if_stopped()
 
         # Swaps are associative, so the right operand need only be one link or a distilled pair.
+        # A swap on the right, as in A + (B + C), is covered by (A + B) + C at a later node.
         right_chain = chain.part(node, chain.hops)
         right: Labels | None
         if right_chain.hops == 1:
