@@ -46,7 +46,8 @@ def find_starts(
     if jitter is not None:
         # Take the earliest offset that fits in every window.
         allowed_offsets = period if view.wraps else slack + 1
-        offsets = np.flatnonzero(np.logical_and.reduce(fits_by_window, axis=0)[:allowed_offsets])
+        fits_every_window = np.logical_and.reduce(fits_by_window, axis=0)  # (period,)
+        offsets = np.flatnonzero(fits_every_window[:allowed_offsets])
         if not len(offsets):
             return None
         return _absolute_starts(np.full(len(fits_by_window), offsets[0]), period)
@@ -72,7 +73,8 @@ def fitting_starts(free: IntArray, shape: Shape) -> Mask:
             if not is_blocked.any():
                 continue
 
-            # No shape is longer than its period, so it wraps around at most once.
+            # No shape is longer than its period, so it wraps around at most once. Repeat that many
+            # slots at the end; `blocked_before[t]` then counts the blocked slots before slot t.
             padded = np.concatenate([[False], is_blocked, is_blocked[: shape.length]])
             blocked_before = padded.cumsum(dtype=np.int32)
 
@@ -87,7 +89,7 @@ def _cyclic_starts(fits: Mask, period: int, slack: int) -> IntArray | None:
     """Return each window's earliest start, for the first release at which all windows have one."""
     windows = len(fits) // period
     fits_twice = np.tile(fits, 2)  # The last window may reach into the next hyperperiod.
-    fits_before = np.append(0, np.cumsum(fits_twice))
+    fits_before = np.append(0, np.cumsum(fits_twice))  # Entry t counts the starts before slot t.
 
     # Both arrays are (releases, windows). A window opens in the slot `opens`.
     opens = np.arange(period)[:, None] + np.arange(windows) * period
@@ -96,8 +98,10 @@ def _cyclic_starts(fits: Mask, period: int, slack: int) -> IntArray | None:
     if not len(releases):
         return None
 
+    # Each window takes the first feasible start at or after its opening.
     feasible_starts = np.flatnonzero(fits_twice)
-    return np.asarray(feasible_starts[np.searchsorted(feasible_starts, opens[releases[0]])])
+    openings = opens[releases[0]]
+    return np.asarray(feasible_starts[np.searchsorted(feasible_starts, openings)])
 
 
 def _absolute_starts(offsets: IntArray, period: int) -> IntArray:

@@ -97,7 +97,7 @@ def with_pauses(protocol: Protocol, begin: IntArray, start: IntArray) -> Protoco
         (pieces,): first slot of each piece within the protocol, and the slot it runs in; in order.
 
     """
-    # All pieces belong to job 0, and their `end` is not needed.
+    # Treat the pieces as those of one job. `schedule_slot` never reads `end`, so any value will do.
     job = np.zeros(len(begin), dtype=np.int64)
     pieces = _Pieces(job, begin, end=begin, start=start - start[0])
 
@@ -117,6 +117,8 @@ def _reservations_with_pauses(
     job = first_job[held.row] + held.repetition
     job_start = unpaused.start[job]
 
+    # Subtracting `job_start` gives slots within the protocol. `end` is exclusive, so map the last
+    # slot before it: a pause that follows the reservation must not lengthen it.
     begin = pieces.schedule_slot(job, held.begin - job_start)
     end = pieces.schedule_slot(job, held.end - job_start - 1) + 1
     return replace(held, begin=begin, end=end)

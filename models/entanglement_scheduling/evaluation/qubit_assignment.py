@@ -141,7 +141,8 @@ def _colour_by_backtracking(
     while 0 <= depth < len(order) and steps < MAX_BACKTRACKING_STEPS:
         steps += 1
 
-        # Unused colours are interchangeable, so only one of them is tried.
+        # The earlier arcs use the colours below `colours_used[depth]`. All other colours are
+        # interchangeable, so only the first of them is tried.
         taken = {int(colours[earlier]) for earlier in earlier_overlaps[depth]}
         untried = range(last_tried[depth] + 1, min(size, colours_used[depth] + 1))
         choice = next((colour for colour in untried if colour not in taken), None)

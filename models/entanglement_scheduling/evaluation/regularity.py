@@ -86,6 +86,7 @@ def regularity(view: View, timetable: Timetable) -> Regularity:
 def window_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
     """Yield, per demand, the repetition furthest outside its window, and any excess jitter."""
     timing = regularity(view, timetable)
+    # Here `first` has one more entry, which marks the end of the last row.
     first = np.append(0, np.cumsum(timetable.count))
     for row, demand in enumerate(timetable.demand.tolist()):
         spec = view.demands[demand]
@@ -118,7 +119,8 @@ def window_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
 def _period_deviations(offset: IntArray, first: IntArray) -> IntArray:
     """Return each offset minus the previous one; a row's first repetition follows its last."""
     previous = np.roll(offset, 1, axis=-1)
-    last = np.roll(first, -1) - 1  # For the final row this is -1, the end of the array.
+    # A row ends just before the next begins. For example, first = [0, 2, 5] gives [1, 4, -1].
+    last = np.roll(first, -1) - 1
     previous[..., first] = offset[..., last]
 
     deviations: IntArray = offset - previous

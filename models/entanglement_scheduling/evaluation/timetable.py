@@ -119,7 +119,8 @@ def _reservations(shapes: Sequence[Shape], count: IntArray, start: IntArray) -> 
     row = np.repeat(np.arange(len(count)), count)
     repetition = ragged_arange(count)
 
-    # For each reservation: the repetition that owns it, and its segment in the shape and the list.
+    # For each reservation: the repetition that owns it, the number of its segment in the shape, and
+    # that segment's `index` in the list above. `ragged_arange([2, 3])` is [0, 1, 0, 1, 2].
     owner = np.repeat(np.arange(len(row)), segment_count[row])
     segment = ragged_arange(segment_count[row])
     index = first_segment[row[owner]] + segment

@@ -146,7 +146,8 @@ class _NestedWindowSearch:
         profile = self.profiles[level][position]
         length = profile.shape[1]
         by_start = np.lib.stride_tricks.sliding_window_view(usage, length, axis=1)
-        is_feasible = (by_start + profile[:, None, :] <= self.capacity[:, :, None]).all(axis=(0, 2))
+        with_demand = by_start + profile[:, None, :]
+        is_feasible = (with_demand <= self.capacity[:, :, None]).all(axis=(0, 2))  # (starts,)
 
         for start in np.flatnonzero(is_feasible).tolist():
             self.steps += 1

@@ -52,10 +52,12 @@ def knapsack_bound(view: View, pool: int) -> float | None:
     if best is None:
         return None
 
-    # `upper` allows for the rounding errors of that many operations; integer sums have none. Every
-    # objective value is a multiple of the values' gcd (`grid`), to which `round_down` rounds.
+    # `upper(x, n)` raises x by the rounding error of n operations. Every objective value is a
+    # multiple of the values' gcd, so `round_down` may then lower the bound to such a multiple.
     if integer_value is None:
         return round_down(upper(best, len(weight) + 2), items.value)
+
+    # Otherwise `best` is an exact count of that gcd, and only its conversion to a value rounds.
     grid = value_grid(items.value)
     if grid is None:  # All values are zero.
         return 0.0

@@ -72,7 +72,8 @@ class Knapsack:
 
     def allowed(self, fixings: Fixings) -> BoolArray:
         """Return which columns may be taken under some branching decisions, (columns,)."""
-        # Taking a column excludes the other columns of its demand.
+        # First exclude all columns of each demand that has a taken column. Then set each fixed
+        # column to its own decision, which allows the taken ones again.
         taken = [column for column, is_taken in fixings.items() if is_taken]
         allowed = ~np.isin(self.demand, self.demand[taken])
         allowed[list(fixings)] = list(fixings.values())
@@ -93,6 +94,8 @@ class Knapsack:
         magnitude = float(capacity_value + np.abs(self.value).sum() + cost.sum())
         rounding_margin = upper(magnitude, len(gain) + len(duals) + 16) - magnitude
         bound = float(capacity_value + gain.sum()) + rounding_margin
+
+        # No feasible plan has a negative value, or more than that of all demands together.
         if bound < 0:
             return -self.penalty
         return min(round_down(bound, self.demand_value), math.fsum(self.demand_value))

@@ -145,7 +145,8 @@ def epl(x: BrightPair, y: BrightPair) -> tuple[Bell, float]:
     if success <= 0.0:
         return werner(0.0), 0.0
 
-    # The coherence moves weight between the two Bell states without a bit flip.
+    # |01> and |10> make up Psi+ and Psi-, which have no bit flip relative to the ideal Psi+. The
+    # coherence moves weight between these two. |00> and |11> give the other two states equally.
     unflipped = (p01 + p10) / 2.0
     flipped = (p00 + p11) / 2.0
     coherence = 2.0 * x_coherence * y_coherence
