@@ -209,6 +209,7 @@ class EntanglementScheduling(Fields):
             if stored_slot != self.hardware.slot:
                 return self._with_chosen("hardware", slot=stored_slot)._prepared_as(stored)
 
+        # Adopt the length of generations, or search anew if the stored one cannot be used.
         if self._has_open_timing:
             link_success = stored_hardware.get("link_success")
             # Only the result of a timetable stores a decided `link_success`.
@@ -221,6 +222,7 @@ class EntanglementScheduling(Fields):
         if stored.get("protocols", {}).get("widened") and not self.protocols.widened:
             return self._with_chosen("protocols", widened=True)._prepared_as(stored)
 
+        # Adopt the periods if there is one per demand, and their hyperperiod is within the limit.
         needs_periods = self.limits.rates == "delivered" and self.limits.periods is None
         periods_fit = (
             len(stored_periods) == count_demands(self)

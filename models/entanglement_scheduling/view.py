@@ -187,7 +187,7 @@ class View:
 
     def with_known_candidates(self) -> "View":
         """Return a view in which demands whose protocol search has not run have no candidates."""
-        partial = replace(self)
+        partial = replace(self)  # A copy with empty caches.
         partial.known_candidates.update(
             {index: self.known_candidates.get(index, ()) for index in range(len(self.demands))}
         )

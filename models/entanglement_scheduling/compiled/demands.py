@@ -139,7 +139,8 @@ def _compile_demand(
         longest = longest_period(entry.rate, slot)
         request = RateRequest(entry.rate, slot, entry.window, entry.confidence)
 
-    # Without `limits.rates`, only a demand with a shortened period counts one pair per period.
+    # The objective credits either one pair per period or the requested rate. It is the former under
+    # `scheduled`, and also if `limits.rates` is not set and the period has been shortened.
     rates = instance.limits.rates
     credits_scheduled_rate = rates == "scheduled" or (rates is None and period < longest)
 

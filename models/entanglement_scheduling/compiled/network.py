@@ -167,6 +167,7 @@ def apportion(minimum: IntArray, total: int, load: FloatArray) -> IntArray:
     `load` per qubit. Both arrays and the result are (n,).
     """
     counts = minimum.copy()
+    # A sorted list is a valid heap; the minus sign puts the highest load per qubit on top.
     heap = sorted((-load[node] / count, node) for node, count in enumerate(counts))
     for _ in range(total - int(minimum.sum())):
         _, node = heap[0]

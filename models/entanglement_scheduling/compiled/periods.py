@@ -68,6 +68,7 @@ def fit_periods(periods: Sequence[int], limit: int) -> list[int]:
     is_near_best = mean_factor <= mean_factor.min() + EXTRA_LOAD
     hyperperiod = 1 + int(np.argmax(is_near_best))
 
+    # Shorten each period to the largest divisor of that hyperperiod which does not exceed it.
     candidates = np.arange(1, hyperperiod + 1)
     divisors = candidates[hyperperiod % candidates == 0]
     shortened = divisors[np.searchsorted(divisors, periods, side="right") - 1]

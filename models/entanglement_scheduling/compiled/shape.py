@@ -71,6 +71,7 @@ def levels_of(shape: Shape) -> Levels:
     for pool, in_use in zip(pools.tolist(), padded, strict=True):
         levels[pool] = []
         for level in range(in_use.max()):
+            # The edges alternate between the begin and the end of an interval above the level.
             edges = np.flatnonzero(np.diff(in_use > level))
             levels[pool].append(edges.reshape(-1, 2))
     return levels

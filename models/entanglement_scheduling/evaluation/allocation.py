@@ -99,7 +99,8 @@ def budget_to_admit(view: View, held: IntArray, demand: int) -> int | None:
     for shape in view.shapes[demand]:
         protocol_use = shape.profile(pools, shape.length)
         latest_start = period - shape.length
-        for start in range(0, latest_start + 1, 1 + latest_start // MAX_PHASES):
+        step = 1 + latest_start // MAX_PHASES
+        for start in range(0, latest_start + 1, step):
             peak = (busiest[:, start : start + shape.length] + protocol_use).max(axis=1)
             if (peak[STORAGE_POOLS] <= view.network.storage).all():
                 budgets.append(int(np.maximum(peak[COMMUNICATION_POOLS], allocation).sum()))

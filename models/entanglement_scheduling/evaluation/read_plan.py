@@ -148,9 +148,9 @@ def _assess_protocols(
         shape, quality = cache[key]
 
         if view.counts_pairs:
-            # The rate counts delivered pairs, so it determines the lanes (parallel attempts). Allow
-            # as many as the largest pool has qubits; `pool-exceeded` then names the pool that is
-            # too small.
+            # The rate counts delivered pairs, so it determines the lanes (parallel attempts). The
+            # limit here is only the size of the largest pool. If the lanes overload a smaller pool,
+            # the later check of the capacities reports that pool by name.
             lanes = demand.request.lanes(quality.success, demand.period, int(view.capacity.max()))
             if lanes is None:
                 where = (

@@ -68,7 +68,8 @@ class ServedDemand:
     @property
     def share(self) -> float:
         """Share of the requested rate that failed attempts leave."""
-        # A stored schedule may also hold too few attempts; that is the violation `rate-missed`.
+        # The quotient falls below the success probability only if too few attempts are scheduled.
+        # The violation `rate-missed` reports that, so `max` leaves it out of this share.
         return max(self.expected_rate / self.spec.requested_rate, self.quality.success)
 
     @property
@@ -161,7 +162,8 @@ def _low_success(view: View, served: Sequence[ServedDemand]) -> Iterator[PlanWar
 
 def _main_loss(view: View, served: ServedDemand) -> tuple[str, str]:
     """Return the field and the fix for the kind of operation that loses most attempts."""
-    # The protocol's success probability is the product of three factors, of which two are known.
+    # The protocol's success probability is the product of those of its generations, swaps and
+    # distillations. Compute the first two, and obtain the third by division.
     generations = _generations(served.protocol)
     generation_success = math.prod(link_success(view.network, link) for link in generations)
     swaps = sum(isinstance(operation, Swap) for operation in served.protocol.operations)

@@ -111,7 +111,8 @@ def profile(source: str | LinkProfile, length: float) -> tuple[Capability, ...]:
     if length in lengths:
         rates = published[int(np.flatnonzero(lengths == length)[0])]
     else:
-        success = published * (emission + lengths / FIBRE_SPEED)[:, None]
+        published_attempt = emission + lengths / FIBRE_SPEED  # Seconds, by length.
+        success = published * published_attempt[:, None]
         attempt = emission + length / FIBRE_SPEED
         rates = np.array([np.interp(length, lengths, column) for column in success.T]) / attempt
 
@@ -126,8 +127,8 @@ def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
     """Return the capabilities of a link of `length` metres driven by single-click generation.
 
     An attempt lasts the emission and one flight over the link, and succeeds with probability
-    2 `bright` `detection`. Each photon passes half of the fibre: the attempts' success falls with
-    10^(-loss/10 length/2).
+    2 * bright * detection * transmission. Each photon passes half of the fibre, so it loses
+    d = loss_db_per_km * kilometres / 2 decibels, and its transmission is 10^(-d / 10).
     """
     transmission = 10 ** (-model.loss_db_per_km * length / 2_000 / 10)
     attempt = model.emission + length / FIBRE_SPEED

@@ -126,7 +126,7 @@ def _diverse_routes(
     """
     network = key.network
     graph = _Graph(network)
-    first_round: dict[Path, int] = {}
+    first_round: dict[Path, int] = {}  # The earliest round in which any cost found each path.
     long_detours: list[Path] = []
     for cost in _link_costs(network):
         max_hops = 0

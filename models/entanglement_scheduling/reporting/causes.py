@@ -83,7 +83,8 @@ def in_mode_of(view: View, plan: EntanglementPlan | ReservationPlan) -> View:
 def _needs(view: View, demand: int) -> list[FloatArray]:
     """Return the mean qubits (pools,) of each candidate of a demand."""
     if view.instance.mode == "reservations":
-        # A reservation holds communication qubits only, so each node's storage pool gets a zero.
+        # A reservation holds communication qubits only, so each node's storage pool gets a zero:
+        # `kron` turns the memories [2, 4] of two nodes into [2, 0, 4, 0].
         return [np.kron(each.held, [1, 0]).astype(float) for each in candidates_of(view, demand)]
 
     period = view.demands[demand].period
@@ -124,6 +125,8 @@ def _limit(view: View, path: tuple[int, ...], reachable: list[Attainable], deman
     is_final = instance.protocols.widened or instance._is_written("limits.periods")
     if view.is_fitted and instance.limits.periods and not is_final:
         return f"; {CUT_SHORT}"
+
+    # If the requested rate is reachable at some fidelity, the speed of the links is not the limit.
     if any(each.rate == view.demands[demand].requested_rate for each in reachable):
         return ""
 

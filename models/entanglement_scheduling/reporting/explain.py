@@ -156,7 +156,8 @@ def _binding_in_tree(view: View, certificate: BranchingCertificate) -> list[Reas
     `price` is the dual variable by [leaf, pool], and `crowds` lists sets of demands in conflict.
     """
     reasons = []
-    binding_leaves = (np.atleast_2d(certificate.price) > 0).sum(axis=0)[: len(view.pools)]
+    binds = np.atleast_2d(certificate.price) > 0  # (leaves, pools)
+    binding_leaves = binds.sum(axis=0)[: len(view.pools)]
     most_often = np.argsort(-binding_leaves, kind="stable")[:_SHOWN].tolist()
     pools = [pool for pool in most_often if binding_leaves[pool] > 0]
     if pools:

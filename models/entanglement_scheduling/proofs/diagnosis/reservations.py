@@ -82,6 +82,8 @@ def _split_rate(view: View, demand: int, held: IntArray) -> float:
         if rate:
             rates.append(rate)
             filled = filled + memories_held(view, [route.reserve(memories)])
+
+    # There is nothing to suggest unless several routes are used, and their total is a lower rate.
     if len(rates) < 2 or sum(rates) >= view.demands[demand].requested_rate:
         return 0.0
 
@@ -126,7 +128,8 @@ def missing_qubits(view: View, demand: int, held: IntArray) -> IntArray | None:
     """Return the fewest further qubits (nodes,) that admit a demand, or `None` if none do."""
     routes = routes_for(view, demand)
 
-    # Candidates fit the present qubits, so also try each route as if it had any number of them.
+    # The candidates include only what the present qubits allow. Add for each route the smallest
+    # reservation that would serve the demand if qubits were unlimited.
     needs = [candidate.held for candidate in candidates_of(view, demand)]
     for route in routes:
         memories = route.fewest(view.demands[demand].rate, MAX_MEMORIES)
