@@ -9,6 +9,10 @@ Choices that the vector leaves out are taken from a given plan, `around`.
 - `RouteMemories` is for standing reservations: the memories (communication qubits) on each route.
   The link settings are fixed.
 - `Memories` is for random requests: the memories of each router.
+
+A pool is the communication or storage qubits of one node. A timetable repeats after the
+hyperperiod. Rigid tasks are demands whose qubit usage is given in the input, in place of a
+protocol. Under a qubit budget, the nodes share some spare communication qubits.
 """
 
 from dataclasses import replace
@@ -96,7 +100,8 @@ class StartSlots(ArrayForm):
         self._mandatory = np.array([spec.mandatory for spec in view.demands])
 
         # Objectives are sums over demands, and no start changes the validity of a protocol. Each
-        # row is therefore evaluated once, alone and strictly periodic.
+        # row is therefore evaluated once, alone and strictly periodic. Such a plan lacks the other
+        # mandatory demands, so that violation does not count against the row.
         self._value = np.zeros(len(demands))
         self._is_valid = np.zeros(len(demands), dtype=bool)
         for row, spec in enumerate(specs):
@@ -109,6 +114,7 @@ class StartSlots(ArrayForm):
 
         labels = zip(template.row.tolist(), template.repetition.tolist(), strict=True)
         self.axes = {"repetition": [(specs[row].name, number) for row, number in labels]}
+        # `work_size` is the larger of one plan's table of pools by slots and its list of holds.
         self.limits = (-1, 2 * view.hyperperiod - 1)
         self.work_size = max(len(view.pools) * view.hyperperiod, len(template.held.pool))
 
@@ -136,6 +142,7 @@ class StartSlots(ArrayForm):
 
         # Every admitted demand must run within its periods, and within its jitter limit.
         timing = regularity(view, replace(template, start=plans, end=ends))
+        # `excess` is the slots by which each repetition leaves its period; take each row's worst.
         in_periods = np.maximum.reduceat(timing.excess, self._first, axis=1) <= 0
         is_served = self._is_valid & in_periods & (timing.start_jitter <= self._max_jitter)
         feasible &= (is_served | ~admitted).all(axis=1)
@@ -148,8 +155,10 @@ class StartSlots(ArrayForm):
 
         # If a repetition wraps around the hyperperiod, a peak that fits does not ensure that
         # physical qubits can be assigned. That takes a circular-arc colouring of each such plan.
-        wraps = (admitted[:, template.row] & (ends > view.hyperperiod)).any(axis=1)
-        for index in np.flatnonzero(feasible & wraps & (peak.max(axis=1) > 1)):
+        is_running = admitted[:, template.row]  # (plans, repetitions)
+        wraps = (is_running & (ends > view.hyperperiod)).any(axis=1)
+        holds_several_qubits = peak.max(axis=1) > 1  # Otherwise there is nothing to assign.
+        for index in np.flatnonzero(feasible & wraps & holds_several_qubits):
             timetable, _ = self._parse(self.plan(plans[index]))
             feasible[index] = not any(pool_violations(view, timetable))
 
@@ -157,13 +166,15 @@ class StartSlots(ArrayForm):
 
     def plan(self, array: IntArray) -> SchedulePlan:
         """Return the schedule of the demands that have all their repetitions."""
-        admitted = self._admitted(array)
-        return self._schedule(self._template.demand[admitted], array[admitted[self._template.row]])
+        admitted = self._admitted(array)  # (rows,)
+        is_running = admitted[self._template.row]  # (repetitions,)
+        return self._schedule(self._template.demand[admitted], array[is_running])
 
     def array(self, plan: EntanglementPlan) -> IntArray:
         """Return the starts of a plan that runs the same protocols."""
         given, protocols = self._parse(plan)
-        if not protocols.items() <= self._protocols.items():
+        runs_same_protocols = protocols.items() <= self._protocols.items()
+        if not runs_same_protocols:
             raise CapabilityError(
                 "the plan runs other protocols; give it to `evaluator` as `around`"
             )
@@ -253,7 +264,8 @@ class RouteMemories(ArrayForm):
     def __init__(self, instance: EntanglementScheduling, around: ReservationPlan) -> None:
         self._view = view = instance.view
         evaluation = evaluate_reservations(instance, around)
-        if not evaluation.metrics:
+        is_malformed = not evaluation.metrics
+        if is_malformed:
             raise CapabilityError(
                 f"the plan does not fit the instance: {evaluation.violations[0].where}"
             )

@@ -83,7 +83,11 @@ class EntanglementScheduling(Fields):
         return f"{len(graph.nodes)} nodes, {len(graph.links)} links, {workload}"
 
     def corrected(self) -> Self:
-        """Return the instance with the meaning of its rates, and with today's formulas."""
+        """Return the instance with `limits.rates` decided, and all corrections switched on.
+
+        A correction is a change to the physical model or to the protocol search, which the stored
+        results of earlier releases lack. `former` lists them.
+        """
         return former.with_corrections(self._with_meaning_of_rates())
 
     def _with_meaning_of_rates(self) -> Self:
@@ -135,8 +139,8 @@ class EntanglementScheduling(Fields):
         if self._has_cached_view and self._has_open_timing:
             return cast("Self", self.view.instance)  # Building the view has made the choices.
 
-        # With given periods, fitted generations need no search. All routes and distillation are
-        # then allowed (`widened`).
+        # With given periods, fitted generations need no search. If the timing was still open, the
+        # protocols may then use further routes and distillation, which `widened` allows.
         has_periods = self.limits.periods is not None
         if self._is_fitted and has_periods:
             if not self._has_open_timing:
@@ -164,8 +168,8 @@ class EntanglementScheduling(Fields):
     def _for_search(self, method: str) -> Self:
         """Return an instance whose periods will be chosen for a search method.
 
-        Periods that are chosen already stay, except that the method `strict` always gets a new
-        preparation, without jitter.
+        An instance that has its periods already is returned as it is. The exception is the method
+        `strict`, whose periods must suit a schedule without jitter, so it always gets a new copy.
         """
         has_periods = self._has_cached_view or self.limits.periods is not None
         if has_periods and method != "strict":
@@ -205,9 +209,11 @@ class EntanglementScheduling(Fields):
             if stored_slot != self.hardware.slot:
                 return self._with_chosen("hardware", slot=stored_slot)._prepared_as(stored)
 
+        # Adopt the length of generations, or search anew if the stored one cannot be used.
         if self._has_open_timing:
             link_success = stored_hardware.get("link_success")
-            is_undecided = link_success in (None, "auto", "uniform")  # Only timetables store one.
+            # Only the result of a timetable stores a decided `link_success`.
+            is_undecided = link_success in (None, "auto", "uniform")
             is_unsupported = link_success == "fitted" and not self._allows_fitting
             if is_undecided or is_unsupported:
                 return self._prepared()
@@ -216,6 +222,7 @@ class EntanglementScheduling(Fields):
         if stored.get("protocols", {}).get("widened") and not self.protocols.widened:
             return self._with_chosen("protocols", widened=True)._prepared_as(stored)
 
+        # Adopt the periods if there is one per demand, and their hyperperiod is within the limit.
         needs_periods = self.limits.rates == "delivered" and self.limits.periods is None
         periods_fit = (
             len(stored_periods) == count_demands(self)

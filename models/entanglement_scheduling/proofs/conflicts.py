@@ -5,6 +5,9 @@ which are consecutive intervals of one period. Each run is a repetition. The sha
 says when it holds qubits of which pool. Its slack is the period minus its length: the latest start
 within a window. In cyclic time (`view.wraps`), a demand's windows may begin in any slot.
 
+A demand's jitter limit bounds how far the time between two starts may differ from the period. With
+a limit of 0, the demand is strictly periodic.
+
 Whether two shapes overload a pool depends only on the difference d of their starts. Strictly
 periodic demands meet at exactly the d of one residue class modulo the gcd of their periods (Korst,
 Aarts, Lenstra and Wessels 1991), so their test is exact. With jitter the test is only sufficient:
@@ -52,8 +55,9 @@ def forbidden_offsets(
             if not 0 <= rest < len(second_levels[pool]):
                 continue
 
-            # Two intervals overlap if other_begin - end < d < other_end - begin. Mark both ends of
-            # that range for every two intervals; the sum over d then counts the overlaps.
+            # Two intervals overlap if other_begin - end < d < other_end - begin. For every two
+            # intervals, add 1 to `change` where that range begins, and -1 just after it. The
+            # running sum of `change` then counts the overlaps at each d.
             begin, end = spans.T
             other_begin, other_end = second_levels[pool][rest].T
             range_begin = other_begin - end[:, None] + 1
@@ -99,7 +103,7 @@ class ConflictOracle:
         ]
 
     def levels(self, demand: int, alternative: int) -> Levels:
-        """Return the level sets of an alternative's resource profile."""
+        """Return per pool and level l when an alternative holds more than l qubits."""
         key = demand, alternative
         if key not in self._levels:
             self._levels[key] = levels_of(self.view.shapes[demand][alternative])
@@ -133,6 +137,8 @@ class ConflictOracle:
 
         if self._blocks_window(i, j, offsets, slack_i, slack_j):
             return True
+
+        # Exchange the roles of the demands, which negates the differences of their starts.
         mirrored = ForbiddenOffsets(1 - second.length, offsets.mask[::-1])
         return self._blocks_window(j, i, mirrored, slack_j, slack_i)
 
@@ -146,6 +152,7 @@ class ConflictOracle:
         if self.view.wraps or slack_i + slack_j + 1 >= modulus:  # Every residue can be reached.
             return bool(is_allowed.any())
 
+        # The first starts lie in [0, slack_i] and [0, slack_j], which limits their difference.
         reachable = np.arange(-slack_j, slack_i + 1) % modulus
         return bool(is_allowed[reachable].any())
 
@@ -161,8 +168,8 @@ class ConflictOracle:
 
         `offsets` are starts of `victim` minus starts of `blocker`.
         """
-        # A window offers victim_slack + 1 consecutive starts. A moving sum finds the offsets from
-        # the blocker's start at which a window opens whose starts are all forbidden.
+        # A window that opens o slots after the blocker's start offers the offsets o to
+        # o + victim_slack. It is blocked if all are forbidden; a moving sum finds each such o.
         starts_per_window = victim_slack + 1
         if starts_per_window > len(offsets.mask):
             return False
@@ -173,20 +180,22 @@ class ConflictOracle:
         if not blocked_openings.size:
             return False
 
-        # The victim's windows open at multiples of its period, so only the blocker's start modulo
-        # that period matters.
+        # The victim's windows open at multiples of its period. A start s of the blocker thus blocks
+        # one of them if s + o is such a multiple, that is, if s = -o modulo the period.
         period = int(self.view.period[victim])
         is_blocking = np.zeros(period, dtype=bool)
         is_blocking[-blocked_openings % period] = True
         if self.view.wraps or blocker_slack + 1 >= period:  # The blocker can choose any residue.
             return bool(is_blocking.all())
 
-        # Look for a window of the blocker in which every start is blocking.
+        # Look for a window of the blocker in which every start is blocking. Modulo the victim's
+        # period, the openings of these windows repeat after `distinct_windows`.
         blocker_period = int(self.view.period[blocker])
         distinct_windows = period // math.gcd(period, blocker_period)
         openings = np.arange(distinct_windows) * blocker_period % period
         starts = (openings[:, None] + np.arange(blocker_slack + 1)) % period
-        return bool(is_blocking[starts].all(axis=1).any())
+        always_blocks = is_blocking[starts].all(axis=1)  # `starts` is (windows, starts per window).
+        return bool(always_blocks.any())
 
 
 def find_conflicts(view: View) -> list[tuple[int, int]]:
@@ -220,12 +229,15 @@ def _may_conflict(view: View, demands: list[int], shapes: list[Shape]) -> BoolAr
         uses_pool[row, shape.pool] = 1
     share_a_pool = uses_pool @ uses_pool.T > 0
 
-    # A conflict must forbid more than `freedom` differences of the starts.
+    # Two demands can conflict only if more than `freedom` differences of their starts are
+    # forbidden. Blocking a window takes slack + 1 of them, so `freedom` is the smaller slack.
     period = view.period[demands]
     length = np.array([shape.length for shape in shapes], dtype=np.int64)
     slack = period - length
     freedom = np.minimum(slack[:, None], slack[None, :])
     if any(spec.jitter == 0 for spec in view.demands):
+        # Strictly periodic demands conflict if every reachable residue is forbidden. They reach
+        # min(gcd of the periods, sum of the slacks + 1) residues or more.
         if_periodic = np.minimum(np.gcd.outer(period, period) - 1, slack[:, None] + slack[None, :])
         freedom = np.minimum(freedom, if_periodic)
 

@@ -10,7 +10,8 @@ in three steps on a repeater chain:
 3. Stretch each kept template to the lengths in `MEAN_WAITS`, until it misses the fidelity.
 
 The mean wait of a link is the mean time until it generates a pair, 1 / rate. The load of a protocol
-is the time for which it holds each qubit of its busiest pool.
+is the time for which it holds each qubit of its busiest pool, where a pool is the communication or
+the storage qubits of one node. Gates are the swaps and distillations.
 """
 
 import math
@@ -113,8 +114,9 @@ def _stretched(template: Protocol, factor: float, chain: Chain) -> Protocol:
     spans = [(op.start, op.start + op.duration) for op in template.operations]
     gate_slots = {"swap": chain.physics.swap_slots, "distil": chain.physics.distil_slots}
 
-    # Move each event to the first slot that follows the previous event, and leaves enough time for
-    # all operations that end at it.
+    # An event is a time at which an operation starts or ends, and `new_time` maps it to its new
+    # slot. That is the earliest slot that is not before the previous event, and that gives every
+    # operation which ends at the event its new duration.
     new_time: dict[int, int] = {}
     latest = 0
     for time in sorted({time for span in spans for time in span}):
@@ -138,6 +140,8 @@ def _stretched(template: Protocol, factor: float, chain: Chain) -> Protocol:
 @lru_cache(maxsize=8192)
 def _at_length(chain: Chain, template: Protocol, waits: float) -> ChainCandidate | None:
     """Return a template with generations of `waits` mean waits; `None` if it does not fit."""
+    # In a template, the longest mean wait lasts `SEARCH_SLOTS` slots. In the chain's own slots it
+    # lasts `_longest_wait` / slot, and the generations are to take `waits` times as long.
     factor = waits * _longest_wait(chain) / chain.physics.slot / SEARCH_SLOTS
     protocol = _stretched(template, factor, chain)
     candidates = assessed(chain, [("pareto", protocol)], ANY_FIDELITY, "ideal")
@@ -188,6 +192,7 @@ def _best_templates(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -
     screened_operations = 0
     for template in _templates(chain, target, schemes):
         candidates = _lengths_reaching(chain, template, SCREENED_WAITS, target)
+        # `candidates` ends early once the template misses the target.
         for scores, candidate in zip(scores_by_length, candidates, strict=False):
             scores[template] = candidate.quality.success / candidate.shape.load(capacity)
 
@@ -213,7 +218,8 @@ def distilling_protocols(
     screening_chain = _resampled(chain, SCREENING_SLOTS)
     chains = [screening_chain]
     if serial:
-        # More qubits give more small templates, which can use up `MAX_SCREENED` before a good one.
+        # With more qubits, the search finds many small templates first. They can use up
+        # `MAX_SCREENED` before a good one comes, so a chain with one qubit per node is added.
         chains.append(replace(screening_chain, communication=(1,) * (chain.hops + 1)))
 
     # Each scheme is also screened alone, so that the templates of another cannot crowd it out.

@@ -11,7 +11,8 @@ period to the next. An `Option` is one such combination of period, lanes and pro
 - distilling protocols, which `distillation` offers in a fixed set of lengths.
 
 The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
-of node v, and pool 2v + 1 its storage qubits. Load is the time held per qubit of a pool.
+of node v, and pool 2v + 1 its storage qubits. Load is the time held per qubit of a pool. A chain
+is a route cut out of the network, with its nodes and links numbered from 0 along the route.
 """
 
 from collections.abc import Iterator, Sequence
@@ -120,19 +121,25 @@ def _swap_protocol(chain: Chain, generations: list[Generation]) -> Protocol:
 
 
 def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[Route]:
-    """Yield the routes to try; unless `rules.widened`, only the shortest, without distillation."""
+    """Yield the routes to try.
+
+    At first that is only the shortest route, without distillation. If this rejects a demand, the
+    solver sets `rules.widened`, which allows further routes and distillation.
+    """
     source, sink, fidelity = demand.ends_and_fidelity
     target = Target(fidelity, rules.fidelity == "decohered")
 
     # Despite its name, `reservation_routes` overrides `routes` for fitted protocols too.
     count = (rules.reservation_routes or rules.routes) if rules.widened else 1
 
-    # Under a qubit budget, `network` gives each node all spare qubits. Nodes with fewer qubits need
-    # other protocols, so each route is also tried with the budget spread evenly.
+    # A qubit budget lets the plan distribute spare qubits over the nodes. `network` then counts all
+    # of them at every node, which no plan can afford everywhere. Each route is therefore also tried
+    # on `network.even`, in which they are spread evenly.
     allocations = [network] if network.even is None else [network, network.even]
 
     for rank, path in enumerate(routes_of(network, source, sink, count)):
         links = list(path)
+        # With an automatic number of routes, long routes after the first get no distillation.
         is_long_detour = count == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
         schemes = rules.distillation if rules.widened and not is_long_detour else ()
         for allocated in allocations:
@@ -167,6 +174,8 @@ def _swap_shape(generations: list[Generation], length: int) -> Shape:
     """Return the shape of a swap-only protocol of `length` slots, on the pools of its chain."""
     segments = []  # (pool, begin, end)
     for link, (start, duration, _, stored) in enumerate(generations):
+        # Link i joins the nodes i and i + 1. A stored qubit frees its communication qubit when the
+        # generation ends; any other keeps it until the protocol ends.
         for node, is_stored in enumerate(stored, start=link):
             if is_stored:
                 segments.append((2 * node + 1, start, length))
@@ -200,15 +209,18 @@ def _swap_fits(
     lane_counts.update(layout.lanes.tolist())
     lane_counts.discard(0)
 
-    # Keep the cases whose needed success is below that of the swaps alone.
+    # A lane succeeds if all its generations and all its swaps do. The generations must therefore
+    # succeed with needed_success / swap_success, which is possible only if that is below 1.
     period, lanes = np.meshgrid(periods, sorted(lane_counts))
     needed_success = request.least_success(period, lanes)
     swap_success = chain.physics.swap_success ** (chain.hops - 1)
     is_possible = needed_success < swap_success
     period = period[is_possible]
     lanes = lanes[is_possible]
-    fitted = fit(chain, target, needed_success[is_possible][:, None] / swap_success)
+    generation_success = needed_success[is_possible][:, None] / swap_success  # (cases, 1)
+    fitted = fit(chain, target, generation_success)
 
+    # (cases, layouts): the fidelity, as a Werner parameter, the length and the lanes must all fit.
     is_feasible = (
         (fitted.werner >= target.werner)
         & (fitted.length <= period[:, None])
@@ -243,6 +255,9 @@ def _winners_by_period(
 ) -> list[list[int]]:
     """Return for each period the best feasible protocol by each of six criteria.
 
+    The criteria are the least load, the shortest length, a first link that runs after the second,
+    one that runs before the second, the fewest lanes, and the fewest stored qubits.
+
     `period` and `lanes` have one entry per case. Feasible protocol i is the layout
     `layout_indices[i]` fitted to the case `cases[i]`, and the result holds such indices i.
     """
@@ -260,7 +275,8 @@ def _winners_by_period(
         layout.stored[layout_indices].sum(axis=(1, 2)),
     )
 
-    # Sort by period, then criterion, then load. The first protocol of each period wins.
+    # `rankings` is (criteria, protocols). Each row sorts the protocols by period, then criterion,
+    # then load. A period thus begins at the same column in every row, and its winners stand there.
     rankings = np.array([np.lexsort((load, criterion, period[cases])) for criterion in criteria])
     _, first_of_period = np.unique(np.sort(period[cases]), return_index=True)
     winners: list[list[int]] = rankings[:, first_of_period].T.tolist()
@@ -305,6 +321,8 @@ def options_of(
         options += _swap_options(route, demand.request, periods, rules.most)
         if route.distillation:
             options += _distilling_options(route, demand.request, periods, rules.most)
+
+    # `spare` counts the qubits that a budget leaves to distribute; without any, all options stand.
     if not network.spare:
         return options
 
