@@ -31,7 +31,10 @@ JUMP = 5
 MIN_DRIFT = 0.005
 """Lower limit on the estimated drift, and on the change that a jump is compared with."""
 MAX_TREND = 0.2
-"""A larger usual change is taken to be no trend, but kinds of traffic that may return."""
+"""Usual change from which the default decay is kept.
+
+Such large changes are read as switches between kinds of traffic, which may return, not as a trend.
+"""
 
 
 class Prediction(NamedTuple):
@@ -80,6 +83,7 @@ def weighted_steps(windows: list[FloatArray]) -> Prediction:
         drift = float(np.clip(usual_change / 2, MIN_DRIFT, DRIFT))
 
         # A window with few tokens differs by sampling error alone, which is no evidence of a jump.
+        # For N tokens over k = L E experts, the L1 error of a mix is of the order of sqrt(k / N).
         sampling_error = np.sqrt(mixes.shape[1] / np.minimum(tokens[:-1], tokens[1:]))
         expected_change = np.maximum(sampling_error, max(usual_change, MIN_DRIFT))
         jumps = np.flatnonzero(changes > JUMP * expected_change)

@@ -2,7 +2,13 @@
 
 Each of L layers has G GPUs with c slots, and each slot holds a replica of one of E experts. The
 objective of a layer is a smooth bound on its expected peak load, which is a sum of one *term* per
-GPU (`chernoff.py`). To relieve a busy GPU, the *source*, there are two kinds of change:
+GPU. The term is exp(b m + b^2 v / 2), where m and v are the mean and the variance of the GPU's
+load over its speed, and b > 0 is a parameter of the layer. `ChernoffBound` keeps two vectors for
+each slot: `replica` describes the replica in it, and `rest` the remainder of its GPU. If any
+replica is put into any slot, the GPU's new term is exp(`rest` of the slot . `replica` of the
+newcomer), so one matrix product scores all such pairs.
+
+To relieve a busy GPU, the *source*, there are two kinds of change:
 
 - A *swap* exchanges one of its replicas with a replica on another GPU.
 - A *replacement* gives one slot to another expert, and so changes two replica counts.
@@ -94,12 +100,14 @@ class Neighbourhood:
         self.bound = ChernoffBound(forecast, self.slots, rules.shares(start), rules.speed)
         self.moves_left = np.inf
         self._experts = forecast.mean.shape[1]
-        self._min_charged_moves = 1.0 if forecast.independent.any() else FREE_MOVE
+        loads_vary = forecast.independent.any()
+        self._min_charged_moves = 1.0 if loads_vary else FREE_MOVE
 
         # Access codes [L, G, E]. `_access` also bars the experts that a GPU has at present.
         self._base_access = rules.is_move.astype(np.uint8)
         self._base_access[~rules.allowed] = BARRED
-        self._access = self._current_access(...)
+        every_gpu = np.s_[...]
+        self._access = self._current_access(every_gpu)
 
         # [L, G, c]: 1 if the replica in a slot took a move. Evicting it takes that move back.
         self._moved = np.take_along_axis(rules.is_move, start, axis=2).astype(np.float32)
@@ -145,7 +153,9 @@ class Neighbourhood:
 
         # Drop a replica from the source, and give its slot to any expert: tables [n, c, E].
         growth, moves = self._score_into_source(layers, source, all_experts, new_vectors)
-        growth += growth_if_dropped[index, source, :, None] + growth_if_added[:, None]
+        dropped_by_row = growth_if_dropped[index, source, :, None]  # [n, c, 1]
+        added_by_column = growth_if_added[:, None]  # [n, 1, E]
+        growth += dropped_by_row + added_by_column
         drops, source_slot, new_expert = self._best_entries(growth, moves)
         drops["slots"] = (source * slots_per_gpu + source_slot)[:, None]
         drops["experts"] = new_expert[:, None]
@@ -156,7 +166,9 @@ class Neighbourhood:
         growth, moves = self._score_into_partners(
             layers, np.arange(gpus)[None], source_experts, new_vectors[of_source]
         )
-        growth += _flat(growth_if_dropped)[:, None] + growth_if_added[of_source][..., None]
+        dropped_by_column = _flat(growth_if_dropped)[:, None]  # [n, 1, G c]
+        added_by_row = growth_if_added[of_source][..., None]  # [n, c, 1]
+        growth += dropped_by_column + added_by_row
         additions, source_slot, target_slot = self._best_entries(growth, moves)
         additions["slots"] = target_slot[:, None]
         additions["experts"] = source_experts[index, source_slot][:, None]
@@ -173,8 +185,9 @@ class Neighbourhood:
 
     def apply(self, layers: IntArray, changes: np.ndarray) -> BoolArray:
         """Make the `changes` [n] that achieve over half of their estimated gain; return which."""
-        # A swap names two different slots. With even shares its score needs no check.
-        if self.rules.shares is even_shares and np.diff(changes["slots"]).all():
+        # If replicas share tokens evenly, a swap alters no share, so its score needs no check.
+        has_even_shares = self.rules.shares is even_shares
+        if has_even_shares and _are_all_swaps(changes):
             self.swap(layers, changes)
             return np.ones(len(layers), dtype=bool)
 
@@ -202,10 +215,12 @@ class Neighbourhood:
         """Restore the layers `old` [n, G, c], and keep the failed `changes` from recurring."""
         # Of the two experts, the one with more replicas is blamed for the wrong estimate. Barring
         # it from its new GPU lets the next best change be chosen.
-        counts = (_flat(old)[:, None] == changes["experts"][..., None]).sum(axis=2)
-        blamed = (np.arange(len(layers)), counts.argmax(axis=1))
-        gpu = changes["slots"][blamed] // old.shape[2]
-        expert = changes["experts"][blamed]
+        is_replica = _flat(old)[:, None] == changes["experts"][..., None]  # [n, 2, G c]
+        replica_counts = is_replica.sum(axis=2)
+        index = np.arange(len(layers))
+        blamed = replica_counts.argmax(axis=1)  # [n] 0 for the first expert, 1 for the second
+        gpu = changes["slots"][index, blamed] // old.shape[2]
+        expert = changes["experts"][index, blamed]
         self._base_access[layers, gpu, expert] = BARRED
         self._access[layers, gpu, expert] = BARRED
 
@@ -218,7 +233,8 @@ class Neighbourhood:
         self.slots[layers] = new
         self.bound.shares[layers] = shares
 
-        index, gpus = np.divmod(np.flatnonzero(is_changed) // new.shape[2], new.shape[1])
+        flat_gpus = np.flatnonzero(is_changed) // new.shape[2]  # Positions in [n, G], flattened.
+        index, gpus = np.divmod(flat_gpus, new.shape[1])
         self.bound.update_replicas(layers[index], gpus)
         self._refresh(layers[index], gpus)
 
@@ -283,13 +299,17 @@ class Neighbourhood:
     ) -> tuple[Float32Array, Float32Array]:
         """Return the source's growth and moves [n, c, k] if a slot gets one of `experts` [n, k].
 
-        `vectors` are the bound's vectors for the new replicas.
+        `vectors` [n, k, components] are the `replica` vectors of these experts.
         """
-        growth = fast_exp(self.bound.rest[layers, source] @ vectors.swapaxes(1, 2))
+        # The growth is the source's new term minus its present one.
+        rest = self.bound.rest[layers, source]  # [n, c, components]
+        growth = fast_exp(rest @ vectors.swapaxes(1, 2))
         growth -= self.bound.terms[layers, source, None, None]
 
-        moved = self._moved[layers, source, :, None]
-        moves = self._moves_to_receive(layers[:, None], source[:, None], experts)[:, None] - moved
+        # Fetching the new expert may take a move, and evicting the old one may take a move back.
+        moved = self._moved[layers, source, :, None]  # [n, c, 1]
+        to_fetch = self._moves_to_receive(layers[:, None], source[:, None], experts)  # [n, k]
+        moves = to_fetch[:, None] - moved
         if self.rules.moves_per_gpu is not None:
             is_at_limit = moved.sum(axis=1, keepdims=True) >= self.rules.moves_per_gpu
             moves[(moves > 0) & is_at_limit] = np.inf
@@ -300,20 +320,28 @@ class Neighbourhood:
     ) -> tuple[Float32Array, Float32Array]:
         """Return a partner's growth and moves [n, c, m c] if one of `experts` [n, c] gets a slot.
 
-        `partners` [n, m] are GPUs, and `vectors` are the bound's vectors for the new replicas.
+        `partners` [n, m] are GPUs. `vectors` [n, c, components] are the `replica` vectors of the
+        experts. This is `_score_into_source` with experts in the rows, and slots in the columns.
         """
         slots_per_gpu = experts.shape[1]
         of_partners = (layers[:, None], partners)
-        growth = fast_exp(vectors @ _flat(self.bound.rest[of_partners]).swapaxes(1, 2))
-        growth -= self.bound.terms[of_partners].repeat(slots_per_gpu, axis=1)[:, None]
 
-        moved = self._moved[of_partners]
+        def by_column(by_partner: np.ndarray) -> np.ndarray:
+            """Repeat each partner's value [n, m] for all of its slots: [n, 1, m c]."""
+            return by_partner.repeat(slots_per_gpu, axis=1)[:, None]
+
+        rest = _flat(self.bound.rest[of_partners])  # [n, m c, components]
+        growth = fast_exp(vectors @ rest.swapaxes(1, 2))
+        growth -= by_column(self.bound.terms[of_partners])
+
+        # The moves to fetch an expert are [n, c, m], and the same for all slots of a partner.
+        moved = self._moved[of_partners]  # [n, m, c]
         moves = self._moves_to_receive(layers[:, None, None], partners[:, None], experts[..., None])
         moves = moves.repeat(slots_per_gpu, axis=2)
         moves -= _flat(moved)[:, None]
         if self.rules.moves_per_gpu is not None:
             is_at_limit = moved.sum(axis=2) >= self.rules.moves_per_gpu
-            moves[(moves > 0) & is_at_limit.repeat(slots_per_gpu, axis=1)[:, None]] = np.inf
+            moves[(moves > 0) & by_column(is_at_limit)] = np.inf
         return growth, moves
 
     def _moves_to_receive(
@@ -345,6 +373,11 @@ class Neighbourhood:
 def better(first: np.ndarray, second: np.ndarray) -> np.ndarray:
     """Return, for each layer, the change with the higher gain."""
     return np.where(first["gain"] >= second["gain"], first, second)
+
+
+def _are_all_swaps(changes: np.ndarray) -> bool:
+    """Return whether every change names two different slots, which only a swap does."""
+    return bool(np.diff(changes["slots"]).all())
 
 
 def _flat(array: np.ndarray) -> np.ndarray:

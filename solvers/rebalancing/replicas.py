@@ -102,11 +102,14 @@ def apportion(
     if gpu_moves is not None:
         gpu_moves_left = gpu_moves.astype(float)
 
+    # Among slots that are otherwise equal, the one whose GPU has the least other load is chosen.
     slot_load = replica_load[np.arange(layer_count)[:, None, None], placed]
     other_load = slot_load.sum(axis=2, keepdims=True) - slot_load
     tie_break = TIE_BREAK * other_load.reshape(slots.shape)
 
     while max_moves >= 1:
+        # A layer continues while its heaviest replica is not small, and outweighs by `min_gain`
+        # the replicas that the best donor would be left with.
         threshold = np.maximum(load_if_donor.min(axis=1) + min_gain, small_replica * mean_gpu_load)
         layers = np.flatnonzero(replica_load.max(axis=1) > threshold)
         if not len(layers):
@@ -114,7 +117,8 @@ def apportion(
 
         # Find the slots [layers, G c] that may be freed, and those that may hold the taker.
         taker = replica_load[layers].argmax(axis=1)
-        donor_load = load_if_donor.take(slots[layers] + experts * layers[:, None])
+        flat_expert_of_slot = slots[layers] + experts * layers[:, None]  # Indexes [L, E].
+        donor_load = load_if_donor.take(flat_expert_of_slot)
         has_moves = gpu_moves_left[layers] > 0
         can_free = donor_load < (replica_load[layers, taker] - min_gain[layers])[:, None]
         can_free &= (allowed[layers, :, taker] & has_moves).repeat(slots_per_gpu, axis=1)
@@ -138,6 +142,7 @@ def apportion(
         replica_load[both] = load[both] / counts[both]
         load_if_donor[both] = _replica_load_with_one_fewer(load[both], counts[both])
 
+        # The taker gets `target`. Unless that is the freed slot, its old expert moves to `freed`.
         slots[layers, freed] = slots[layers, target]
         slots[layers, target] = taker
         changed_slots = np.array([freed, target])

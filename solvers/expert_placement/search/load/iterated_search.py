@@ -3,7 +3,8 @@
 The search is vectorised over n independent packing problems (layers, or their nodes), one per row.
 A placement [n, G, c] holds one of E experts in each of c slots of G GPUs. An expert in several
 slots has several *replicas*, which share its load, and all but one of those slots are *redundant*.
-The *peak* is the highest load of a GPU divided by its speed.
+The *peak* is the highest load of a GPU divided by its speed. The replicas' shares are equal, unless
+the serving engine has a *replica rule* (`batch.rule`), such as sending tokens to the nearest one.
 
 `iterated_local_search` perturbs the replica counts and positions, and descends by swaps.
 `anneal_replica_counts` prepares its start in the special case of two slots per GPU.
@@ -193,7 +194,8 @@ def anneal_replica_counts(
 
     # The state is the `counts` [n, E], and the expert of each redundant slot [n, redundant].
     counts = by_expert(placed, experts).copy()
-    redundant_experts = expert_ids.repeat(counts.ravel() - 1).reshape(row_count, -1)
+    extra_replicas = counts.ravel() - 1  # Counts [1, 3, 2] give the redundant experts [1, 1, 2].
+    redundant_experts = expert_ids.repeat(extra_replicas).reshape(row_count, -1)
     redundant = redundant_experts.shape[1]
     scores = np.full(row_count, np.inf)
 
