@@ -2,7 +2,9 @@
 
 A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. A *move* is
 an expert that a GPU has to fetch, because it does not hold it in the current placement
-(`view.held`). Moves may have a price, a total limit, and a limit per GPU and layer.
+(`view.held` [L, G, E]). Moves may have a price, a total limit, and a limit per GPU and layer. The
+cost of a layer is its peak GPU load: one peak for each recorded step if `view.sums_steps`, and
+otherwise one for the total loads. *Pins* (`view.allowed`) restrict experts to some GPUs.
 
 1. `repair_current` makes the current placement feasible with few moves, as after a GPU failure.
 2. A descent from there gives each layer a sequence of candidates that trade moves for peak load.
@@ -238,8 +240,9 @@ def _slot_costs(
     needs_move = ~can_stay.repeat(view.slots, axis=0)
     costs = np.where(needs_move, 1.0, 0.0)
 
-    # A GPU that has too few experts to fill its slots must fetch one, whichever that is. Such a
-    # slot is nearly free for every expert: all of them together cost less than one move.
+    # A GPU that can keep only 3 experts for 4 slots must fetch one, whichever that is. Its last
+    # slot is therefore nearly free for every expert. A layer has `view.width` slots, so all such
+    # slots together cost at most half a move.
     if view.fields.limits.distinct_gpus:
         slots_without_move = can_stay.sum(axis=1)
     else:

@@ -69,8 +69,9 @@ def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
     lowest = np.searchsorted(rule.node, node)
     highest = lowest + rule.node_sizes[node] - 1
 
-    # If an expert spans several nodes, its first replica in a node takes that node's other ranks.
-    # That replica has to remain the first.
+    # A node's first replica of an expert also serves the node's ranks that have no replica. If the
+    # expert spans several nodes, that replica has to remain the first: it may only move down, and
+    # the node's other replicas must stay above it. `run_heads` gives the start of each entry's run.
     is_first_in_node = replicas.first_in(node)
     spans_nodes = run_totals(replicas.is_first, is_first_in_node) > 1
     has_several_in_node = run_totals(is_first_in_node, ~is_first_in_node) > 0
@@ -196,7 +197,8 @@ def pack_by_node(
 
     # Queue the other replicas, heaviest first. The queues of all layers are concatenated.
     order = np.argsort(-replica_load, axis=1, kind="stable")
-    queue = order.ravel().repeat(np.take_along_axis(unplaced, order, axis=1).ravel())
+    unplaced_in_order = np.take_along_axis(unplaced, order, axis=1)
+    queue = order.ravel().repeat(unplaced_in_order.ravel())
     queue_length = unplaced.sum(axis=1)
     queue_start = queue_length.cumsum() - queue_length
 
@@ -233,7 +235,8 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
     times = np.full((len(finish_time), nodes, node_size), np.inf)
     times[:, rule.node, position_in_node] = finish_time
     has_free_slot = np.isfinite(times)
-    rank_in_node = times.argsort(axis=2, kind="stable").argsort(axis=2)
+    # Sorting twice gives each GPU's place in its node's order of times, with 0 for the fastest.
+    place_in_node = times.argsort(axis=2, kind="stable").argsort(axis=2)
 
     # Among equally good nodes the emptiest is taken, which keeps both layouts possible.
     time_if_full = 2 * times[has_free_slot].max(initial=1.0)
@@ -243,12 +246,14 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
         """Deal the replicas to the best `nodes_used` [n] nodes; return hosts and makespan [n]."""
         # Rank the nodes by the slowest of the GPUs that they would use.
         per_node = np.clip(-(-wanted // nodes_used), 1, node_size)
-        slowest = np.where(rank_in_node < per_node[:, None, None], times, 0.0).max(axis=2)
-        node_rank = np.lexsort((crowding, slowest)).argsort(axis=1)[:, :, None]
+        would_be_used = place_in_node < per_node[:, None, None]
+        slowest = np.where(would_be_used, times, 0.0).max(axis=2)  # [n, nodes]
+        best_nodes_first = np.lexsort((crowding, slowest))
+        place_of_node = best_nodes_first.argsort(axis=1)[:, :, None]  # [n, nodes, 1]
 
         # Round-robin: first the fastest GPU of each node used, then the second fastest, and so on.
-        turn = rank_in_node * nodes_used[:, None, None] + node_rank
-        is_host = (node_rank < nodes_used[:, None, None]) & (turn < wanted[:, None, None])
+        turn = place_in_node * nodes_used[:, None, None] + place_of_node
+        is_host = (place_of_node < nodes_used[:, None, None]) & (turn < wanted[:, None, None])
         return is_host & has_free_slot, np.where(is_host, times, 0.0).max(axis=(1, 2))
 
     spread, spread_makespan = layout(np.clip(wanted, 1, nodes))

@@ -8,7 +8,8 @@ computes the bound from them:
 
 1. Each pair of layers gets the better of two cheap windows. The *sub-graph bound* relaxes the
    partition to a b-matching: each expert keeps its tokens to b experts of the next layer, where b
-   is the number of slots in a part. The *spectral bound* needs no multipliers.
+   is the number of slots in a part. The *spectral bound* follows from the eigenvalues of the token
+   counts, and needs no multipliers.
 2. `WindowBounds.tighten` improves on these by a semidefinite relaxation of each *span* of several
    layers. It works in rounds, and gives each round to the level that gains most per unit of work.
 
@@ -115,7 +116,8 @@ class _LevelBound:
         pairs_per_span = max(MAX_ORDER // slots_per_layer, 2) - 1
         counts = view.profile.transitions
 
-        # Windows are useless if leaving a part is free, and invalid if experts have replicas.
+        # Windows are useless if leaving a part is free (`cost` is 0). They are invalid if spare
+        # slots are filled with replicas (`fills_slots`), as an expert is then in several parts.
         self.spans: list[_Span] = []
         if level.cost and not view.fills_slots:
             for first in range(0, len(counts), pairs_per_span):
@@ -222,13 +224,17 @@ def column_duals(counts: FloatArray, is_matched: BoolArray) -> FloatArray:
 def _matching_duals(counts: FloatArray, degree: int) -> FloatArray:
     """Return column duals [n] of the b-matching with b = `degree`, by block-coordinate descent.
 
-    Rows and columns take turns. With the other side's duals subtracted, a row's or column's best
-    dual lies between its b-th and its (b + 1)-th highest count.
+    For any row duals u and column duals v, the weight of a b-matching is at most
+
+        b sum(u) + b sum(v) + sum over i, j of max(counts[i, j] - u[i] - v[j], 0).
+
+    With v fixed, this is lowest if u[i] lies between the b-th and the (b + 1)-th highest entry of
+    counts[i] - v. The descent takes the midpoint, for the rows and for the columns in turn.
     """
     transposed = np.ascontiguousarray(counts.T)
     duals = np.zeros(len(counts))
     for _ in range(DUAL_SWEEPS):
         for table in (counts, transposed):
-            highest = np.sort(table - duals, axis=1)[:, -degree - 1 :]
+            highest = np.sort(table - duals, axis=1)[:, -degree - 1 :]  # [n, b + 1], ascending
             duals = highest[:, :2].mean(axis=1)
     return duals

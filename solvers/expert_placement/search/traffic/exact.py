@@ -71,6 +71,7 @@ def viterbi(view: View, run: Run) -> Answer:
     path_cost = np.array([states.orbit_costs(layer) for layer in range(view.layers)])
     is_infeasible = np.isinf(path_cost).all(axis=1)
     if is_infeasible.any():
+        # Of the layers without a feasible state, report the most overloaded one.
         min_utilisation = states.min_utilisation()
         return infeasible_answer(int(np.where(is_infeasible, min_utilisation, -1).argmax()))
 
@@ -133,10 +134,11 @@ class PartitionStates:
         if view.fields.objective != "fan_out":
             return costs
 
-        # Sets of experts are bit masks, and tokens with the same set are counted together. The
-        # trace's padding, -1, selects the appended zero.
+        # Sets of experts are bit masks, and tokens with the same set are counted together. A token
+        # with fewer experts than others is padded with -1, which selects the appended zero.
         expert_bits = 1 << np.arange(view.experts)
-        token_masks = np.append(expert_bits, 0)[view.profile.records[:, layer]].sum(axis=1)
+        chosen_experts = view.profile.records[:, layer]  # [tokens, experts per token]
+        token_masks = np.append(expert_bits, 0)[chosen_experts].sum(axis=1)
         distinct_masks, tokens = np.unique(token_masks, return_counts=True)
 
         # A token reaches a part, which is a GPU or a node, if their sets of experts intersect.
@@ -165,11 +167,13 @@ class PartitionStates:
             # `received` [targets, G, E] counts a GPU's tokens from each expert of the layer before.
             received = holds[targets[first : first + block_rows]] @ counts.T
             if view.fields.objective == "affinity":
-                # A state's cost sums those [targets, G, E] of its experts on their GPUs.
+                # `expert_costs` [targets, G, E] is the cost of an expert's outgoing tokens if it is
+                # on a given GPU. A state's cost sums the entries for which its `holds` is 1.
                 expert_costs = view.distance @ received
                 yield expert_costs.reshape(len(received), -1) @ holds.reshape(len(holds), -1).T
                 continue
 
+            # Under `max_link`, take the maximum over all pairs of GPUs at a non-zero distance.
             costliest = np.zeros((len(received), len(holds)))
             for sender, receiver in np.argwhere(view.distance):
                 distance = view.distance[sender, receiver]

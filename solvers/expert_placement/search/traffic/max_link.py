@@ -104,6 +104,7 @@ def _improve_layer(chain: LayerChain, gpu_of: IntArray, layer: int, squarings: i
     one_hot = np.eye(gpus)
     layer_gpus = gpu_of[layer]
 
+    # The layer has two *sides*: the traffic from the layer before, and that to the layer after.
     sides = []
     if layer > 0:
         received = chain.counts[layer - 1].T @ one_hot[gpu_of[layer - 1]]
@@ -165,6 +166,8 @@ def _norm_changes(
     # A swap changes two rows of `links`. `gpu` gains the tokens [residents, n, G] that the other
     # expert's GPU loses.
     gained = (tokens - tokens[residents, None]) / unit
+
+    # The new sum of p-th powers has the row of `gpu`, the other GPU's row, and the unchanged rows.
     new_total = _power_sums(links[gpu] / unit + gained * distance[gpu], squarings)
     new_total += _power_sums(links[layer_gpus] / unit - gained * distance[layer_gpus], squarings)
     new_total += np.maximum(old_rows.sum() - old_rows[gpu] - old_rows[layer_gpus], 0)
