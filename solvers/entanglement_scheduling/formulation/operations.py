@@ -3,7 +3,8 @@
 A demand generates one entangled pair on each link of its route, and swaps at each inner node. Each
 of the pair's two qubits (halves) waits at its node until it is swapped or delivered, and decoheres
 meanwhile. The protocol repeats strictly periodically, with one lane (no parallel copies). The
-constraints have no names, as no user receives this model.
+constraints have no names, as no user receives this model. A *herald* is the signal that a link has
+generated its pair, which may come at any time during the generation.
 
 Fidelity F is tracked by the Werner parameter w = (4 F - 1) / 3. Swaps multiply it, so the loss
 -ln w is a sum over links, waits and swaps, and its limit is a linear constraint.
@@ -114,7 +115,7 @@ class OperationModel:
 
         losses = self._add_precedences(route)
         self._add_fidelity(route, losses)
-        if view.counts_pairs:
+        if view.counts_pairs:  # Rates count delivered pairs, not attempts.
             self._add_success(route)
         self.routes.append(route)
         return route
@@ -142,7 +143,8 @@ class OperationModel:
 
             # Link i joins the nodes at the positions i and i + 1 of the route.
             for position, half in enumerate(route.halves[index], start=index):
-                if position in (0, len(route.links)):
+                is_end_node = position in (0, len(route.links))
+                if is_end_node:
                     consumed = released = route.end
                 else:
                     consumed = route.swap[position - 1]

@@ -46,7 +46,7 @@ def even_answer(network: Network) -> Answer:
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the best allocation found from two starts: by load, and even if that is better."""
     network, traffic = instance.view.network, instance.view.traffic
-    if network.even is None:
+    if network.even is None:  # No spare memories are left to allocate.
         return even_answer(network)
 
     answer = even_answer(network)
@@ -156,12 +156,14 @@ def _moves(
     for donor, receiver in itertools.product(donors[:SHORTLIST], receivers[:SHORTLIST]):
         yield receiver - donor
 
-    # The best 2, 3, ... transfers at once keep the number of rounds small in a large network.
+    # Pair the k-th best donor with the k-th best receiver, and make the first 2, 3, ... of these
+    # transfers at once. That keeps the number of rounds small in a large network.
     yield from (receivers - donors).cumsum(axis=0)[1 : len(memories) // 2]
 
     # A swap needs two memories where an end needs one, so each of the largest routers also takes
     # a step from two donors, or gives one to two receivers.
     for router in one_step[np.argsort(-memories, kind="stable")[:SHORTLIST]]:
+        # With the sign 1 the router takes from its partners, and with -1 it gives to them.
         for sign, ranked in ((1, donors), (-1, receivers)):
             is_other_router = ranked @ router == 0
             partners = ranked[is_other_router][:2]

@@ -50,6 +50,7 @@ def holds_of(option: Option) -> list[Hold]:
 @lru_cache(maxsize=256)
 def _multiples(period: int, cycle: int) -> int:
     """Return the slots 0, period, 2 period, ... of a cycle."""
+    # The period 3 in a cycle of 6 gives the binary digits "001001".
     return int("1".zfill(period) * (cycle // period), 2)
 
 
@@ -95,6 +96,7 @@ class Occupancy:
 
         """
         period = option.period
+        # These masks have the first and the last slot of each period that is tested.
         first_slots = 1 if is_strict else _multiples(period, self.cycle)
         last_slots = first_slots << (period - 1)
         # Begin with the offsets 0 to period - length, at which the protocol ends within its period.
@@ -109,6 +111,8 @@ class Occupancy:
             # The hold restricts the starts only if it does not fit on top of the peak use.
             while size < len(levels) + qubits:
                 if size >= qubits:
+                    # Start t is blocked if the pool is too full in some slot of [t + begin,
+                    # t + end). A strict offset is blocked if that happens in any period.
                     blocked = _any_of_next(levels[size - qubits], end - begin) >> begin
                     if is_strict:
                         blocked = _any_of_next(blocked, self.cycle // period, period)

@@ -13,6 +13,10 @@ In each slot of the hyperperiod, the search
 3. keeps the partial schedules with the highest bounds. A bound is the schedule's value plus the
    most that later starts can earn, which is a longest path in each collision automaton.
 
+A *collision automaton* watches one group of pools, and merges shapes that behave alike into K
+*kinds*. Its state is a *collision vector*, whose bit d K + b is set if kind b may not start d slots
+from now. Starting a kind ORs `forbids[kind]` into it, and each slot shifts it right by K bits.
+
 Sets of alternatives are bit masks, in which bit a stands for alternative a.
 """
 
@@ -67,7 +71,8 @@ class UsageStates:
     Usage is packed into one integer, with a counter for each slot and pool. The current slot is in
     the lowest bits, so a right shift advances time, and an addition starts a protocol. Adding a
     bias sets the top bit of exactly those counters that exceed their pool's capacity, so one mask
-    tests all pools in all slots.
+    tests all pools in all slots. With 3-bit counters, a pool of 2 qubits has the bias 1: a use of
+    2 becomes 0b011, and a use of 3 becomes 0b100.
     """
 
     def __init__(self, relaxation: LagrangianRelaxation) -> None:
@@ -82,7 +87,7 @@ class UsageStates:
         self._slot_bits = counter_bits * len(pools)
 
         # `_every_slot` has the lowest bit of each slot, so a product repeats a pattern in all.
-        longest_shape = windows.collide.shape[2] // 2
+        longest_shape = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
         self._every_slot = bits_of(np.tile(np.arange(self._slot_bits) == 0, longest_shape))
         self._top_bits = self._every_slot * sum(top_bit << shift[pool] for pool in pools)
         self._bias = self._every_slot * sum(
@@ -143,7 +148,8 @@ class UsageStates:
                 old.started = {}
             self._cache.clear()
 
-        # An automaton has states only for the slots in which something may start.
+        # An automaton has states only for the slots in which something may start, so skip to the
+        # next such slot. `to_go` is indexed by slot * states + state.
         path_indices = []
         for vector, automaton in zip(vectors, self._automata, strict=True):
             next_vector, skipped = skip_blocked_slots(vector, len(automaton.forbids))
@@ -237,7 +243,8 @@ class BeamSearch:
         for paths, multipliers, uses_group in groups:
             paths.solve(multipliers, allowed)  # Fills `to_go` for this node.
             self.gain += np.where(uses_group[:, None], multipliers[windows.window], 0.0)
-        self.earned = np.cumsum(np.where(is_first_slot, self.gain, 0.0), axis=1) - self.gain
+        gain_once_per_window = np.where(is_first_slot, self.gain, 0.0)
+        self.earned = np.cumsum(gain_once_per_window, axis=1) - self.gain
 
         # An optional demand can be rejected, so its surplus is at least zero.
         reduced_value, best_reduced = relaxation.surplus(node.multipliers, allowed)
@@ -317,6 +324,8 @@ class BeamSearch:
                         return []
                     blocked[after] = self._blocked(after, slot)
 
+                # Prune the start if another alternative that must run loses its present window
+                # while it is still due there, or loses any later window.
                 blocked_now, blocked_later = blocked[after]
                 must_run = (admitted | self.certain) & ~bit
                 if must_run & ((blocked_now & due) | blocked_later):

@@ -106,7 +106,7 @@ class LongestPaths:
         # The edges are sorted by source; those of state s begin at `_first_edge[s]`.
         self._first_edge = np.searchsorted(automaton.source, np.arange(self.states + 1)).tolist()
 
-        longest_shape = windows.collide.shape[2] // 2
+        longest_shape = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
         self.to_go = np.zeros((windows.view.hyperperiod + longest_shape + 1) * self.states)
         """Value to go at index slot * states + state, for the multipliers of the last `solve`."""
 
@@ -130,7 +130,8 @@ class LongestPaths:
         move_reward = kind_reward.T @ self.automaton.moves.T  # (H, moves)
 
         self._fill_to_go(move_reward)
-        slot, kind = np.nonzero(self.automaton.moves[self._best_moves(move_reward)])
+        is_started = self.automaton.moves[self._best_moves(move_reward)]  # (H, K)
+        slot, kind = np.nonzero(is_started)
 
         # (A, starts): the softmax of each start over the alternatives that could make it.
         competes = (self.kind[:, None] == kind) & allowed[:, slot]
@@ -214,7 +215,8 @@ class LagrangianRelaxation:
         windows, table = self.windows, self.windows.table
         demands = len(self.demand_value)
 
-        # (groups, demands): whether any alternative uses a group, and the share of each window.
+        # Both are (groups, demands). `is_user` says whether any alternative of a demand uses a
+        # group, and `share` is the part of the demand's payment for one window in that group.
         is_user = np.stack([np.bincount(table.demand, row, demands) > 0 for row in self.uses_group])
         share = is_user / np.maximum(1, is_user.sum(axis=0)) / windows.count
 
@@ -297,6 +299,8 @@ class LagrangianRelaxation:
         pays = np.zeros((len(multipliers), len(surplus)))
         pays[:, demand[is_best]] = self.uses_group[:, is_best]
 
+        # A full step raises the multiplier of each window in each paid group by `demand_step`, and
+        # lowers the surplus by the sum of these rises.
         full_step_cost = demand_step * self.windows.count * np.maximum(1, pays.sum(axis=0))
         fraction = np.clip(surplus / full_step_cost, np.where(required, 1.0, 0.0), 1.0)
         increase = (pays * demand_step * fraction)[:, self._demand_of_window]
