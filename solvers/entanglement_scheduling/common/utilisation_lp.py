@@ -203,7 +203,8 @@ def solve_pool_lp(
 
     A qubit budget has S spare qubits that may go to any of the n nodes, and `view.capacity` counts
     all of them at every node. The LP therefore gets a column 0 <= w_v <= S for the spare qubits
-    that node v does not receive, and the row sum_v w_v >= (n - 1) S. The outcome has neither.
+    that node v does not receive, and the row sum_v w_v >= (n - 1) S. These columns and
+    this row are removed from the outcome.
     """
     from scipy import sparse
 

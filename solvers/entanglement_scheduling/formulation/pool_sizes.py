@@ -127,6 +127,7 @@ def _add_benders_cuts(ilp: PoolModel, view: View, tried: Collection[tuple[int, .
             ilp.communication[node] - int(allocation[node])
             for node in np.flatnonzero(usable > allocation)
         ]
+        # The lower limit of 1 is the cut. If no node can use more, it makes the ILP infeasible.
         largest_increase = ilp.model.new_int_var(1, total_budget(view), "")
         ilp.model.add_max_equality(largest_increase, [0, *increases])
 

@@ -10,6 +10,9 @@ ones that use the same congested pools, and inserts all of them again in a rando
 insertion takes the cheapest option that fits, where the cost is qubit time weighted by congestion.
 A round that loses value is undone.
 
+A demand's starts *alternate* if it runs early in one period and late in the next, which joins two
+gaps into one. A *qubit budget* has `spare` qubits, by which an insertion may enlarge the pools.
+
 Demands are identified by their index j. Starts are bitsets, in which bit t stands for slot t.
 """
 

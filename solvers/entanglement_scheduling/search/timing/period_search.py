@@ -86,8 +86,8 @@ def search_periods(
             stretched_limit = min(max_hyperperiod, MAX_STRETCH * best.hyperperiod)
             best = _better_of(best, choose_periods(references, stretched_limit, tolerance=0))
 
-        # Strictly periodic demands meet at every multiple of the gcd of their periods, so periods
-        # that divide one another can be worth many wasted attempts.
+        # Two strictly periodic demands on one qubit must both fit into the gcd of their periods.
+        # Periods that divide one another have a large gcd, which can be worth many wasted attempts.
         if any(demand.jitter is not None for demand in best.demands):
             harmonic = harmonic_periods(references, max_hyperperiod)[:max_sets]
             views = [compile_view(instance._with_periods(periods)) for periods in harmonic]

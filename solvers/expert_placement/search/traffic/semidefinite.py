@@ -100,7 +100,8 @@ class SdpRelaxation:
         # Unlike NumPy's, these routines compute in single precision.
         from scipy.linalg import eigh, qr
 
-        # Deflation makes the layers' indicator vectors the lowest eigenvectors, so they drop out.
+        # `deflated` makes the layers' indicator vectors the eigenvectors with the lowest values.
+        # The projection below sets those values to zero, so the result is orthogonal to them.
         matrix = deflated(matrix, self.counts.shape[1])
         if self.tracked_vectors is None:
             values, vectors = eigh(matrix, driver="evd", check_finite=False)
