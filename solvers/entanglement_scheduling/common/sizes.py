@@ -34,7 +34,10 @@ MAX_PAIRS = 1_000_000
 MAX_EDF_DEMANDS, MAX_EDF_SLOTS = 300, 20_000
 """Most demands, and longest hyperperiod, for the baseline earliest deadline first (EDF)."""
 MAX_PLAIN_TASKS, MAX_PLAIN_DEMANDS, MAX_PLAIN_INTERVALS = 30, 12, 20_000
-"""Limits for EDF as published, where rates count attempts or all generations have one length."""
+"""Limits on rigid tasks, other demands and intervals for the plain EDF, as it was published.
+
+They apply unless `View.counts_pairs`: if rates count attempts, or all generations have one length.
+"""
 _INTERVALS_PER_PROTOCOL = 12
 """Rough number of interval variables for one repetition of a candidate protocol."""
 

@@ -14,6 +14,9 @@ Two demands conflict if no schedule has both. The duals of the pools, which cert
 `price`, also suggest two further bounds. The knapsack bound admits demands integrally on one pool.
 The node-use bound charges each demand the least qubit time that any protocol needs, so it is not
 limited to the candidates. `table` is always the `Alternatives` of all demands, one per LP column.
+
+The *root* bound is the one that needs no branching. The objective `latency` is minimised, and takes
+its bounds from the shortest candidates or from any route (`chain_bound`) instead of the LP.
 """
 
 from collections.abc import Iterator
@@ -107,7 +110,8 @@ def root_bound(view: View, run: Run) -> CertifiedBound:
 def any_protocol_bound(view: View, run: Run) -> CertifiedBound:
     """Return the best bound that holds for all plans, not only for candidate protocols.
 
-    It uses no cliques, so for rigid tasks it also holds under preemption.
+    Rigid tasks state their qubit usage directly, so they have no other protocols, and the LP bounds
+    all their plans. Without cliques the LP limits only mean use, so it also holds under preemption.
     """
     if view.instance.objective == "latency":
         value = chain_bound(view)
@@ -201,10 +205,11 @@ def solve_pool_lp(
 ) -> Outcome:
     """Minimise `cost` over non-negative x, for a sparse `matrix` whose first rows are the pools.
 
-    A qubit budget has S spare qubits that may go to any of the n nodes, and `view.capacity` counts
-    all of them at every node. The LP therefore gets a column 0 <= w_v <= S for the spare qubits
-    that node v does not receive, and the row sum_v w_v >= (n - 1) S. These columns and
-    this row are removed from the outcome.
+    An instance may have a qubit budget: S spare qubits that may go to any of the n nodes.
+    `view.capacity` counts all S at every node, which is too generous. The LP therefore gets a
+    column 0 <= w_v <= S for the spare qubits that node v does not receive, which count as used.
+    The nodes receive sum_v (S - w_v) <= S in all, which is the row sum_v w_v >= (n - 1) S. These
+    columns and this row are removed from the outcome.
     """
     from scipy import sparse
 
@@ -249,6 +254,7 @@ def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
     from scipy import sparse
 
     columns, demands = len(table.demand), len(view.demands)
+    # Entry i of the table says that column `owner[i]` uses `share[i]` = busy / p of `pools[i]`.
     use = sparse.csr_array((table.share, (table.pools, table.owner)), (len(view.pools), columns))
     by_demand = sparse.csr_array(
         (np.ones(columns), (table.demand, np.arange(columns))), (demands, columns)
@@ -278,7 +284,7 @@ def _stronger_certificates(view: View, utilisation: Any) -> Iterator[Any]:
 
 def _node_use_certificates(view: View, utilisation: Any) -> Iterator[NodeUseCertificate]:
     """Yield node-use bounds for multiples of the duals of the communication qubits."""
-    duals = utilisation.price[::2]
+    duals = utilisation.price[::2]  # The even pools hold the communication qubits.
     for factor in DUAL_SCALES:
         value = node_use_bound(view, factor * duals)
         if value is not None:

@@ -47,7 +47,9 @@ def solve(view: View, run: Run) -> Answer:
         # Select the node's m experts [L, m] and the tokens [L - 1, m, m] between them.
         _, flat_experts = np.nonzero(node_of == node)
         experts = flat_experts.reshape(view.layers, -1)
-        node_counts = counts[layer[:-1, None], experts[:-1, :, None], experts[1:, None]]
+        from_expert = experts[:-1, :, None]  # [L - 1, m, 1]
+        to_expert = experts[1:, None]  # [L - 1, 1, m]
+        node_counts = counts[layer[:-1, None], from_expert, to_expert]
 
         node_run = ilp_run.part(GPU_TIME_SHARE / (view.nodes - node))
         gpu_in_node, outcome = _partition(node_counts, np.arange(gpus).repeat(view.slots), node_run)

@@ -66,6 +66,8 @@ def _candidate_masks(view: View, layer: int, slots: IntArray) -> Iterator[BoolAr
         yield view.allowed[layer]
         return
 
+    # `group_of_slot` is [nodes, slots per node]. `groups_by_node` lists the groups that occur on
+    # the first node, then those on the second, and so on.
     group_of_slot = slots.reshape(view.nodes, -1) // (view.experts // view.groups)
     _, groups_by_node = np.nonzero(holdings(group_of_slot, view.groups))
     yield pinned_group_mask(view, layer, groups_by_node.reshape(view.nodes, -1))
@@ -87,15 +89,18 @@ def assign_groups(view: View, layer: int, preference: FloatArray) -> BoolArray:
 
     # A node has one column for each group that it takes.
     groups_per_node = view.groups // view.nodes
-    node_of_group = linear_assignment(costs.T.repeat(groups_per_node, axis=1)) // groups_per_node
-    allowed = view.node[:, None] == node_of_group.repeat(view.experts // view.groups)
+    column_costs = costs.T.repeat(groups_per_node, axis=1)  # [groups, columns]
+    node_of_group = linear_assignment(column_costs) // groups_per_node
+    node_of_expert = node_of_group.repeat(view.experts // view.groups)
+    allowed = view.node[:, None] == node_of_expert
     return np.asarray(allowed if view.allowed is None else allowed & view.allowed[layer])
 
 
 def pinned_group_mask(view: View, layer: int, assignment: IntArray) -> BoolArray:
     """Return the mask [G, E] of an `assignment` [nodes, groups per node], adapted to the pins."""
     # Match the sets of groups to the nodes so that the fewest groups conflict with their pins.
-    conflicts = (~group_nodes(view, layer))[:, assignment].sum(axis=2)
+    is_excluded = ~group_nodes(view, layer)  # [nodes, groups]
+    conflicts = is_excluded[:, assignment].sum(axis=2)  # [nodes, sets of groups]
     reordered = assignment[linear_assignment(conflicts.astype(float))]
     return assign_groups(view, layer, preference=holdings(reordered, view.groups).astype(float))
 
@@ -126,7 +131,7 @@ def repair_by_assignment(
     forbidden_cost = len(experts) + 1.0
     gpu_costs = np.where(holdings(slots, len(weights)), 0.0, 1.0)
     gpu_costs[~allowed] = forbidden_cost
-    slot_costs = gpu_costs[:, experts].T.repeat(slots.shape[1], axis=1)
+    slot_costs = gpu_costs[:, experts].T.repeat(slots.shape[1], axis=1)  # [experts, G c]
     slot_of_expert = linear_assignment(slot_costs)
     if slot_costs[np.arange(len(experts)), slot_of_expert].max() == forbidden_cost:
         return None
@@ -183,6 +188,8 @@ def repair_by_swaps(
             may_host &= (before != expert[:, None, None]).all(axis=2)
             may_replace &= ~holdings(before[index, gpu], experts)
 
+        # A slot [rows, G, c] is eligible for the swap if its GPU may take the misplaced expert,
+        # and its own expert may replace that one.
         loads = slot_loads(weights[rows], before)
         load_difference = np.abs(loads - loads[index, gpu, slot, None, None])
         is_eligible = may_host[:, :, None] & may_replace[index[:, None, None], before]
@@ -198,7 +205,8 @@ def repair_by_swaps(
         placed[rows, gpu, slot] = np.where(can_swap, partner, substitute)
         placed[rows[can_swap], other_gpu[can_swap], other_slot[can_swap]] = expert[can_swap]
 
-        # A substitute must exist, and must not remove an expert's last replica.
+        # A substitute must exist, and must not remove an expert's last replica. A layer with
+        # neither a swap nor such a substitute is repaired as a whole by linear assignment.
         can_substitute = may_replace[index, substitute] & (replica_counts[index, expert] > 1)
         for stuck in np.flatnonzero(~can_swap & ~can_substitute):
             row = rows[stuck]

@@ -37,7 +37,8 @@ def best_shares(view: View, placed: IntArray, run: Run) -> FloatArray | None:
     # Slots, GPUs and experts are numbered consecutively over all layers.
     slot = np.arange(slot_count)
     gpu_of_slot = slot // view.slots
-    expert_of_slot = slot // view.width * view.experts + placed.ravel()
+    layer_of_slot = slot // view.width
+    expert_of_slot = layer_of_slot * view.experts + placed.ravel()
 
     # The columns are s and then z. There is a row for each expert, then for each step and GPU.
     share_sums = sparse.coo_array((np.ones(slot_count), (expert_of_slot, slot)))
@@ -45,6 +46,7 @@ def best_shares(view: View, placed: IntArray, run: Run) -> FloatArray | None:
     for step in scaled_steps:
         load_blocks.append(sparse.coo_array((step.ravel()[expert_of_slot], (gpu_of_slot, slot))))
     gpu_loads = sparse.vstack(load_blocks)
+    # The column of z[t, l] has minus the relative speed of each GPU in the G rows of (t, l).
     gpu_peaks = sparse.kron(sparse.eye_array(peak_count), -view.speed[:, None] / view.speed.mean())
     row_counts = [weights.size, gpu_loads.shape[0]]
 
@@ -64,6 +66,7 @@ def best_shares(view: View, placed: IntArray, run: Run) -> FloatArray | None:
     # Shares that fit merged steps can be worse than equal shares on the single steps.
     lp_costs = layer_costs(view, view.profile, placed, shares)
     equal_share_costs = layer_costs(view, view.profile, placed, None)
+    # Such layers get a weight of 1 in every slot, which the last line turns into equal shares.
     shares[lp_costs > equal_share_costs] = 1.0
 
     # Splitting one token per expert normalises each expert's shares to a sum of 1.

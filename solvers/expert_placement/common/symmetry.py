@@ -78,6 +78,7 @@ def _are_classes_interchangeable(view: View) -> bool:
     if not has_equal_sizes or not has_equal_speeds or has_pins:
         return False
     if view.fields.objective not in _LAYER_COUPLING_OBJECTIVES:
+        # Of the other objectives, only `distance` depends on where a GPU is in the network.
         return view.fields.objective != "distance"
 
     # All distances between classes must be equal, and so must those within classes.
@@ -105,13 +106,15 @@ def relabelled(view: View, placed: IntArray) -> IntArray:
         for layer, layer_overlap in enumerate(overlap):
             result[layer, symmetry.best_labels(-layer_overlap)] = placed[layer]
 
-    # Under an engine's replica rule, the order of the GPUs decides which replica a rank takes.
+    # A serving engine may have a rule (`planning_rule`) for the replica to which each GPU sends its
+    # tokens. That choice depends on the order of the GPUs, so relabelling can raise a layer's cost.
     if view.planning_rule is not None:
         max_costs = layer_costs(view, view.profile, placed) * (1 + 1e-14)
         is_worse = layer_costs(view, view.profile, result) > max_costs
         result[is_worse] = placed[is_worse]
 
-    # Fewer moves in all can mean more on one GPU.
+    # Fewer moves in all can mean more on one GPU. A layer keeps its old labels if the new ones
+    # make a GPU fetch more than both the limit and the most that any GPU fetched before.
     gpu_limit = view.fields.limits.moves_per_gpu
     if gpu_limit is not None:
         tolerated_moves = moves(view, placed).max(axis=1, initial=gpu_limit)

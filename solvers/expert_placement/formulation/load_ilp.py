@@ -38,12 +38,15 @@ Minimise the sum of P[t] over layers and steps, plus p M, subject to:
     11. moves          the sum of f over all layers <= M
     12. served         sum_g n[e, g] >= 1
 
-With `split: uneven`, s is a variable, and 13 replaces 2 to 4.
+A *pin* restricts an expert to some GPUs. A *group* is a range of consecutive experts that must stay
+on one node. By default the replicas of an expert split its tokens evenly. With `split: uneven` they
+may take any shares, so s is a variable, and 13 replaces 2 to 4.
 
 A serving engine may have a *replica rule* for which replica each rank uses, so that the shares
 depend on where all replicas are. The sets q of GPUs for an expert's replicas are then enumerated
 with their shares beforehand, and the binary b[e, q] only chooses among them. 14 replaces 2 and 3.
-In 4 and in s, b takes the place of x, with the replicas and the shares of q as weights.
+Constraint 4 becomes n[e, g] = sum_q b[e, q] (replicas that q has on g), and the shares become
+s[e, g] = sum_q b[e, q] (share that q gives to g).
 
     13. shares         sum_g s[e, g] = 1, and s[e, g] <= n[e, g]
     14. replica_set    sum_q b[e, q] = 1

@@ -20,8 +20,9 @@ Spans = Iterable[tuple[int, int, int]]
 class QubitCalendar:
     """One bit set per qubit, in which bit t says that slot t is reserved.
 
-    A start is blocked if any slot of a span is reserved. The blocked starts are therefore the
-    reserved slots dilated by the span's length, which takes logarithmically many shifts.
+    A span is an interval in which a protocol holds one qubit. It cannot begin in a slot if any of
+    its own slots would be reserved: with a length of 3, the reserved slot 7 blocks 5, 6 and 7. The
+    blocked slots are thus the reserved ones extended backwards (dilated) by shifts of the bit set.
     """
 
     def __init__(self) -> None:
@@ -45,6 +46,7 @@ class QubitCalendar:
         blocked = 0
         for qubit, begin, end in spans:
             length = end - begin
+            # Keep the slots that the span covers for some start; bit 0 is slot first + begin.
             busy = (taken[qubit] >> (first + begin)) & ((1 << (count + length - 1)) - 1)
             if not busy:
                 continue
