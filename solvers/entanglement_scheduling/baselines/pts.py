@@ -59,7 +59,8 @@ class PendingJob:
     earliest: int
     """Slot before which it is known not to start."""
     critical: int
-    """Its key in the critical queue: the latest start, or later if that cannot be met."""
+    """Its key in the critical queue, which orders the jobs by urgency. At first this is the latest
+    start. A job that is delayed, and would have ended after that slot, takes that end instead."""
     delays: int = 0
     """How often it was delayed."""
 

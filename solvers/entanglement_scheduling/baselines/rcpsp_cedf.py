@@ -107,11 +107,15 @@ class _CriticalQueues:
         rival_start, _, _, index = min(candidates)
         rival = self._pending[index]
 
+        # There is no conflict if the job ends by the rival's latest start, or if the rival ends
+        # before the job could start anyway.
         rival_end = rival_start + rival.task.length
         ends_in_time_for_rival = start is not None and start + job.task.length <= rival.latest
         if ends_in_time_for_rival or rival_end <= job.earliest:
             return False
 
+        # The job waits for the rival's end. If its earliest end is after its own latest start, that
+        # end also becomes its key in the critical queues, which lowers its priority there.
         earliest_end = job.earliest + job.task.length
         if earliest_end > job.latest:
             job.critical = earliest_end

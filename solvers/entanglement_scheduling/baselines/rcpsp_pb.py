@@ -24,7 +24,7 @@ from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTas
 
 def preemptive_scheduler(policy: ReservationPolicy, budget: int) -> Scheduler[Execution]:
     """Return the scheduler that lets every repetition pause for `budget` slots in all."""
-    # Admission control schedules the same tasks many times, so both are cached by task.
+    # Admission control schedules the same tasks many times, so their pieces and spans are cached.
     pieces_of: dict[int, tuple[Piece, ...]] = {}
     unpaused_spans_of: dict[int, tuple[Span, ...]] = {}
 
@@ -72,8 +72,9 @@ def place_pieces(
 ) -> list[int] | None:
     """Return the earliest starts of all pieces, or `None` if the deadline is missed.
 
-    Every constraint is a lower bound on one start that grows with the other starts. Raising starts
-    until none is violated therefore reaches the least fixed point.
+    A piece must follow the previous one, and find its qubits free. The qubits that store pairs must
+    be free during a pause, and all pauses must fit into `budget`. A violated constraint can only be
+    mended by starting some piece later, so the starts are raised until all constraints hold.
     """
     starts = [release + piece.begin for piece in pieces]
     protocol_length = pieces[-1].end
@@ -99,6 +100,7 @@ def place_pieces(
                 continue
 
         # If the pauses exceed the budget, delay the first piece and start again.
+        # Without any pause, this piece would start `piece.begin` slots after the first.
         if start - starts[0] > piece.begin + budget:
             starts[0] = start - piece.begin - budget
             index = 0

@@ -36,7 +36,7 @@ MAX_EDF_DEMANDS, MAX_EDF_SLOTS = 300, 20_000
 MAX_PLAIN_TASKS, MAX_PLAIN_DEMANDS, MAX_PLAIN_INTERVALS = 30, 12, 20_000
 """Limits on rigid tasks, other demands and intervals for the plain EDF, as it was published.
 
-They apply unless `View.counts_pairs`: if rates count attempts, or all generations have one length.
+They apply where the rate of a demand counts attempts rather than delivered pairs.
 """
 _INTERVALS_PER_PROTOCOL = 12
 """Rough number of interval variables for one repetition of a candidate protocol."""

@@ -3,7 +3,8 @@
 With a qubit budget, the planner also chooses how many communication qubits each node gets. A master
 ILP proposes allocations, and a scheduling method solves each as a subproblem:
 
-1. The first allocation is large enough for the peak use of all its admitted demands at once.
+1. For the first allocation, the master admits only demands that fit even if all of them reach their
+   peak use of qubits at the same time.
 2. The second is the even allocation, which is also the baseline of the answer.
 3. Time sharing lets few qubits serve many more demands, so the decomposition (Hooker and Ottosson
    2003) follows. A relaxed master, which limits mean use, proposes allocations and gives a bound.
@@ -114,6 +115,7 @@ class _BendersSearch:
         answer = self.method(self.instance.model_copy(update={"view": view}), run, certify=False)
         self.submit(starts_of(view, answer.plan))
 
+        # Keep the tighter of the solver's bound and the certified one; inf if there is neither.
         bounds = (answer.solver_bound, getattr(answer.certificate, "value", None))
         bound = min((self.sign * value for value in bounds if value is not None), default=math.inf)
         self.bounds[tuple(allocation)] = -math.inf if answer.infeasible else bound
@@ -137,13 +139,14 @@ class _BendersSearch:
                 self.schedule(proposal.allocation, SCHEDULE.of(run))
 
         self.stopped_by = run.stopping() or self.stopped_by
+        # The master bounds the allocations that it may still propose; the others have their own.
         return max(master_bound, *self.bounds.values())
 
 
 def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the method's answer; under a qubit budget, its best over several allocations."""
     even_network = instance.view.network.even
-    if even_network is None:
+    if even_network is None:  # There is no qubit budget.
         return method(instance, run)
 
     search = _BendersSearch(method, instance, run)

@@ -4,6 +4,9 @@ The search solves independent components of the demands, and the sum of CP-SAT's
 bound on the whole. That bound cannot be verified, whereas a certificate can be checked without a
 solver. Once CP-SAT reports a schedule as optimal, a short search therefore looks for a certificate
 of the same bound. If it finds none, the bound is marked as solver-reported.
+
+The *scope* of a bound is the set of plans for which it holds. The search covers only the candidate
+protocols of each demand, and `widen_scope` tries to replace its proof by one for all protocols.
 """
 
 import math
@@ -156,7 +159,8 @@ def _certify_bound(
         return None
 
     general = widen_scope(view, incumbent.starts, incumbent.proof, run)
-    if general is not incumbent.proof:
+    was_widened = general is not incumbent.proof
+    if was_widened:
         return general.certificate
 
     # Enumeration does not watch the clock, so it runs only if the full time is available.
@@ -165,7 +169,7 @@ def _certify_bound(
         if certificate is not None:
             return certificate
 
-    # The remaining two give only upper bounds.
+    # Branch and cut and the Lagrangian search give only upper bounds.
     if jobs.minimises:
         return None
 

@@ -4,8 +4,10 @@ The search chooses the demands to admit, a protocol for each, and the start of e
 component is a set of demands (jobs) that compete for the same pools of qubits. The method `windows`
 lets a repetition start anywhere in its window of one period; `strict` repeats it exactly.
 
-1. The utilisation LP gives a bound. The best of greedy insertion, the timetable from the choice of
-   periods, and earliest deadline first is the incumbent.
+An earlier search, the *choice of periods*, may have left a timetable as a warm start.
+
+1. The utilisation LP, which limits only the mean use of each pool, gives a bound (`proof`). The
+   incumbent is the best of greedy insertion, the warm start, and earliest deadline first.
 2. CP-SAT solves each component, first strictly periodic and then with free starts in each window.
    Components run smallest first, and pass on the time that they do not use.
 3. If a short run leaves a gap, admission control and a Lagrangian search improve the incumbent
@@ -95,7 +97,8 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
     if uses_lagrangian and run.stopping() is None and has_open_component:
         incumbent.admit_more(run.part(ADMISSION_SHARE, ADMISSION_SECONDS), components)
 
-        # The relaxation is weaker with several protocols, as each window may choose its own.
+        # The Lagrangian relaxation lets each repetition choose its own protocol (mode). It is
+        # weaker if a job has several protocols, and then gets half the time.
         share = LAGRANGIAN_SHARE
         if any(len(job.modes) > 1 for job in jobs.jobs):
             share /= 2
@@ -181,7 +184,8 @@ def _solve_component(
     if strict or component.is_periodic:
         return _run_model(component, incumbent, run, hint, strict=True, seconds=seconds)
 
-    # The small, strictly periodic model gives a warm start. A brief search has one already.
+    # The small, strictly periodic model gives a warm start. At the default effort, the timetable
+    # from the choice of periods serves instead.
     if not is_brief(incumbent.instance, run):
         limit = STRICT_SECONDS if seconds is None else min(STRICT_SECONDS, STRICT_SHARE * seconds)
         periodic = _run_model(component, incumbent, run, hint, strict=True, seconds=limit)

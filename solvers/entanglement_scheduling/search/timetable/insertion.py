@@ -139,7 +139,9 @@ def greedy_schedule(view: View, jobs: Iterable[Job], should_stop: Callable[[], o
 def warm_start(view: View, *, strict: bool = False) -> Starts:
     """Return the timetable that the choice of periods has found, as far as it is valid in a view.
 
-    Demands whose protocol is no candidate are left out, and with `strict` also those with jitter.
+    The choice of periods is an earlier search, which stores its timetable on the instance. A demand
+    is left out if its protocol is not among the view's candidates. With `strict`, it is also left
+    out if it has jitter, which means that its starts are not exactly one period apart.
     """
     starts: Starts = {}
     instance = cast("EntanglementScheduling", view.instance)
@@ -150,7 +152,8 @@ def warm_start(view: View, *, strict: bool = False) -> Starts:
     if strict:
         starts = strictly_periodic(view, starts)
 
-    # Under a budget, the view may have another allocation, which the timetable overfills.
+    # With a qubit budget, the planner chooses how many qubits each node gets. The timetable may
+    # have been made for other numbers than the view's, and is dropped if it overfills a pool.
     if starts and view.instance.topology.qubit_budget:
         if PartialSchedule(view, starts).free.min() < 0:
             return {}

@@ -6,6 +6,10 @@ set of interchangeable qubits that the jobs could overfill.
 Each round frees the jobs around one scarce pool or one rejected job, and reoptimises them with all
 others fixed. The neighbourhood grows after a round that is solved to optimality, and shrinks
 otherwise. If its model would be too large, greedy reinsertion repairs it instead.
+
+A *mode* is one protocol of a job, and a schedule (`Starts`) maps each admitted demand to its
+protocol and start slots. `proof` holds the results of the utilisation LP, which limits only the
+mean use of each pool: a certified bound, a fractional solution and cliques of conflicting demands.
 """
 
 from dataclasses import replace
@@ -92,9 +96,10 @@ def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -
             patience.renew()
     stopped_by = None if search.is_closed else patience.stopping()
 
-    # A round that has solved the whole model proves nothing verifiable, but the exact method then
-    # soon does. `auto` skips that method on many demands, so it is called here; as a further stage
-    # of `auto` it would always take half of the time.
+    # If one round has solved all jobs together, the schedule is optimal, but has no certificate.
+    # The exact method `windows` can then soon supply one. The automatic choice of methods (`auto`)
+    # skips `windows` on many demands, so it is called here. As a further stage of `auto`, `windows`
+    # would always take half of the time.
     has_gap = not search.is_closed and run.stopping() is None
     may_have_skipped = len(view.demands) >= LNS_MIN_DEMANDS and refuses_windows(instance) is None
     if search.exhausted and has_gap and may_have_skipped:
@@ -155,7 +160,8 @@ class NeighbourhoodSearch:
         """Reoptimise one neighbourhood, accepting ties; return whether the schedule improved."""
         order = self._next_neighbourhood()
         freed = self._truncate(order)
-        if len(freed) < min(MIN_NEIGHBOURHOOD, len(order)):
+        too_few_fit_model = len(freed) < min(MIN_NEIGHBOURHOOD, len(order))
+        if too_few_fit_model:
             return self._reinsert(order[: self.size])
 
         old = self._starts_of(freed)
@@ -165,7 +171,8 @@ class NeighbourhoodSearch:
         accepted = old if change is _Change.WORSE else new
         self._put(accepted)
 
-        # The model only counts the qubits of the fixed jobs, which is not enough in cyclic time.
+        # The model knows only how many qubits the fixed jobs use in each slot. If repetitions wrap
+        # around the cycle, that does not ensure that each interval can keep one physical qubit.
         if not self.schedule.has_qubit_assignment():
             self._remove(accepted)
             self._put(old)
