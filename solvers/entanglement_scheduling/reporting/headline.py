@@ -11,6 +11,10 @@ of its table, a remark, and labelled rows of details. There is one for each kind
 Timetable and reservations are the two modes, and the answer also says if the other mode does
 better. Planning the baselines and finding why demands are rejected take time, so both are deferred
 to `Headline.refined`. Rigid tasks are given by their qubit usage alone, and have no fidelity.
+
+A bound may hold only for some plans, such as those with the offered protocols; `bound_scope` then
+names these. `instance._against_reservations()` names a feature of the instance that rules out
+standing reservations, if it has one.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -144,8 +148,9 @@ def headline(
     is_comparable = outcome.objective != "latency" or all(
         demand.mandatory for demand in view.demands
     )
-    # The published scheduler pins demands to qubits, which wastes a pool of several. There it is
-    # quoted only beside plain reservations, which do use the pool.
+    # EDF ties each demand to fixed qubits, so it can leave qubits idle at a node that has several.
+    # With such nodes, EDF is quoted only if plain reservations, which can use all of a node's
+    # qubits, are quoted too.
     has_reservations = view.counts_pairs and not instance._against_reservations()
     is_edf_fair = view.is_rigid or view.network.communication.max() == 1 or has_reservations
     wants_edf = admitted > 0 and is_comparable and is_edf_fair
@@ -227,8 +232,9 @@ def _bound_note(view: View, plan: ServingPlan, outcome: Outcome) -> str:
         return "every demand served"
 
     mode = "reservations" if isinstance(plan, ReservationPlan) else "a timetable"
-    if view.is_rigid or outcome.bound_scope not in (None, "offered protocols"):
-        return ""  # The scope names the mode.
+    scope_names_mode = outcome.bound_scope not in (None, "offered protocols")
+    if view.is_rigid or scope_names_mode:
+        return ""
     return f"in {mode}" if outcome.bound_scope else f"for {mode}"
 
 
@@ -351,7 +357,9 @@ def _with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode
         reached = _amount(outcome, no_margin_value)
         remark = f"With no margin on their rates, plain reservations may reach {reached}."
         parts = _with_remark(parts, remark)
-        if value_of(view, plain) <= outcome.value:  # The gain would rest on the margin alone.
+        # If the plan matches or beats plain reservations only because of their safety margin,
+        # a table of gains would mislead, so it is dropped.
+        if value_of(view, plain) <= outcome.value:
             parts = replace(parts, baselines=())
     return parts
 

@@ -33,8 +33,9 @@ from planner.solvers.expert_placement.formulation.load_ilp import (
 from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
 from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
 
-# The weights in `_agreement`, which are tuning values. Moving light replicas, even two of them,
-# harms the balance less than taking a replica from a busy expert.
+# Tuning values for `_agreement`, which scores how near a solution is to a given plan. A replica
+# that stays on its GPU scores 100 to 120, by its load. Each replica of an expert that the plan
+# replicates scores another 300. Moving two replicas thus costs less than dropping one of those.
 _UNMOVED_WEIGHT = 100
 _HEAVIEST_BONUS = 20
 _REPLICATED_WEIGHT = 300
@@ -89,7 +90,8 @@ def _refuses_affinity(view: View) -> str | None:
     if _level_costs(view) is None:
         return "for affinity it needs one cost within nodes and a higher one between them"
 
-    # Each pair of experts has two rows per GPU, which take as long to build as variables.
+    # Two experts of consecutive layers form a pair if tokens pass between them. Its rows take as
+    # long to build as variables, so the size counts each pair once per GPU.
     pairs = int(np.count_nonzero(view.profile.transitions))
     return too_large(view.gpus * (view.layers * view.experts + pairs), _WITHOUT_MODEL)
 

@@ -96,7 +96,8 @@ def _variants(
         }
         by_density = sorted(modes, key=lambda j: -density[j])
         by_value = sorted(by_density, key=lambda j: -value[j])
-        # The most valuable demand may fill a repeater that several others could share.
+        # The third order puts the most valuable demands last, since one of them may fill a repeater
+        # that several others could share.
         highest_last = sorted(by_value, key=lambda j: value[j] == highest_value)
 
         for order in (by_density, by_value, highest_last):

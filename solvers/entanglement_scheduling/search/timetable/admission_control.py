@@ -28,7 +28,8 @@ class AdmissionControl:
     Attributes
     ----------
     proof
-        The root bound. At most one demand of each of its cliques can be admitted.
+        The bound from the LP on the mean use of qubits, with its cliques. A clique is a set of
+        demands of which at most one can be admitted.
     undecided
         The number of jobs that were rejected because their test ran out of time.
     infeasible
