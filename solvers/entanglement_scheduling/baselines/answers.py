@@ -162,7 +162,9 @@ def general_certificate(view: View, certificate: Certificate | None) -> Certific
     """Return a certificate with the same duals that holds for any protocol, even if preempted.
 
     Preemption never reduces the qubit time of a rigid task, but may resolve a conflict, so cliques
-    are dropped. Demands may use protocols that are not candidates, so they get the node-use bound.
+    are dropped: these are the sets of demands that exclude each other. A demand that is not rigid
+    may use a protocol that is no candidate. It gets the node-use bound, which charges each demand
+    the least qubit time that any protocol needs.
     """
     if not isinstance(certificate, UtilisationCertificate):
         return certificate

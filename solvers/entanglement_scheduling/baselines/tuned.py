@@ -63,7 +63,7 @@ def in_best_periods(instance: EntanglementScheduling) -> TimedPlan:
 def _in_uniform_timing(fitted: EntanglementScheduling) -> list[TimedPlan]:
     """Return the feasible plans with generations of one length, as in the published pipeline.
 
-    Fitted generations suit our own timetable. With these, the scheduler sometimes admits more.
+    Fitted generations suit the planner's timetable, and EDF sometimes admits more with equal ones.
     """
     slot = derived_slot(fitted) if has_free_slot(fitted) else fitted.hardware.slot
     uniform = fitted._with_chosen("protocols", distillation=())

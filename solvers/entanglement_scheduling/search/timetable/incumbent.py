@@ -71,7 +71,8 @@ class ScheduleIncumbent:
 
     def _merge(self, components: Sequence[JobSet], starts: Starts, phase: str = "beam") -> None:
         """Adopt another schedule in those components in which it is better."""
-        # A better schedule may be worse in one component, and solved ones are not revisited.
+        # A schedule with a better total may be worse in one component. CP-SAT does not return to
+        # a component that it has solved, so it would not make up for that loss.
         for component in components:
             new = {job.demand: starts[job.demand] for job in component.jobs if job.demand in starts}
             if is_better(component, self.view, new, self.starts_in(component)):

@@ -56,8 +56,9 @@ def propose(
         load += choice.reserved / choice.job.period
         min_size = np.maximum(min_size, choice.peak)
 
-    # The ILP leaves unneeded qubits anywhere; the fullest nodes make better use of them. If that
-    # repeats an allocation, start from the ILP's own sizes, which its cuts make new.
+    # The ILP may put unneeded qubits anywhere, so they are instead apportioned by the nodes' loads.
+    # If the result has been tried, apportion again from the ILP's own sizes. The ILP has cuts that
+    # make these differ from every allocation in `tried`.
     budget = total_budget(view)
     allocation = apportion(min_size[::2], budget, load[::2])
     if tuple(allocation) in tried:

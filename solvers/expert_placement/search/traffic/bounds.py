@@ -206,8 +206,8 @@ class _Span:
 def column_duals(counts: FloatArray, is_matched: BoolArray) -> FloatArray:
     """Return column duals [n] that prove a matching of maximum `counts` [n, n] to be optimal.
 
-    They do so if each row's matched columns have its highest counts minus duals. Bellman-Ford
-    raises the duals from zero until that holds.
+    Duals v do so if counts[i, j] - v[j] >= counts[i, k] - v[k] for every row i, each column j that
+    is matched to i, and each column k that is not. Bellman-Ford raises v from 0 until this holds.
     """
     matched_counts = np.where(is_matched, counts, np.inf)
     unmatched_counts = np.where(is_matched, -np.inf, counts)

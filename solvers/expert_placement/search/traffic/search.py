@@ -166,8 +166,8 @@ def _add_bound(view: View, answer: Answer, sdp_option: bool | None, run: Run) ->
     trivial_proof = WindowBounds(view, run.part(seconds=0)).certificate()
     run.report("search", answer=replace(answer, certificate=trivial_proof))
 
-    # The eigenvalues are computed three times: here, for the certificate, and in its verification.
-    # The time for the certificate is therefore reserved once more.
+    # Verifying the certificate repeats the eigenvalue computations that build it. The time that
+    # `certificate` takes is therefore added to `run.reserve`, which the search leaves unused.
     cheap_run = run.part(CHEAP_BOUND_SHARE)
     windows = WindowBounds(view, cheap_run)
     stopped_by = cheap_run.stopping()
@@ -358,5 +358,6 @@ def _saving_per_token(view: View, gpu_of: IntArray, layer: int) -> FloatArray:
         tokens = counts[layer].sum(axis=1, keepdims=True)
         next_expert_probability = counts[layer] / np.maximum(tokens, 1e-300)
         onward = view.distance[:, gpu_of[layer + 1]] @ next_expert_probability.T
-        saving += onward[gpu_of[layer], np.arange(view.experts)] - onward
+        onward_without_replica = onward[gpu_of[layer], np.arange(view.experts)]  # [E]
+        saving += onward_without_replica - onward
     return saving

@@ -88,7 +88,8 @@ class UsageStates:
 
         # `_every_slot` has the lowest bit of each slot, so a product repeats a pattern in all.
         longest_shape = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
-        self._every_slot = bits_of(np.tile(np.arange(self._slot_bits) == 0, longest_shape))
+        is_lowest_bit = np.arange(self._slot_bits) == 0
+        self._every_slot = bits_of(np.tile(is_lowest_bit, longest_shape))
         self._top_bits = self._every_slot * sum(top_bit << shift[pool] for pool in pools)
         self._bias = self._every_slot * sum(
             (top_bit - 1 - qubits) << shift[pool]
@@ -244,6 +245,7 @@ class BeamSearch:
             paths.solve(multipliers, allowed)  # Fills `to_go` for this node.
             self.gain += np.where(uses_group[:, None], multipliers[windows.window], 0.0)
         gain_once_per_window = np.where(is_first_slot, self.gain, 0.0)
+        # The running sum includes the slot's own window, whose gain is therefore subtracted.
         self.earned = np.cumsum(gain_once_per_window, axis=1) - self.gain
 
         # An optional demand can be rejected, so its surplus is at least zero.
@@ -263,6 +265,7 @@ class BeamSearch:
         self.closes = [bits_of(flags) for flags in is_last_start.T]
 
         # Equivalent demands share a signature; otherwise symmetric schedules would fill the beam.
+        # Each distinct column of `traits` [traits, A] is one class, and gets a random number.
         kinds = [paths.kind for paths in self.paths]
         traits = np.stack([period, windows.table.value, required[demand], *kinds])
         _, job_class = np.unique(traits, axis=1, return_inverse=True)
