@@ -18,6 +18,17 @@ arguments of `upper` and `lower` count floating-point operations, which sets the
 Boyd, Xiao and Diaconis 2006). `theta` (m,) holds the multipliers of the resistance constraints, and
 `beta` weighs these against the eigenvalue constraint. The reference rates are those at which the
 resistances are linearised.
+
+The bounds on messages and gradient rate share one inequality. Let theta sum to 1, and take G at the
+reference rates. Define the mean resistance rho = sum_e theta_e G_ee, and the sensitivity
+s_k = sum_e theta_e G_ek^2, which is minus the derivative of rho by rate k. Any rates w satisfy
+
+    sum_k w_k h_k >= lambda_2(w)         (Rayleigh quotient),
+    sum_k w_k s_k >= rho^2 / R_max(w)    (Dirichlet's principle and Jensen's inequality).
+
+Adding beta^2 times the second line to the first, and using the AM-GM inequality, gives
+
+    sum_k w_k (h_k + beta^2 s_k) >= 2 beta rho sqrt(lambda_2(w) / R_max(w)).    (*)
 """
 
 import math
@@ -114,7 +125,7 @@ def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None
 
 @dataclass(frozen=True, slots=True)
 class LagrangianTerms:
-    """Terms of the Lagrangian, with X scaled to trace 1 and theta to sum 1."""
+    """The terms h, s and rho of the inequality (*), with X scaled to trace 1 and theta to sum 1."""
 
     stretch: FloatArray
     """b_k^T X b_k, shape (m,)."""
@@ -201,7 +212,8 @@ def unscaled_terms(
 def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> float:
     """Return a lower bound on the messages of every plan that keeps all edges.
 
-    The bound is 2 beta sum_e theta_e G_ee / max_k [(h_k + beta^2 sum_e theta_e G_ek^2) / c_k].
+    The left side of (*) in the module docstring is at most the total cost times the largest
+    (h_k + beta^2 s_k) / c_k. The messages are thus at least 2 beta rho over that maximum.
     """
     scaled_beta = beta / terms.rate
     coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
@@ -214,9 +226,8 @@ def gradient_bound(
 ) -> float | None:
     """Return an upper bound on sqrt(lambda_2 / R_max) of plans that keep all edges.
 
-    For any rates, sum_k rate_k (h_k + beta^2 sum_e theta_e G_ek^2) is at least the objective times
-    2 beta sum_e theta_e G_ee. Within the budgets, that sum is at most `linear_bound`. Returns
-    `None` if the duals cannot be made feasible.
+    Within the budgets, the left side of (*) in the module docstring is at most `linear_bound`. The
+    objective is thus at most that over 2 beta rho. `None` if the duals cannot be made feasible.
     """
     scaled_beta = beta / terms.rate
     coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
@@ -315,8 +326,10 @@ def radius_bound(
     if view.min_eigenvalue is None:
         return radius
 
-    # No weights have lambda_2 / lambda_max above (1 - radius) / (1 + radius), and the limit on the
-    # eigenvalues of I - L means lambda_max <= 1 - min_eigenvalue.
+    # Weights whose Laplacian has q = lambda_2 / lambda_max can be scaled to a radius of
+    # (1 - q) / (1 + q). The bound so far thus implies q <= (1 - radius) / (1 + radius). The limit
+    # on the eigenvalues of I - L means lambda_max <= 1 - min_eigenvalue. The product of these two
+    # bounds lambda_2, and every radius is at least 1 - lambda_2.
     spectral_gap = (1 - view.min_eigenvalue) * (1 - radius) / (1 + radius)
     return max(radius, 1 - upper(spectral_gap, 4 * view.nodes))
 

@@ -10,6 +10,8 @@ The rows of A are, in this order and as far as the instance has them: the concur
 each node, the clock of each node, the NICs that have a rate, and the total cost. A clock limits the
 calls that its node initiates. Its row therefore depends on how each edge's rate is split between
 the two ends, and this split shifts towards the end with the smaller dual.
+
+Each row is divided by its limit, so a budget's load, its entry of A rate, is 1 when it is full.
 """
 
 import numpy as np
@@ -145,7 +147,12 @@ class RateAllocator:
         return self.rescale(rate)
 
     def rescale(self, rate: FloatArray) -> FloatArray:
-        """Return feasible rates: each excess over a minimum rate, over its most loaded budget."""
+        """Return the rates scaled to fit the budgets, with the minimum rates left intact.
+
+        Only the excess over the minimum rates is scaled, and loads count only this excess against
+        the free share of a budget. Each edge's excess is divided by the highest load among its
+        budgets, so that no load remains above 1.
+        """
         view = self.view
         excess = rate - view.min_rate
         load = self._matrix @ excess / self.free_share
@@ -165,10 +172,13 @@ class RateAllocator:
     def certificate_duals(self, coefficient: FloatArray, rate: FloatArray) -> BudgetDuals:
         """Return duals for a bound on a linear function of the rates, given the current `rate`.
 
-        By LP duality, the bound needs dual costs that cover the function's `coefficient` on every
-        edge, and is tighter for smaller duals. The total cost and the NICs keep their current
-        duals, and those of the clocks and nodes are fitted to the remainder. `linear_bound` repairs
-        any shortfall. The duals refer to the budgets before their division by the limits.
+        By LP duality, coefficient @ rate <= sum(y) for all rates within the budgets, provided that
+        A^T y >= `coefficient` on every edge. Smaller duals thus give a tighter bound.
+
+        The total cost and the NICs keep their current duals. The part of a coefficient that these
+        leave `uncovered` is met by the duals of the clocks, and then by those of the nodes'
+        concurrency. The caller's `linear_bound` raises the duals further if they still fall short.
+        The returned duals refer to the budgets before their division by the limits.
         """
         view = self.view
         no_duals = np.zeros(0)
@@ -191,8 +201,9 @@ class RateAllocator:
 
         clock = None
         if view.clock is not None:
-            # A clock's dual need not exceed the largest remainder at its node, and must equal that
-            # remainder if there is no other budget.
+            # Either end may call on an edge, so only the smaller of its two clock duals counts.
+            # A clock's dual need not exceed the largest uncovered part among its node's edges, and
+            # must equal that part if there is no other budget.
             clock = np.zeros(view.nodes)
             np.maximum.at(clock, view.ends.ravel(), np.repeat(uncovered, 2))
             has_other_budgets = len(self._dual) > view.nodes

@@ -16,6 +16,9 @@ The gradient of lambda_2 is the "stretch": the squared length of each edge in an
 nodes by the lowest eigenvectors. The largest resistance is replaced by a weighted mean, sum_e
 theta_e R_e, whose weights grow on the edges of high resistance (Lawson 1961). Minus the gradient of
 a resistance is called its sensitivity.
+
+If workers have clocks, each may initiate only so many exchanges ("calls") per unit of time. A plan
+then also says which share of each edge's rate its first end initiates.
 """
 
 import math
@@ -146,6 +149,9 @@ class Reweighting(ABC):
     ) -> dict[str, Any] | None:
         """Bound the merit of every plan by the maximum of `merit * gradient @ rate` in the budgets.
 
+        `merit` and `gradient`, that of the log-merit, are taken at the current rates. The product
+        is the merit's tangent plane, which lies above it and passes through the origin.
+
         Return `None` unless this improves `upper_bound`. Otherwise return the duals of the budgets
         as certificate fields, multiplied by `dual_scale` to match the certificate's normalisation.
         """
@@ -178,7 +184,8 @@ class Reweighting(ABC):
         self._last_desired = desired
 
         # An edge's momentum grows while it keeps moving in one direction, and restarts when it
-        # turns (O'Donoghue and Candes 2015).
+        # turns (O'Donoghue and Candes 2015). After k steady steps it is 1 - 2 / k, up to a limit,
+        # and the rate repeats its last relative change, `trend`, to that power.
         direction = np.where(gain > 1, 1, -1)
         is_steady = (direction * self._streak > 0) & (direction * (trend - 1) > 0)
         self._streak = np.where(is_steady, self._streak + direction, direction)
@@ -282,8 +289,12 @@ class MessagesReweighting(Reweighting):
             bypass_factor *= (foster_sum / (view.nodes - 1)) ** 2
         resistance = 1 / (rate + bypass_factor * bypass)
 
-        # A rate lowers its own edge's resistance, and those of adjacent edges via their bypasses.
+        # The sensitivity of sum_e theta_e R_e to a rate has two parts. The rate lowers its own
+        # edge's resistance directly, and those of adjacent edges through their bypasses.
         direct = self._theta * resistance**2
+
+        # via_end[e, k], shape (m, 2), is the fall of theta_e R_e per unit of other rate at end k of
+        # edge e. An edge collects these terms from all the other edges at its two nodes.
         via_end = bypass_factor * direct[:, None] * (bypass[:, None] / other_rate) ** 2
         via_node = np.bincount(view.ends.ravel(), via_end.ravel())
         indirect = (via_node[view.ends] - via_end).sum(axis=1)
@@ -306,6 +317,9 @@ class MessagesReweighting(Reweighting):
         connectivity = float(stretch @ rate)
         mean_resistance = float(theta @ resistance)
         merit = math.sqrt(connectivity / mean_resistance)
+
+        # By the AM-GM inequality, sqrt(a b) <= (tilt a + b / tilt) / 2, so each tilt gives a bound.
+        # Times 2 connectivity / tilt, `gradient` is the certificate's stretch + beta^2 sensitivity.
         for tilt in TILTS:
             gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
             if fields := self._tighten_bound(merit, gradient, 2 * connectivity / tilt):
@@ -336,9 +350,11 @@ class MessagesReweighting(Reweighting):
         theta = np.maximum(theta / theta.sum(), min_theta)
         theta /= theta.sum()
 
-        # Anticipate the effect of each edge's new theta on its own gain. Momentum applies only to
-        # the share of the gradient that comes from lambda_2.
+        # An edge's sensitivity includes the term theta_e R_e^2, so its new theta will change its
+        # gain by about this much.
         look_ahead = (theta - self._theta) * resistance**2 / (2 * mean_resistance * dual_cost)
+
+        # Momentum applies only to the share of the gradient that comes from lambda_2.
         stretch_share = stretch / connectivity / 2 / gradient
         self._update_rates(gain + look_ahead, stretch_share, additive)
         self._theta = theta
@@ -347,8 +363,10 @@ class MessagesReweighting(Reweighting):
         self, growth: FloatArray, resistance: FloatArray, mean_resistance: float
     ) -> FloatArray:
         """Return the amount to add to each rate, given the factor `growth` >= 1 on that rate."""
-        # Let the edge make up for the rest of the network not growing with it, and add what would
-        # bring its resistance down to the mean.
+        # The conductance 1 / R_e between an edge's ends is its own rate, plus the conductance of
+        # the rest of the network in parallel. For all of 1 / R_e to grow by `growth`, the edge must
+        # also supply the growth of the parallel part. If R_e is above the mean, the edge further
+        # gets the conductance that would lower R_e to the mean.
         parallel_conductance = 1 / resistance - self.rate
         missing_conductance = np.maximum(1 / mean_resistance - 1 / resistance, 0.0)
         additive: FloatArray = (growth - 1) * parallel_conductance + missing_conductance
@@ -356,6 +374,7 @@ class MessagesReweighting(Reweighting):
         # Parallel weak edges would each make the full correction, so limit its total cost to twice
         # that of making the same changes by multiplication.
         dual_cost = self.allocator.dual_cost
+        # The relative change is (growth - 1), plus the relative excess of R_e over the mean.
         relative_change = growth + np.maximum(resistance / mean_resistance, 1.0) - 2
         multiplicative_cost = float((self.rate * dual_cost) @ relative_change)
         additive_cost = max(float(additive @ dual_cost), 1e-300)

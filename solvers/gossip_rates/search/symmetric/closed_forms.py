@@ -1,6 +1,13 @@
 """Closed-form optimal gossip rates of trees, Cartesian products and edge-transitive graphs.
 
-The only limit may be a total budget. These graphs have a known optimum:
+The rates of the m edges weight a Laplacian L on n nodes, with algebraic connectivity lambda_2 and
+largest effective edge resistance R_max. The only limit may be a budget on the total cost,
+C = sum_e cost_e rate_e. The objectives, and the graphs on which their optimum is known, are:
+
+    fastest_mixing      maximise lambda_2
+    gradient_rate       maximise sqrt(lambda_2 / R_max)
+    fewest_messages     minimise C sqrt(R_max / lambda_2), the "messages"
+    total_resistance    minimise n tr L^+
 
     objective                         graphs
     fastest_mixing                    trees, Cartesian products, complete (bipartite) graphs
@@ -141,7 +148,8 @@ def _fastest_mixing(instance: GossipRates) -> tuple[FloatArray, Proof]:
         else:
             rate, points = product_mixing(view, factors)
 
-    # The dual of the total budget is the largest squared edge length per unit of cost.
+    # For centred points x, lambda_2 <= sum_e rate_e |x_i - x_j|^2 / sum_i |x_i|^2. The numerator is
+    # at most C times the largest squared edge length per unit of cost, which is the budget's dual.
     i, j = view.ends.T
     edge_vectors = points[i] - points[j]
     dual = float(((edge_vectors * edge_vectors).sum(axis=1) / view.cost).max())
@@ -157,8 +165,9 @@ def _fewest_messages(instance: GossipRates) -> tuple[FloatArray, Proof]:
     if is_path(view) and view.nodes > 2:
         return np.ones(view.edges), path_messages(view)
 
-    # On an edge-transitive graph all resistances are equal. The bound from Foster's theorem, which
-    # needs only the embedding of fastest mixing, is then tight.
+    # Foster's theorem, sum_e rate_e R_e = n - 1, gives R_max >= (n - 1) / sum_e rate_e. Equal rates
+    # attain this on an edge-transitive graph, where they make all resistances R_e equal. They also
+    # maximise lambda_2, so the certificate of that is all that is needed.
     _, embedding = _fastest_mixing(instance)
     return np.ones(view.edges), embedding
 
@@ -169,7 +178,8 @@ def _min_total_resistance(instance: GossipRates) -> tuple[FloatArray, Proof]:
     rate = tree_resistance(view) if _is_tree(view) else np.ones(view.edges)
     rate = rate / float(view.cost @ rate)
 
-    # The dual of the total budget is the largest relative gain of an edge per unit of cost.
+    # An edge's sensitivity is minus the derivative of tr L^+ by its rate. By convexity, any rates w
+    # have tr L(w)^+ >= trace / sum_e w_e (sensitivity_e / trace). That sum is at most C * `dual`.
     trace, sensitivity = trace_sensitivities(view.nodes, view.ends, rate)
     dual = float((sensitivity / view.cost).max()) / trace
     return rate, ReferenceCertificate(value=0.0, reference=rate, total_price=dual)
@@ -178,9 +188,15 @@ def _min_total_resistance(instance: GossipRates) -> tuple[FloatArray, Proof]:
 def path_messages(view: NetworkView) -> MessagesCertificate:
     """Return the certificate that equal rates need the fewest messages on a path of equal costs.
 
-    At equal rates all resistances are equal, and the Fiedler vector is x_i = cos(pi (i + 1/2) / n).
-    The stretch of an edge (i, j) is (x_i - x_j)^2. If the multiplier theta of each edge's
-    resistance is twice the mean stretch minus its own, every dual constraint is tight.
+    The certificate has a centred unit vector x, a weight theta_e for each edge, and a factor beta.
+    The stretch of an edge (i, j) is (x_i - x_j)^2. Let R be the mean of the edge resistances,
+    weighted by theta, and an edge's sensitivity be minus the derivative of R by its rate. Then
+
+        messages >= 2 beta R / max_e [(stretch_e + beta^2 sensitivity_e) / cost_e].
+
+    Equal rates attain this bound if x is their Fiedler vector, x_i = cos(pi (i + 1/2) / n), and all
+    edges attain the maximum. On a path, sensitivity_e is proportional to theta_e. The choice
+    theta_e = 2 * mean stretch - stretch_e thus makes all terms equal, for the right beta.
     """
     n = view.nodes
     points = np.empty((n, 1))
@@ -191,7 +207,7 @@ def path_messages(view: NetworkView) -> MessagesCertificate:
     stretch = (points[i, 0] - points[j, 0]) ** 2
     theta = np.maximum(2 * stretch.mean() - stretch, 0.0)
 
-    # beta balances the resistances against the eigenvalue; take the one with the tightest bound.
+    # The bound is highest for the beta that minimises max_e (stretch / beta + beta sensitivity).
     rate = np.full(view.edges, 1 / float(view.cost.sum()))
     terms = unscaled_terms(view, points, theta, rate)
     assert terms is not None, "the multipliers are positive"
