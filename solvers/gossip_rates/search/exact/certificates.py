@@ -15,6 +15,12 @@ depends on the objective:
   weight theta for each edge's resistance, and a factor beta that balances these against lambda_2.
 - `RadiusCertificate`, for the spectral radius: the dual matrices of both ends of the spectrum.
 
+An edge's "stretch" is its squared length among the points. Its "sensitivity" is the fall of the
+theta-weighted mean resistance per unit of its rate. The linear function has these coefficients:
+the stretch for lambda_2, stretch + beta^2 sensitivity for lambda_2 over the resistance, and the
+relative fall of the total resistance per unit of rate for that objective. The duals must give each
+edge a "dual cost" of at least its coefficient.
+
 `sets` are the node sets of odd size whose constraints the model has, for rounds of matchings.
 """
 
@@ -101,12 +107,14 @@ def _dual_solution(
         duals = _budget_duals(view, model, sets, 1.0)
         return EmbeddingCertificate(value=0.0, points=points, **duals)
 
+    # A certificate scales the dual matrix to trace 1, so the budgets' duals are scaled alike.
     theta = _on_edges(view, model, model.resistance.dual)
     gram_trace = float(np.trace(model.eigenvalue.dual))
     beta = 1.0
     duals = _budget_duals(view, model, sets, 1 / gram_trace)
     if view.objective == "fewest_messages":
-        # This objective ignores the budgets, and takes the beta that gives the tightest bound.
+        # This objective ignores the budgets. Its bound is tightest for the beta that minimises the
+        # largest (stretch / beta + beta sensitivity) / cost of any edge.
         terms = unscaled_terms(view, points, theta, reference)
         if terms is None:
             return None
@@ -153,7 +161,8 @@ def _radius_certificate(
 def _with_saturated_sets(view: NetworkView, proof: P, sets: tuple[IntArray, ...]) -> P:
     """Return the certificate with duals for the odd sets that the minimum rates saturate.
 
-    The program fixes the edges of such a set and omits its row, so the solver has no dual for it.
+    In a matching, at most (|S| - 1) / 2 edges lie within an odd set S. If the minimum rates use up
+    this capacity, the program fixes those edges and omits the row, which leaves no dual for it.
     """
     coefficient = _edge_coefficients(view, proof)
     if coefficient is None:

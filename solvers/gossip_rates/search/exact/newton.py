@@ -8,6 +8,9 @@ The same method finds the weights of a synchronous mixing matrix. `solve` has fo
    best plan and the best certificate are kept.
 3. If rounding leaves a gap between the two, a small graph is solved again from a random start.
 4. The tiny rates that an interior point leaves on unused edges are removed.
+
+If workers have clocks, each may initiate only so many exchanges ("calls") per unit of time. An
+edge's rate is then the sum of the calls of its two ends, and a plan stores those of the first end.
 """
 
 import math
@@ -176,7 +179,7 @@ def _incumbent_by_reweighting(instance: GossipRates, run: Run) -> "BestRates | N
         return None
     run.report("unfolding", answer=answer, objective=objective, bound=proof.value)
 
-    # The end of a mere share of the time does not stop the method.
+    # If reweighting had only a share of the time, the rest is left for the interior-point method.
     stopped_by = answer.stopped_by if is_slow else None
     return BestRates(answer.plan.rate, objective, proof, answer.plan.calls, stopped_by)
 
@@ -342,7 +345,8 @@ def _saves_too_few_rounds(view: NetworkView, best: BestRates, run: Run) -> bool:
     if view.edges <= QUICK_EDGES or best.proof is None or best.proof.value <= 0:
         return False
 
-    # The rounds to any accuracy are inversely proportional to the logarithm of the objective.
+    # The objective is the factor r < 1 by which a round shrinks the error, so the rounds needed are
+    # proportional to 1 / -log r. The test is log(bound) / log(r) <= 1 + NEGLIGIBLE_ROUNDS.
     return math.pow(best.objective, 1 + NEGLIGIBLE_ROUNDS) <= best.proof.value
 
 

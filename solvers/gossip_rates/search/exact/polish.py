@@ -104,8 +104,9 @@ def _linearise(view: NetworkView, proof: Referenced, rate: FloatArray) -> _Linea
         coefficient[usable] = squared_lengths(inverse, ends) / float(np.trace(inverse))
         return _Linearisation(proof.model_copy(update={"reference": rate}), coefficient)
 
-    # Otherwise the coefficient is stretch + beta^2 sensitivity: the effect of an edge's rate on the
-    # algebraic connectivity, and on the weighted mean of the edge resistances.
+    # Otherwise the coefficient is stretch + beta^2 sensitivity. The stretch is the effect of an
+    # edge's rate on the algebraic connectivity, and the sensitivity its effect on the mean of the
+    # edge resistances, weighted by theta. Any factor beta > 0 gives a valid bound.
     terms = unscaled_terms(view, proof.points, proof.theta, rate)
     if terms is None:
         return None
@@ -114,8 +115,9 @@ def _linearise(view: NetworkView, proof: Referenced, rate: FloatArray) -> _Linea
         moved = proof.model_copy(update={"reference": rate})
         return _Linearisation(moved, stretch + proof.beta**2 * sensitivity)
 
-    # `fewest_messages` takes the beta that gives the tightest bound. Its dual costs are a multiple
-    # of the costs, so the coefficients are normalised to a cost-weighted mean ratio of 1.
+    # The bound of `fewest_messages` is proportional to beta / max_e (coefficient_e / cost_e), which
+    # this beta maximises. The caller compares the coefficients with the plain costs, so they are
+    # scaled such that coefficient @ rate equals cost @ rate.
     beta = minimax_scale((stretch / view.cost)[usable], (sensitivity / view.cost)[usable])
     coefficient = stretch + beta * beta * sensitivity
     scale = float(view.cost @ rate) / float(coefficient @ rate)

@@ -5,6 +5,10 @@ The problems are convex, so some optimum is constant on the orbits of the graph'
 small program in the class rates u, which `orbit_cones` states. That program fixes the objective at
 1, and minimises the total cost tau that this needs. The rates are then scaled to the real budget.
 
+With lambda_2 the algebraic connectivity and R the largest effective resistance of an edge,
+`fastest_mixing` maximises lambda_2, and `gradient_rate` maximises sqrt(lambda_2 / R).
+`fewest_messages` minimises the total cost divided by that root, the "messages".
+
 The multipliers are expanded to a certificate (proof) for the full graph: a dual solution whose
 bound is verified, and is thus valid even if the classes are not true orbits. Large graphs and the
 total resistance are supported only with two classes, by the one-dimensional search of
@@ -181,8 +185,9 @@ class _ReducedModel:
 def _reduced_model(view: NetworkView, classes: EdgeClasses) -> _ReducedModel:
     """Return the reduced program, with a strictly feasible start.
 
-    Its variables are the class rates, then for objectives with resistances a level s that separates
-    them from the algebraic connectivity lambda_2, and lastly tau.
+    Its variables are the class rates, possibly a level s, and lastly tau. `fastest_mixing` requires
+    lambda_2 >= 1. The other objectives require R <= s <= lambda_2, that is, lambda_2 / R >= 1. The
+    start has twice the smallest multiple of `_starting_rates` that satisfies this.
     """
     rate = _starting_rates(classes)
     matrix = dense_laplacian(view.nodes, view.ends, classes.per_edge(rate))
@@ -198,7 +203,8 @@ def _reduced_model(view: NetworkView, classes: EdgeClasses) -> _ReducedModel:
     else:
         # `gradient_rate` is the total cost divided by the messages, so both share one program.
         # Scaling the rates by tau gives R / tau and tau lambda_2, and s starts between the two.
-        max_resistance = float(classes.resistances(classes.potentials(classes.inverse(rate))).max())
+        potentials = classes.potentials(classes.inverse(rate))
+        max_resistance = float(classes.resistances(potentials).max())
         tau = 2 * np.sqrt(max_resistance / connectivity)
         level = np.sqrt(max_resistance * connectivity)
         start = np.append(rate * tau, [level, tau])
@@ -311,8 +317,10 @@ class _BestClassRates:
     def _messages_certificate(self, z: FloatArray) -> MessagesCertificate | None:
         """Return the certificate of an objective with resistances; `None` if it is degenerate.
 
-        The multiplier theta of each class's resistance is spread evenly over its edges. The factor
-        beta, which balances the resistances against lambda_2, is chosen for the tightest bound.
+        The multiplier theta of each class's resistance is spread evenly over its edges. An edge's
+        stretch is its squared length among the `points`, and its sensitivity is the fall of the
+        theta-weighted resistance per unit of its rate. The bound on the messages is inversely
+        proportional to max_e (stretch / beta + beta sensitivity) / cost, which beta minimises.
         """
         view, classes, cone = self.view, self.model.classes, self.model.resistance
         assert cone is not None, "fewest messages limits resistances"

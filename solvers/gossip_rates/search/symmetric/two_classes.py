@@ -2,15 +2,17 @@
 
 If the edges form two symmetric classes, as in a rectangular torus, all edges of a class share one
 rate. The only decision is then the share s of the total budget that class 0 gets. The search
-represents it by its log-odds, log(s / (1 - s)).
+represents this split by its log-odds, log(s / (1 - s)).
 
 It maximises a "merit" that is concave in s: the algebraic connectivity lambda_2, or
 sqrt(lambda_2 / R) with R the largest effective resistance of an edge. Computing these on a large
 graph is costly, so the search keeps a cheap surrogate that never underestimates the merit:
 
-- Each Fiedler eigenspace found so far gives a linear upper bound on lambda_2, a cutting plane
-  (Kelley 1960).
-- R is computed within the span of the node potentials found so far (a Galerkin projection).
+- Each Fiedler eigenspace X found so far, scaled to norm 1, gives lambda_2 <= tr(X^T L X) for the
+  Laplacian L of any split. This bound is linear in s: a cutting plane (Kelley 1960).
+- A unit current across an edge sets up node potentials, whose difference is the resistance. R is
+  computed within the span of the potentials found so far (a Galerkin projection), which can only
+  underestimate it.
 
 The search alternates between making the surrogate exact at the current split, and maximising it by
 bisection, until the split stops moving. The total resistance is smooth, and needs no surrogate.
@@ -89,11 +91,13 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
 
     # Classify by end degrees and cost first, which one complex number per edge encodes.
     end_degrees = np.sort(np.bincount(ends.ravel())[ends], axis=1)
-    _, label = np.unique(end_degrees @ [nodes, 1] + 1j * cost, return_inverse=True)
+    degree_pair_key = end_degrees @ [nodes, 1]
+    _, label = np.unique(degree_pair_key + 1j * cost, return_inverse=True)
     if label.max() > 1 or components(nodes, ends).max() > 0:
         return None
 
-    # Give up if the resistances are too expensive.
+    # The resistances need sparse factors. If these fill in heavily, the resistances are affordable
+    # only on a graph whose symmetries `orbits` finds.
     if is_unfactorisable(nodes, ends):
         return None
     if has_heavy_fill(nodes, ends) and orbits(nodes, ends, 1 / cost) is None:
@@ -113,7 +117,8 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
     # across an edge tell them apart, so compare these for a sample of each class.
     rng = np.random.default_rng(0)
     sample = np.concatenate([rng.choice(np.flatnonzero(label == k), SAMPLE) for k in (0, 1)])
-    potential = laplacian_solver(nodes, ends, 1 / cost)(incidence(nodes, ends[sample]).toarray())
+    solve = laplacian_solver(nodes, ends, 1 / cost)
+    potential = solve(incidence(nodes, ends[sample]).toarray())  # Shape (n, 2 * SAMPLE).
     log_norm = np.log(np.linalg.norm(potential, axis=0)).reshape(2, SAMPLE)
     return label if np.ptp(log_norm, axis=1).max() < POTENTIAL_TOLERANCE else None
 
@@ -242,8 +247,12 @@ class _Surrogate:
         # A resistance is the energy of its unit current. energy[k, c] is the part that the current
         # across an edge of class k dissipates in class c, per unit of that class's share.
         projected = self._projected_laplacians
-        potential = np.linalg.solve(np.tensordot(share, projected, 1), self._projected_currents)
+        matrix = np.tensordot(share, projected, 1)  # s L_0 + (1 - s) L_1 in the basis, (r, r).
+        potential = np.linalg.solve(matrix, self._projected_currents)  # Shape (r, 2).
         energy = np.einsum("ak,cab,bk->kc", potential, projected, potential)
+
+        # The derivative of a resistance by the share of class c is -energy[k, c]. The log-merit is
+        # (log lambda_2 - log R) / 2, so that energy adds to its slope.
         edge_class = int((energy @ share).argmax())
         resistance = float(energy[edge_class] @ share)
         slope += float(energy[edge_class] @ TOWARDS_CLASS_0) / resistance
@@ -252,7 +261,9 @@ class _Surrogate:
     def proof(self, low: float, high: float) -> Proof:
         """Return a dual solution for the full graph, from two splits that bracket the optimum.
 
-        It is the convex combination of their eigenspaces and resistances whose slope is zero.
+        `low` and `high` are log-odds. The merit may have a kink between them, where the lowest
+        eigenspace or the class of largest resistance changes. The two sides are therefore mixed,
+        with weights that cancel their slopes: moving budget to either class then gains nothing.
         """
         left, right = self.evaluate(low), self.evaluate(high)
         left_weight = 0.0
@@ -266,7 +277,8 @@ class _Surrogate:
         if self.view.objective == "fastest_mixing":
             return EmbeddingCertificate(value=0.0, points=points)
 
-        # theta, the weight of each edge's resistance, is spread evenly within a class.
+        # The certificate replaces R by a mean of the edges' resistances, with the weights theta,
+        # which are equal within a class. Its factor beta is best at the optimal merit.
         classes = [left.edge_class, right.edge_class]
         class_weight = np.bincount(classes, [left_weight, right_weight], minlength=2)
         theta = class_weight / np.bincount(self.label)
@@ -338,7 +350,8 @@ def _min_total_resistance(
 ) -> tuple[FloatArray, Proof]:
     """Find the split at which both classes lower the total resistance equally per unit of cost.
 
-    The secant method seeks the zero of the imbalance, the logarithm of the ratio of the two gains.
+    A class's gain is the rate at which the total resistance falls with its share of the budget. The
+    secant method seeks the zero of the imbalance, the logarithm of the ratio of the two gains.
     """
     view = surrogate.view
     step = previous_imbalance = 0.0
@@ -350,7 +363,8 @@ def _min_total_resistance(
         if has_converged or abs(log_odds) > MAX_LOG_ODDS or deadline.is_late():
             break
 
-        # The first step assumes that a gain falls with the square of its rate, as in a tree.
+        # `decline` estimates the fall of the imbalance per unit of log-odds. The first step assumes
+        # that a gain falls with the square of its rate, as in a tree.
         decline = 2.0
         if step:
             decline = max((previous_imbalance - imbalance) / step, EQUALITY_TOLERANCE)
