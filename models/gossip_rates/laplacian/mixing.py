@@ -68,6 +68,7 @@ def spectrum(nodes: int, ends: IntArray, weight: FloatArray, *, dense: bool = Fa
         # After t rounds, the mean squared error is the mean of decay^t. Bisection finds the first
         # t that meets the target.
         decay = values**2 if nodes <= FULL_SPECTRUM_NODES else np.array([radius**2])
+        # The key is false before that t, and true from it on.
         rounds = bisect.bisect(range(2**62), False, key=lambda t: np.mean(decay**t) <= TARGET_ERROR)
     return Spectrum(float(values[0]), radius, rounds)
 

@@ -221,8 +221,10 @@ def complex_step_sensitivities(
     trace = float(diagonal.real.sum()) - float(row_sums.sum()) / nodes
 
     # The imaginary parts give b^T Z^2 b = (Z^2)_ii + (Z^2)_jj - 2 (Z^2)_ij.
-    diagonal_sum = np.append(-diagonal.imag / COMPLEX_STEP, 0.0)[ends].sum(axis=1)
-    sensitivity = diagonal_sum - (row_sums[ends[:, 0]] - row_sums[ends[:, 1]]) ** 2 / nodes
+    square_diagonal = np.append(-diagonal.imag / COMPLEX_STEP, 0.0)  # (Z^2)_ii, 0 at the ground.
+    diagonal_sum = square_diagonal[ends].sum(axis=1)
+    potential_sum = row_sums[ends[:, 0]] - row_sums[ends[:, 1]]  # 1^T Z b of each edge.
+    sensitivity = diagonal_sum - potential_sum**2 / nodes
     sensitivity[ungrounded] += 2 * off_diagonal.imag / COMPLEX_STEP
 
     # Exactly, sum_e rate_e sensitivity_e = tr L^+. A deviation reveals large rounding errors.
@@ -271,8 +273,12 @@ def selected_coupling(
     resistance = diagonal_sum.copy()
     resistance[ungrounded] -= 2 * off_diagonal
 
-    # The rest bounds two rounding errors. First, a rounded pivot acts as a small conductance, a
-    # leak, from its node to the ground. All leaks change Z by a relative eps sum_i L_ii Z_ii.
+    # The real part of `resistance` is G_kk, and its imaginary part is -h times the coupling. The
+    # rest of this function widens both by their rounding errors, which have two sources.
+    #
+    # First, a rounded pivot acts as a small conductance, a leak, from its node to the ground. With
+    # eps the relative rounding error, all leaks change Z by a relative eps sum_i L_ii Z_ii. That
+    # sum equals sum_e rate_e (Z_ii + Z_jj) over the edges e = (i, j).
     leak_error = ROUNDING * float(rate @ diagonal_sum.real)
     if not 0 < leak_error < MAX_INVERSE_ERROR:
         raise ArithmeticError("the rates span too wide a range to compute resistances")
@@ -283,19 +289,22 @@ def selected_coupling(
     min_resistance = (1 - leak_error) * resistance.real - cancellation_error
     max_resistance = (1 + 2 * leak_error) * resistance.real + cancellation_error
 
-    # The imaginary parts cancel too. They are sums of real entries of the inverse times imaginary
-    # parts of the factors, which `reduceat` adds up for each column.
+    # The imaginary parts suffer cancellation too. Their operands are the imaginary part of
+    # Z_ii + Z_jj, and real entries of Z times imaginary parts of the factors. `imaginary_scale`,
+    # shape (n - 1,), sums the magnitudes of the latter for each column of the factors.
     imaginary_scale = abs(factors.pivot.imag) / factors.pivot.real
     imaginary_scale += np.add.reduceat(abs(factors.lower.data.imag), factors.lower.indptr[:-1])
     imaginary_operands = abs(diagonal_sum.imag) + imaginary_scale.max() * diagonal_sum.real
     coupling = (cancellation * imaginary_operands - resistance.imag) / COMPLEX_STEP
 
-    # No potential of a unit current exceeds the resistance, which thus bounds the leaked currents.
-    # Leaks in the weights w add to the coupling.
+    # The coupling of edge k is x^T L(w) x, where x holds the potentials of a unit current across k.
+    # No potential exceeds the edge's resistance. A leak in the weights w, from rounding a pivot's
+    # imaginary part, thus changes the coupling by at most the leak times the squared resistance.
     weight_leak = ROUNDING * (2 + float(abs(factors.pivot.imag).sum()) / COMPLEX_STEP)
     coupling += weight_leak * max_resistance**2
 
-    # Leaks in the rates shift the potentials, and so add to the square root of the coupling.
+    # Leaks in the rates shift the potentials x. The square root of the coupling is a seminorm of x,
+    # so by the triangle inequality their effect is added to that root.
     rate_leak = 2 * ROUNDING * float(rate @ np.sqrt(abs(diagonal_sum.imag) / COMPLEX_STEP))
     coupling = (np.sqrt(np.maximum(coupling, 0.0)) + rate_leak * max_resistance) ** 2
     return coupling, min_resistance

@@ -121,8 +121,10 @@ def selected_inverse(
     flat_index = fronts.offset[owner] + front_row * fronts.size[owner] + front_column
 
     # Group the requests by level, as each buffer is discarded once the next one is complete.
-    by_level = np.argsort(fronts.depth[owner], kind="stable")
-    level_start = np.searchsorted(fronts.depth[owner][by_level], np.arange(fronts.depth.max() + 2))
+    # Those of level d are by_level[level_start[d] : level_start[d + 1]].
+    request_depth = fronts.depth[owner]
+    by_level = np.argsort(request_depth, kind="stable")
+    level_start = np.searchsorted(request_depth[by_level], np.arange(fronts.depth.max() + 2))
 
     dtype = factors.lower.dtype
     diagonal = np.empty(len(permutation), dtype)
@@ -137,7 +139,8 @@ def selected_inverse(
             level[offset : offset + inverse.size] = inverse.ravel()
 
             local = np.arange(fronts.width[batch[0]])
-            diagonal[fronts.start[batch][:, None] + local] = inverse[:, local, local]
+            own_columns = fronts.start[batch][:, None] + local  # The columns S, (count, width).
+            diagonal[own_columns] = inverse[:, local, local]
 
         requested = by_level[level_start[depth] : level_start[depth + 1]]
         entries[requested] = level[flat_index[requested]]
@@ -231,9 +234,11 @@ def _front_inverses(
     if size == width:  # A root has no rows R.
         return np.asarray(block_inverse)
 
-    # Gather Z_RR from the blocks of the parents.
+    # Gather Z_RR, shape (count, |R|, |R|), from the parents' blocks, which are stored row by row.
+    # `position`, shape (count, |R|), says where each row of R lies in the parent's front.
     parent = fronts.parent[batch]
-    position = fronts.row_in_parent[fronts.key_start[batch][:, None] + np.arange(width, size)]
+    rows_below = fronts.key_start[batch][:, None] + np.arange(width, size)
+    position = fronts.row_in_parent[rows_below]
     row_offset = fronts.offset[parent][:, None] + position * fronts.size[parent][:, None]
     z_rr = parent_level[row_offset[:, :, None] + position[:, None, :]]
 
@@ -272,18 +277,21 @@ def _fronts(lower: Any) -> _Fronts:
     owner = np.repeat(np.arange(len(start)), width)
 
     # A front has the rows of its supernode's first column. List those of all fronts in one array.
+    # Entry k of that list is the matrix row `row[k]`, at `position[k]` in the front `supernode[k]`.
     indptr = lower.indptr.astype(np.int64)
     size = np.diff(indptr)[start]
     key_start = np.concatenate([[0], np.cumsum(size)])
     supernode = np.repeat(np.arange(len(start)), size)
     position = np.arange(key_start[-1]) - key_start[supernode]
-    row = lower.indices[indptr[start][supernode] + position].astype(np.int64)
+    first_entry = indptr[start]  # Where each supernode's first column begins in `lower.indices`.
+    row = lower.indices[first_entry[supernode] + position].astype(np.int64)
     key = supernode * columns + row
 
     # The first row of R determines the parent, in whose front all rows of R are looked up.
     has_parent = size > width
     parent = np.full(len(start), -1, dtype=np.int64)
-    parent[has_parent] = owner[row[(key_start[:-1] + width)[has_parent]]]
+    first_below = key_start[:-1] + width  # Where each front's rows R begin in `row`.
+    parent[has_parent] = owner[row[first_below[has_parent]]]
     is_below = position >= width[supernode]
     row_in_parent = np.full(len(row), -1, dtype=np.int64)
     row_in_parent[is_below] = _row_positions(
@@ -297,7 +305,8 @@ def _fronts(lower: Any) -> _Fronts:
     level_entries = np.bincount(depth, size * size).astype(np.int64)
     level_start = np.concatenate([[0], np.cumsum(level_entries)[:-1]])
     offset = np.empty(len(start), dtype=np.int64)
-    offset[order] = np.cumsum(block_entries) - block_entries - level_start[depth[order]]
+    entries_before = np.cumsum(block_entries) - block_entries  # Counted over all levels.
+    offset[order] = entries_before - level_start[depth[order]]
 
     return _Fronts(
         start=start,

@@ -6,9 +6,10 @@ same effective resistance. A few conjugate gradient solves thus replace a factor
 fill in on hypercubes, 3D tori and circulant graphs.
 
 Colour refinement (Weisfeiler and Leman 1968) alternates with individualising a node, that is,
-giving it a colour of its own, until all colours differ (McKay and Piperno 2014). Matching the
-colours of two such colourings gives a permutation. Colours are hashes, so each permutation is
-verified. The search is random and may miss automorphisms, which only costs more solves.
+giving it a colour of its own, until all colours differ (McKay and Piperno 2014). Such a colouring
+is called discrete, and matching the colours of two of them gives a permutation. Colours are hashes,
+so each permutation is verified. The search is random and may miss automorphisms, which only costs
+more solves.
 
 The graph has n nodes, and m edges with the nodes `ends` (m, 2) and the weights `rate` (m,). L^+ is
 the pseudo-inverse of its Laplacian, and b_e the incidence vector of edge e.
@@ -97,12 +98,13 @@ def _orbits(nodes: int, ends_bytes: bytes, rate_class_bytes: bytes) -> Orbits | 
     partition = Orbits(np.arange(nodes), np.arange(len(ends)))
     without_merge = 0
     for image in _automorphisms(nodes, ends, rate_class):
-        last_orbit = partition.edge.max()
+        previous_count = partition.edge.max() + 1
         partition = Orbits(
             _merge_orbits(partition.node, image.node), _merge_orbits(partition.edge, image.edge)
         )
-        without_merge = without_merge + 1 if partition.edge.max() == last_orbit else 0
-        if without_merge == PATIENCE or partition.edge.max() == 0:
+        edge_orbit_count = partition.edge.max() + 1
+        without_merge = without_merge + 1 if edge_orbit_count == previous_count else 0
+        if without_merge == PATIENCE or edge_orbit_count == 1:
             break
 
     return partition if partition.edge.max() < MAX_ORBITS else None
@@ -182,7 +184,8 @@ class _ColourRefinement:
             distinct, cell_size = np.unique(colour, return_counts=True)
             if len(distinct) == len(colour):
                 return colour
-            # Automorphisms preserve the root's colours, and an edge orbit touches at most two.
+            # Automorphisms preserve the root's colours, so the edges of one orbit touch at most two
+            # of these colours. With more than 2 * MAX_ORBITS colours, there are too many orbits.
             if not self.steps and len(distinct) > 2 * MAX_ORBITS:
                 return None
 

@@ -111,7 +111,9 @@ class SpanningTreeSearch:
         if a == b:
             return False
 
-        # s (n - s) is concave, so it is smallest if one side is just one of the two components.
+        # In a finished tree, one side of the edge contains component a and the other component b,
+        # so the first side has between |a| and n - |b| nodes. The concave s (n - s) is smallest at
+        # an end of that range, which gives the largest cut bound that the edge can have.
         min_product = min(s * (self.nodes - s) for s in (label.count(a), label.count(b)))
         cutoff = self.cutoff * (1 + MIN_IMPROVEMENT)
         return float(self.weight[edge]) * self.nodes > cutoff * min_product
