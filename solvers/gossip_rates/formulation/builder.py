@@ -4,6 +4,10 @@ Users add their own constraints to the model, solve it, and decode the solution 
 module therefore presents the variables and budgets of `sdp` by node names and in the instance's
 units, and says for which plans the model's optimum is a bound (its scope).
 
+The model counts rates in multiples of `program.unit`, and has variables only for the edges
+`program.used`. If workers have clocks, it also has "calls": how often each end of an edge starts an
+exchange, listed for all first ends and then for all second ends.
+
 Two objectives depend on the largest effective resistance of any edge, even an unused one. For
 `gradient_rate`, the model leaves out the slow links that the default search drops.
 `fewest_messages` does not depend on the scale of the rates, so its variables are relative rates.

@@ -83,6 +83,7 @@ def certificate(sdp: GossipSdp) -> Proof | None:
     reference = np.zeros(view.edges)
     reference[sdp.used] = np.maximum(rates(sdp)[sdp.used], MIN_REFERENCE_RATE * sdp.unit)
     if view.objective == "total_resistance":
+        # The certificate's duals refer to the relative change of tr L^+, hence the division.
         trace = float(np.trace(np.linalg.inv(sdp.laplacian.value)))
         return ReferenceCertificate(value=0.0, reference=reference, **_budget_duals(sdp, 1 / trace))
 
@@ -106,7 +107,7 @@ def _messages_certificate(
     view, used = sdp.view, sdp.used
     inverse = np.linalg.inv(sdp.laplacian.value * sdp.unit)
     incidence = sdp.projected_incidence
-    resistance = np.einsum("ie,ij,je->e", incidence, inverse, incidence)
+    resistance = np.einsum("ie,ij,je->e", incidence, inverse, incidence)  # R_e = b_e^T L^+ b_e
 
     quadratic_forms = []
     for b, constraint in zip(incidence.T, sdp.named("resistance").values(), strict=True):
@@ -115,10 +116,14 @@ def _messages_certificate(
     theta[used] = np.array(quadratic_forms) / resistance**2
 
     if view.objective == "gradient_rate":
+        # `theta` still includes the factor beta^2. The certificate scales theta to sum 1 and the
+        # Gram matrix to trace 1, so beta^2 is the ratio of these two normalisations.
         beta = float(np.sqrt(theta.sum() / gram_trace))
         duals = _budget_duals(sdp, sdp.unit / gram_trace)
     else:
-        # `fewest_messages` has no budgets, and takes the beta that gives the tightest bound.
+        # `fewest_messages` has no budgets. An edge's stretch is its squared length among the
+        # points, and its sensitivity the fall of sum_e theta_e R_e per unit of its rate. The bound
+        # is tightest for the beta that minimises max_e (stretch / beta + beta sensitivity) / cost.
         terms = unscaled_terms(view, points, theta, reference)
         if terms is None:
             return None

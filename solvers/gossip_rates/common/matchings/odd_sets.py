@@ -5,8 +5,9 @@ as matchings if they sum to at most 1 at every node, and to at most k within eve
 nodes (Edmonds 1965). This module finds the sets that exceed their limit.
 
 The demands serve as edge capacities, and an extra node is joined to every node with the capacity
-that the node has left. The most violated set is then a minimum odd cut, which is among the cuts of
-the Gomory-Hu tree (Padberg and Rao 1982).
+that the node has left. The cut around a set S then has the capacity |S| - 2 * (demand within S),
+which is below 1 exactly if an odd S exceeds its limit. The most violated set is thus a minimum odd
+cut, which is among the cuts of the Gomory-Hu tree (Padberg and Rao 1982).
 """
 
 from typing import Any

@@ -6,7 +6,9 @@ demands. Each step picks a matching, gives it a share of the rounds, and subtrac
 the residual demand of its edges. The aim is a small total share.
 
 The total share is at least the load of the busiest node, so each matching prefers the edges of busy
-nodes. Edmonds' odd-set constraints are ignored, so the total may be a little above the optimum.
+nodes. Edmonds' odd-set constraints, which allow at most k edges of a matching within any 2k + 1
+nodes, are ignored, so the total may be a little above the optimum. A step is called exact if its
+matching has maximum weight, and is otherwise greedy.
 """
 
 from typing import NamedTuple
@@ -56,7 +58,8 @@ def peel(
     peeled = Decomposition([], [])
     # Random preferences make repeated calls return different matchings.
     preference = rng.uniform(0.2, 1.0, view.edges)
-    # A step finishes an edge or adds a busiest node, unless odd sets get in the way.
+    # An exact step normally finishes an edge, or makes one more node a busiest one. If odd sets
+    # keep a matching from covering all busiest nodes, it may do neither, so the steps are limited.
     max_exact_steps = 2 * (view.edges + view.nodes)
 
     while residual.any():
@@ -75,7 +78,8 @@ def peel(
         matching = find_matching(view, np.where(residual > 0, weight, 0.0))
 
         # The matching runs until one of its edges is finished. An exact one also ends when the
-        # busiest nodes have come down to the load of a node that it leaves idle.
+        # busiest nodes have come down to the load of a node that the matching leaves idle. That
+        # happens after a share equal to the idle node's `slack`.
         share = residual[matching].min()
         if is_exact:
             is_waiting = ~is_busiest
@@ -110,6 +114,7 @@ def peel_coarsely(
     residual = demand.copy()
     peeled = Decomposition([], [])
     rng = run.rng("rounds")
+    # The part of each demand that the edge's minimum rate does not require.
     optional_demand = np.maximum(demand - view.min_rate * view.duration, ROUNDING * demand)
 
     while True:
@@ -122,7 +127,8 @@ def peel_coarsely(
         if not residual.any():
             return peeled
 
-        # Only edges with a residual of at least `step` are eligible for this matching.
+        # Only edges with a residual of at least `step` are eligible for this matching. The step is
+        # small enough that every busy node has such an edge.
         load = node_sums(view.nodes, view.ends, residual)
         largest_residual_at_node = np.zeros(view.nodes)
         np.maximum.at(largest_residual_at_node, view.ends.ravel(), np.repeat(residual, 2))

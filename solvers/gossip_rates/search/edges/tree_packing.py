@@ -57,8 +57,10 @@ def packed_trees(
     for centre in _centres(graph):
         distance, parent = csgraph.dijkstra(graph, indices=centre, return_predecessors=True)
         length = distance - distance[np.maximum(parent, 0)]  # Of each node's edge to its parent.
-        # The shortest-path tree achieves this target: no eigenvalue of the inverse matrix is above
-        # its trace, which is the sum of the distances.
+
+        # The shortest-path tree achieves this target. Without the centre's row and column, its
+        # Laplacian has an inverse whose diagonal holds the distances from the centre. No eigenvalue
+        # of that inverse exceeds its trace, the sum of these distances.
         achieved = 1 / float(distance.sum())
 
         rise = FIRST_RISE
@@ -70,7 +72,8 @@ def packed_trees(
             else:
                 rise /= 2
 
-        yield (parent[i] == j) | (parent[j] == i)
+        is_tree_edge = (parent[i] == j) | (parent[j] == i)
+        yield is_tree_edge
         if stop():
             return
 
@@ -98,7 +101,9 @@ def _centres(graph: Any) -> list[int]:
         longest_edge = np.maximum.reduceat(graph.data, graph.indptr[:-1])
         keys.insert(0, np.where(is_star_centre, longest_edge, np.inf))
 
-    interleaved = np.argsort(keys, axis=1, kind="stable").T.ravel().tolist()
+    # Take the best node of each ranking, then the second best of each, and so on.
+    rankings = np.argsort(keys, axis=1, kind="stable")  # Shape (rankings, nodes).
+    interleaved = rankings.T.ravel().tolist()
     distinct = list(dict.fromkeys(interleaved))
     return distinct[: max(MIN_CENTRES, CENTRE_BUDGET // nodes)]
 
@@ -237,6 +242,7 @@ class _TreePacking:
         # would be all that its parent can take.
         for node in branch:
             parent = self.parent[node]
+            # A load of zero marks an overloaded node.
             if not load[node] or self.capacity[parent] <= 0:
                 self.capacity[node] = self.max_capacity[node] = 0.0
                 continue
