@@ -80,7 +80,8 @@ class EdgeValues(ArrayForm):
         if self._has_calls:
             # In the view's order, the m calls by the lower-numbered ends precede the other m.
             ends = np.concatenate([ends, ends[:, ::-1]])
-            position = np.tile(position, 2) + np.where(ends[:, 0] > ends[:, 1], view.edges, 0)
+            is_call_by_higher_end = ends[:, 0] > ends[:, 1]
+            position = np.tile(position, 2) + np.where(is_call_by_higher_end, view.edges, 0)
         self._ends = ends
         self._view_position = position  # For each column of an array, its position in the view.
         self._array_column = np.argsort(position)  # The inverse permutation.
@@ -98,7 +99,8 @@ class EdgeValues(ArrayForm):
     def _dropped_set(self, rate: FloatArray) -> IntArray:
         """Return the index of the largest set of slow links that rates (..., m) do not use."""
         # The sets are nested, so the number of unused ones is the index of the largest.
-        is_unused = abs(rate) @ self._droppable[1:].T == 0
+        rate_in_set = abs(rate) @ self._droppable[1:].T  # Shape (..., non-empty sets).
+        is_unused = rate_in_set == 0
         return np.asarray(is_unused.sum(axis=-1))
 
     def _rates_and_calls(self, array: FloatArray) -> tuple[FloatArray, FloatArray]:
@@ -183,7 +185,8 @@ class EdgeValues(ArrayForm):
     def _node_rows(self, matrix: Any) -> IntArray:
         """Return the row of each node in an unlabelled matrix, judging by its pattern of zeros.
 
-        A matrix from networkx has the nodes in listed order, and an exported one in rank order.
+        A matrix from networkx has the nodes in listed order. An exported one has them in rank
+        order, the order of the workers' ranks in a training job.
         Raises an input error if both orders fit but give different plans.
         """
         listed = np.arange(len(self._names))

@@ -209,6 +209,8 @@ def _metrics(
     actual_decay = plain_decay
     if view.objective in ACCELERATED:
         # With momentum, A2CiD2 (arXiv 2306.08289) guarantees the rate 1 / (2 sqrt(chi1 chi2)).
+        # Here chi1 = 1 / lambda_2, and chi2 = R / 2 for the largest edge resistance R. As the
+        # gradient rate is sqrt(lambda_2 / R), that guarantee is the gradient rate over sqrt(2).
         actual_decay = (spectral.gradient_rate or 0) / math.sqrt(2)
 
     busy = node_loads(view, rate)

@@ -22,8 +22,8 @@ class ConcaveCone(ScalarCone):
     """Constraints whose slacks are concave functions of the rates.
 
     The slacks are independent variables: a step moves them along the linearisation, and the next
-    step corrects the residual. Recomputing them instead would push small slacks far off the central
-    path.
+    step corrects the residual, which is the true `function_value` minus the stored `slack`.
+    Recomputing the slacks instead would push small ones far off the central path.
     """
 
     edges: int

@@ -53,7 +53,8 @@ def greedy_slots(view: NetworkView, edges: IntArray, count: int) -> list[list[in
     """Return `count` matchings of `edges`, each of which removes much disagreement per second."""
     # For each candidate slot length, a mask of the edges that are fast enough.
     slot_lengths = np.unique(np.quantile(view.duration[edges], SLOT_QUANTILES, method="lower"))
-    masks = np.isin(np.arange(view.edges), edges) & (view.duration <= slot_lengths[:, None])
+    is_allowed = np.isin(np.arange(view.edges), edges)
+    masks = is_allowed & (view.duration <= slot_lengths[:, None])  # Shape (slot lengths, edges).
 
     identity = np.eye(view.nodes)
     state = np.zeros_like(identity)
@@ -64,13 +65,15 @@ def greedy_slots(view: NetworkView, edges: IntArray, count: int) -> list[list[in
         gram = PERSISTENCE**2 * gram + PERSISTENCE * (state + state.T) + identity
         state = PERSISTENCE * state + identity
 
-        # Averaging over an edge removes the squared distance between the rows of its ends.
+        # Averaging over an edge lowers the squared norm of the state by half the squared distance
+        # between the rows of its two ends. `gain` is that squared distance.
         gain = edge_forms(gram, view.ends).round(6)  # Rounding errors must not break ties.
         matchings = [greedy_matching(view, gain * mask) for mask in masks]
         gain_per_second = [gain[slot].sum() / view.duration[slot].max() for slot in matchings]
         slot = matchings[int(np.argmax(gain_per_second))].tolist()
 
         slots.append(slot)
+        # `gram.T` is a view, so `gram` is averaged over its rows and then over its columns.
         _average(view.ends[slot], state, gram, gram.T)
     return slots[count:]  # The first half is a warm-up.
 

@@ -95,6 +95,7 @@ def _centre_of_gravity(view: NetworkView, tree: RootedTree, length: FloatArray) 
     parent_length = np.where(tree.parent_edge >= 0, length[tree.parent_edge], 0.0)
     subtree_size = tree.subtree_sums(np.ones(view.nodes))
     # For each node, the sum of the distances from its parent to all nodes of its subtree.
+    # Each edge on the way counts once for every node below it.
     moment = tree.subtree_sums(subtree_size * parent_length)
 
     # The children of node v are by_parent[first_child[v] : first_child[v + 1]].
@@ -113,7 +114,8 @@ def _centre_of_gravity(view: NetworkView, tree: RootedTree, length: FloatArray) 
         if 2 * moment[heaviest] <= total:
             return _Centre(node, node, 0.0)
 
-        # At this distance towards the child, the moments of the two sides are equal.
+        # A move by x towards the child lowers the moment of its side by x per node, and raises that
+        # of the other side by x per node. Their difference thus falls by n x, and vanishes here.
         offset = (2 * float(moment[heaviest]) - total) / view.nodes
         if offset < parent_length[heaviest]:
             return _Centre(node, heaviest, offset)
