@@ -103,7 +103,8 @@ def plain_decay(nodes: int, ends: IntArray, rate: FloatArray) -> Decay:
         centred = centring @ covariance @ centring
         derivative = jump(centred) / 4 - (laplacian @ centred + centred @ laplacian) / 2
 
-        # The mean never decays. Deflation shifts it to the far left of the spectrum.
+        # The part of C that involves the mean never decays, so its eigenvalue 0 would be the
+        # rightmost. Deflation gives that part the eigenvalue -4 * total_rate instead.
         deflation = 4 * total_rate * (covariance - centred)
         image: FloatArray = (centring @ derivative @ centring - deflation).ravel()
         return image
@@ -134,8 +135,9 @@ def accelerated_decay(
     drift = constants.eta * np.kron([[-1, 1], [1, -1]], np.eye(nodes))
     drift -= np.kron(np.outer(step_sizes, [1, 0]), laplacian)
 
-    # Events depend on x alone. They add jump(C_xx) times a product of two step sizes to each of
-    # the four blocks of C, which broadcasting arranges in the shape (2, n, 2, n).
+    # C has four (n, n) blocks, of which the first, C_xx, is the covariance of x. Events depend on x
+    # alone, so they add step_sizes[a] * step_sizes[b] * jump(C_xx) to block (a, b). Broadcasting
+    # arranges these terms in the shape (2, n, 2, n), which flattens in the same order as C.
     step_products = np.outer(step_sizes, step_sizes).reshape(2, 1, 2, 1)
 
     def apply(flat: FloatArray) -> FloatArray:
@@ -197,7 +199,8 @@ def _jump_operator(
     # b_e b_e^T is +1 at (i, i) and (j, j), and -1 at (i, j) and (j, i). `flat_index` (4, m) holds
     # these positions in the flattened matrix.
     i, j = ends.T
-    flat_index = np.array([i, j, i, j]) * nodes + np.array([i, j, j, i])
+    rows, columns = np.array([i, j, i, j]), np.array([i, j, j, i])
+    flat_index = rows * nodes + columns
     sign = np.array([1.0, 1.0, -1.0, -1.0])
     weight = np.outer(sign, rate)
 

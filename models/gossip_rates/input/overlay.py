@@ -81,8 +81,11 @@ def link_rates(
     # The paths of each source form a tree. In each step, every source takes its farthest remaining
     # node, and adds the traffic of that node to its parent and to the link between them.
     link_rate = np.zeros(len(ends))
-    for farthest in np.argsort(-paths.hops, axis=1).T:
-        source = np.flatnonzero(paths.last_link[np.arange(nodes), farthest] >= 0)
+    farthest_first = np.argsort(-paths.hops, axis=1)  # Indexed [source, step].
+    for farthest in farthest_first.T:
+        # A source skips the step if its node is unreachable, or is the source itself.
+        has_parent = paths.last_link[np.arange(nodes), farthest] >= 0
+        source = np.flatnonzero(has_parent)
         node = farthest[source]
         link = paths.last_link[source, node].astype(np.int64)
         parent = ends[link].sum(axis=1) - node  # The other end of the link.

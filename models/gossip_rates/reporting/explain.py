@@ -158,8 +158,10 @@ def _most_resistive_edges(
     # `binding` indexes `used`. A certificate's `theta` holds the Lagrange multipliers of the
     # resistance constraints, which also rank the edges by importance.
     if isinstance(proof, MessagesCertificate) and len(proof.theta) == view.edges:
-        order = np.argsort(-proof.theta[used], kind="stable")
-        binding = order[proof.theta[used[order]] >= MIN_MULTIPLIER_SHARE * proof.theta.sum()]
+        multiplier = proof.theta[used]
+        order = np.argsort(-multiplier, kind="stable")
+        is_significant = multiplier[order] >= MIN_MULTIPLIER_SHARE * proof.theta.sum()
+        binding = order[is_significant]
     else:
         binding = np.flatnonzero(resistance >= resistance.max() * (1 - BINDING_TOLERANCE))
     if not len(binding):

@@ -51,11 +51,12 @@ def _rounds(instance: GossipRates, plan: MatchingPlan) -> Table:
     def make(rows: IntArray) -> list[Column]:
         # Find each row's matching, by its rank in `order`, and the row's edge within it.
         rank = np.searchsorted(first_row + size, rows, side="right")
-        edge = plan.edge[plan.start[order[rank]] + rows - first_row[rank]]
+        matching = order[rank]
+        edge = plan.edge[plan.start[matching] + rows - first_row[rank]]
         ends = view.ends[edge]
         return [
             Column("matching", rank + 1),
-            Column("share of rounds", plan.share[order[rank]]),
+            Column("share of rounds", plan.share[matching]),
             Column("worker", pick(names, ends[:, 0])),
             Column("peer", pick(names, ends[:, 1])),
         ]

@@ -11,7 +11,8 @@ kinds of certificate share field names, so they are mapped field by field:
   rounds of matchings.
 - `reference` (rates) and `theta` (multipliers of the resistances) have one entry per edge.
 - `side`, `members` and `node` name the nodes that prove infeasibility.
-- `branch` and `place` encode a branch-and-bound tree over edges, in preorder.
+- `branch` and `place` encode a branch-and-bound tree over edges, in preorder: the edge that each
+  tree node branches on, and the index of the embedding that bounds each leaf.
 """
 
 import numpy as np
@@ -283,6 +284,9 @@ def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
         return proof.beta
 
     # The bound is inversely proportional to the largest (stretch / beta + sensitivity beta) / cost.
+    # An edge's stretch is its squared length in the embedding, and its sensitivity the fall of the
+    # theta-weighted resistance per unit of its rate. `terms` refers to reference rates divided by
+    # `terms.rate`, which is undone here.
     sensitivity = terms.sensitivity / terms.rate / terms.rate
     cost = view.cost[view.usable]
     return minimax_scale(terms.stretch[view.usable] / cost, sensitivity[view.usable] / cost)
@@ -381,9 +385,9 @@ def _map_branch_tree(view: NetworkView, new_index: IntArray, tree: BranchTree) -
 
         new_edge = int(new_index[edge])
         if new_edge < 0 or subproblem.excluded[new_edge]:
-            stack += [subproblem, None]
+            stack += [subproblem, None]  # Keep only the child that excludes the edge.
         elif subproblem.included[new_edge]:
-            stack += [None, subproblem]
+            stack += [None, subproblem]  # Keep only the child that includes it.
         else:
             branch.append(new_edge)
             place.append(NO_EMBEDDING)
