@@ -69,8 +69,9 @@ def _follows_unfolding(instance: GossipRates) -> bool:
     if view.edges <= newton.SLOW_EDGES and view.objective not in SYNCHRONOUS:
         return True
 
-    # On the largest graphs, `newton` has already run `unfolding`, and on mixing weights it leaves
-    # a gap too small for reweighting to close. Only `orbits` can then be improved upon.
+    # What remains are the largest graphs, and synchronous mixing weights. Following `newton` is
+    # useless on both: on the former it has run `unfolding` itself, and on the latter its gap is too
+    # small for reweighting to close. So `unfolding` follows only where `orbits` may have run.
     return orbits.refuses(instance) is None
 
 

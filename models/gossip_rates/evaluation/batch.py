@@ -41,7 +41,8 @@ def score(view: NetworkView, rate: FloatArray, calls: FloatArray) -> tuple[Score
         value = abs(eigenvalues).max(axis=1)
         has_value = np.ones(len(rate), dtype=bool)
 
-        # The eigenvalue nearest to 0 belongs to the constant vector, and does not count.
+        # The eigenvalue nearest to 0 belongs to the constant vector, and does not count. If it is
+        # the first of the ascending eigenvalues, the second is the smallest. Shapes are (plans, 1).
         is_constant_first = abs(eigenvalues).argmin(axis=1, keepdims=True) == 0
         smallest = np.where(is_constant_first, eigenvalues[:, 1:2], eigenvalues[:, :1])
         constraints = list(weight_constraints(view, rate, smallest))
@@ -65,7 +66,7 @@ def score(view: NetworkView, rate: FloatArray, calls: FloatArray) -> tuple[Score
 def _is_connected(view: NetworkView, is_used: BoolArray) -> BoolArray:
     """Return whether each plan connects the nodes, from the disjoint union of their graphs."""
     plan, edge = np.nonzero(is_used)
-    union = view.nodes * plan[:, None] + view.ends[edge]
+    union = view.nodes * plan[:, None] + view.ends[edge]  # Node v of plan p is numbered p n + v.
     label = components(view.nodes * len(is_used), union).reshape(-1, view.nodes)
     return np.asarray((label == label[:, :1]).all(axis=1))
 

@@ -66,7 +66,8 @@ def connecting_time(view: NetworkView, seconds: FloatArray) -> float:
     def connects(limit: float) -> bool:
         return not components(view.nodes, view.ends[view.usable & (seconds <= limit)]).any()
 
-    return float(levels[bisect.bisect_left(levels, True, hi=len(levels) - 1, key=connects)])
+    first_connecting = bisect.bisect_left(levels, True, hi=len(levels) - 1, key=connects)
+    return float(levels[first_connecting])
 
 
 def subgraph(view: NetworkView, dropped: BoolArray | IntArray) -> NetworkView:

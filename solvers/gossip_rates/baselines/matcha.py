@@ -170,6 +170,8 @@ class _LogBarrier:
         except np.linalg.LinAlgError:
             return np.inf
 
+        # The full matrix has the extra eigenvalue s, on the all-ones vector. Its logarithm is
+        # subtracted here, and `derivatives` likewise removes it from the inverse.
         log_det = 2 * float(np.log(factor.diagonal()).sum()) - np.log(level)
         log_slacks = float(np.log(probability).sum() + np.log1p(-probability).sum() + np.log(slack))
         return float(-weight * level - log_det - log_slacks)
@@ -197,7 +199,9 @@ class _LogBarrier:
         gradient[count] = np.trace(inverse) - weight
 
         # Its second derivatives are tr(S^-1 L_j S^-1 L_k), -tr(S^-1 L_j S^-1) and tr(S^-1 S^-1).
-        pair_traces = np.array([self._by_matching(row) for row in self._sum_rows(gram * gram)])
+        # The first is the sum of (b_e^T S^-1 b_f)^2 over the edges e of matching j and f of k.
+        row_sums = self._sum_rows(gram * gram)  # Shape (M, edges).
+        pair_traces = np.array([self._by_matching(row) for row in row_sums])  # Shape (M, M).
         level_column = -self._by_matching((potentials * potentials).sum(axis=1))
         hessian = np.empty((count + 1, count + 1))
         hessian[:count, :count] = pair_traces + of_budget * of_budget

@@ -9,6 +9,9 @@ the columns of the table that compares the plan with its baselines. There are tw
 
 The workers agree once their mean squared error has fallen to a millionth. `Outcome` holds the
 plan's objective and metrics. `EXTENDED` and `ADDED` mark a run in which the user changed the model.
+
+A "figure" is a compared quantity, named by its metric or objective. The table has a leading figure,
+and possibly a `second` one beside it.
 """
 
 from collections.abc import Iterator
@@ -92,6 +95,8 @@ def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figure
     time = outcome.metrics.get(_TIME)
     if objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
         summary = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
+
+        # Beside a known time come the rounds. If the rounds lead, the convergence factor follows.
         second = None
         if outcome.metrics.get(_ROUNDS):
             second = objective if time is None else _ROUNDS
