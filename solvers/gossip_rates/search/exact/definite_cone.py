@@ -12,7 +12,8 @@ before either is factorised, and S^-1 stands for the pseudo-inverse.
 The search direction is HKM (Helmberg, Rendl, Vanderbei and Wolkowicz 1996). With mu the barrier
 parameter, dX is the symmetric part of mu S^-1 - X - X dS S^-1. Each rate enters S with rank one,
 so the matrix of the Newton system (the Schur complement) is the entrywise product
-(B^T X B) o (B^T S^-1 B), where B is the incidence matrix.
+(B^T X B) o (B^T S^-1 B), where B is the incidence matrix with one column b_e per edge.
+<A, C> is the inner product tr(A^T C).
 """
 
 import numpy as np
@@ -176,6 +177,7 @@ class LaplacianLmi(Cone):
         from scipy.linalg import cho_solve
 
         full = cho_solve((self.cholesky, True), np.eye(self.nodes))
+        # The lifted eigenvalue contributes 11^T / (lift n) to the inverse.
         self.inverse = (full + full.T) / 2 - 1 / (self.lift * self.nodes)
 
 
@@ -184,7 +186,9 @@ def _times_centred(matrix: FloatArray, centred: FloatArray) -> FloatArray:
     from scipy.sparse import csr_array
 
     if len(matrix) >= LARGE_NODES:
-        # Adding a constant to M leaves the product as it is, and most entries of M are equal.
+        # C's columns sum to zero, so subtracting a constant from all of M does not change M C. All
+        # non-adjacent pairs of nodes share one entry of M. On a sparse graph, that entry is usually
+        # the median of a row, and subtracting it makes M sparse.
         shifted = matrix - np.median(matrix[0])
         if np.count_nonzero(shifted) < SPARSE_SHARE * matrix.size:
             return np.asarray(csr_array(shifted) @ centred)
@@ -232,8 +236,11 @@ def _smallest_eigenvalue_by_lanczos(cholesky: FloatArray, matrix: FloatArray) ->
         for _ in range(2):
             vector = vector - basis @ vector @ basis
         basis[step] = vector / (np.linalg.norm(vector) or 1.0)
+        # Two triangular solves with `upper` = R^T: the inner applies R^-T, and the outer R^-1.
         vector = image[step] = dtrsv(upper, matrix @ dtrsv(upper, basis[step]), trans=1)
 
+    # The Ritz pairs are the eigenpairs of the operator within the Krylov space. The residual of
+    # the lowest pair (value, v) is operator v - value v.
     ritz_values, ritz_vectors = np.linalg.eigh(basis @ image.T)
     residual = ritz_vectors[:, 0] @ (image - ritz_values[0] * basis)
     return float(ritz_values[0] - np.linalg.norm(residual))

@@ -147,7 +147,8 @@ def without_negligible(view: NetworkView, plan: RatesPlan, run: Run | None = Non
         if view.clock is None:
             rate = scale_to_boundary(view, rate)
         if run is not None and view.objective in SYNCHRONOUS and view.edges <= MAX_RESTART_EDGES:
-            # Both ends of the spectrum are tight, so the other weights must make up for the change.
+            # At the optimum, the lowest and the highest eigenvalue both attain the spectral
+            # radius. Scaling cannot improve both, so the kept weights are optimised again.
             support = replace(view, max_rate=view.max_rate * is_kept)
             rate = optimise(support, weights_model(support), run, quiet=True).rate
 
@@ -168,7 +169,8 @@ def _incumbent_by_reweighting(instance: GossipRates, run: Run) -> "BestRates | N
 
     is_slow = view.edges > SLOW_EDGES
     reweighting_run = run if is_slow else run.part(REWEIGHTING_SHARE)
-    # Under a time limit, Newton's steps on so many edges may not get anywhere.
+    # On a slow graph, the interior-point method may not finish within a time limit. A gap of zero
+    # lets reweighting go on until the run's own gap, its step limit or the deadline.
     handover_gap = 0.0 if is_slow and has_time_limit else REWEIGHTING_GAP
     answer = unfolding.solve(instance, reweighting_run, handover_gap)
     assert isinstance(answer.plan, RatesPlan), "the instance is feasible"
@@ -294,7 +296,8 @@ def optimise(
         if is_late:
             best.stopped_by = deadline.ended_by
 
-        # The program minimises its last variable; mu is the barrier parameter.
+        # The barrier parameter mu is the mean product of a slack and its multiplier, and there are
+        # `barrier_degree` such products. Their sum is taken relative to the objective, z[-1].
         duality_gap = mu * barrier_degree / abs(float(z[-1]))
         if skips_early_iterates and duality_gap > EXTRACTION_GAP and not is_late:
             return False
@@ -357,7 +360,11 @@ def _polish(
     sets: tuple[IntArray, ...],
     run: Run,
 ) -> None:
-    """Tighten the certificates that linearise the objective at reference rates; update `best`."""
+    """Tighten the certificates that involve resistances, and update `best`.
+
+    Such a certificate replaces the resistances by their tangents at some "reference" rates. Any
+    reference gives a valid bound, so `polished` adjusts it in search of a tighter one.
+    """
     sign = minimising_sign(view)
     for proof in proofs:
         if best.proof is None or not isinstance(proof, MessagesCertificate | ReferenceCertificate):
@@ -394,4 +401,5 @@ def rates_at(
     rate = rates(view, model, z)
     if view.clock is None:
         return scale_to_boundary(view, rate, sets), np.zeros(0)
-    return scale_with_calls(view, rate, first_end_calls(view, model.used, z / z[-1]))
+    calls = first_end_calls(view, model.used, z / z[-1])
+    return scale_with_calls(view, rate, calls)

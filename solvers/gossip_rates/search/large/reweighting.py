@@ -9,7 +9,8 @@ sqrt(lambda_2 / max_e R_e). One step of the method:
 2. Maximise the linear function with this gradient over the budgets. By concavity, that gives an
    upper bound on the merit, and a certificate of the bound.
 3. Multiply each rate by the square root of its gain (Silvey, Titterington and Torsney 1978). The
-   gain is the edge's gradient divided by its dual cost in the budgets, and is 1 at the optimum.
+   gain is the edge's gradient divided by its dual cost: the price of a unit of its rate under the
+   budgets' Lagrange multipliers. At the optimum, it is 1 for rates that are not at a limit.
 4. Fit the new rates into the budgets with the `RateAllocator`, which also updates the dual costs.
 
 The gradient of lambda_2 is the "stretch": the squared length of each edge in an embedding of the
@@ -109,7 +110,7 @@ class Reweighting(ABC):
         self.proof: Proof | None = None
 
         self._momentum = MOMENTUM
-        self._last_desired = self.rate
+        self._last_desired = self.rate  # The last step's rates, before momentum and budgets.
         # For each edge, the consecutive steps in which its rate rose (positive) or fell (negative).
         self._streak = np.zeros(view.edges, dtype=np.int64)
 
@@ -282,7 +283,8 @@ class MessagesReweighting(Reweighting):
         other_rate = np.maximum(other_rate, 1e-9 * rate[:, None])
         bypass = 1 / (1 / other_rate).sum(axis=1)
 
-        # One factor on all bypasses makes Foster's theorem hold: sum_e rate_e R_e = n - 1.
+        # One factor on all bypasses makes Foster's theorem hold: sum_e rate_e R_e = n - 1. A larger
+        # factor lowers the sum, so the iteration raises the factor while the sum is too high.
         bypass_factor = 1.0
         for _ in range(FOSTER_ITERATIONS):
             foster_sum = float(rate @ (1 / (rate + bypass_factor * bypass)))
@@ -318,8 +320,11 @@ class MessagesReweighting(Reweighting):
         mean_resistance = float(theta @ resistance)
         merit = math.sqrt(connectivity / mean_resistance)
 
-        # By the AM-GM inequality, sqrt(a b) <= (tilt a + b / tilt) / 2, so each tilt gives a bound.
-        # Times 2 connectivity / tilt, `gradient` is the certificate's stretch + beta^2 sensitivity.
+        # At any rates w, the merit is at most `merit` * sqrt(a b), where
+        #     a = stretch @ w / connectivity  and  b = sensitivity @ w / mean_resistance.
+        # By the AM-GM inequality, sqrt(a b) <= (tilt a + b / tilt) / 2 = gradient @ w, so each tilt
+        # gives a linear bound. The certificate writes it as stretch + beta^2 sensitivity, which is
+        # `gradient` times 2 connectivity / tilt. Its duals need the same factor.
         for tilt in TILTS:
             gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
             if fields := self._tighten_bound(merit, gradient, 2 * connectivity / tilt):
@@ -394,6 +399,8 @@ class MessagesReweighting(Reweighting):
         connectivity = self._connectivity(rate)
         self._submit(rate, math.sqrt(connectivity / float(resistance.max())), call_share)
 
+        # The levels leave between 0.01% and 90% of the edges above them. Raising rates cannot lower
+        # lambda_2, and scaling them into the budgets scales the merit by the same factor.
         for level in np.quantile(resistance, 1 - np.geomspace(1e-4, 0.9, CLIPPING_LEVELS)):
             raised = rate + np.maximum(1 / level - 1 / resistance, 0.0)
             scale = max_scale(self.view, raised)

@@ -46,8 +46,9 @@ from planner.solvers.gossip_rates.search.large.reweighting import (
 
 # The numbers below are tuning values.
 MAX_WORK = 8e6
-"""Limit on steps times edges. The step limits are for fastest mixing, whose steps are cheapest."""
+"""Limit on steps times edges."""
 MIN_STEPS, MAX_STEPS = 80, 480
+"""Range of the step limit of fastest mixing; objectives with costlier steps get fewer."""
 WARM_UP_STEPS = 14
 """Initial steps with estimated instead of exact resistances."""
 WARM_UP_SHARE = 0.35
@@ -167,8 +168,10 @@ class _ReweightingRun:
     def _solve_messages(self, view: NetworkView) -> None:
         """Solve `gradient_rate` or `fewest_messages`, which need the resistance of every edge."""
         if has_heavy_fill(view.nodes, view.ends):
-            # Heavy fill-in allows few inversions, if any. The embedding of fastest mixing needs
-            # none, and gives a weaker bound by Foster's theorem.
+            # The Laplacian's factors are far from sparse, so few inversions are affordable, if any.
+            # Fastest mixing needs none, and its certificate bounds lambda_2. Foster's theorem,
+            # sum_e rate_e R_e = n - 1, bounds the largest resistance R_e from below. Together they
+            # give a first, weaker bound on the objective.
             mixing = MixingReweighting(view)
             warm_up = self.deadline.part(WARM_UP_SHARE)
             while mixing.steps < MIN_STEPS and not warm_up.is_late():
@@ -214,6 +217,8 @@ class _ReweightingRun:
                 if not has_costly_proof or step > 3 * EVALUATION_INTERVAL:
                     self._update_proof(state.proof)
                 self._report()
+
+            # An evaluation may just have used up time, so test again, with one evaluation fewer.
             if state.gap <= self.gap or self.deadline.lacks(seconds_needed - evaluation_seconds):
                 break
 
@@ -244,6 +249,8 @@ class _ReweightingRun:
             return
         self._last_verified = proof
 
+        # Iterating over a certificate yields its fields. Two of these have one entry per edge: the
+        # weights of the resistances, and the rates at which the resistances are linearised.
         per_edge_fields = {
             name: self._on_all_edges(values)
             for name, values in proof
