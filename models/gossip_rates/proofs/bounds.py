@@ -10,6 +10,9 @@ effective resistance is R_k = G_kk, and R_max is the largest of these. The objec
 - `resistance_bound`: minimise the total resistance, n tr L^+.
 - `radius_bound`: minimise the convergence factor of synchronous averaging.
 
+A certificate's `duals` are the Lagrange multipliers of the budgets. An edge is usable unless the
+instance forbids it.
+
 An objective of rates is bounded through a linear function of the rates, which is then maximised
 over the budgets. Any input gives a valid bound, and an optimal dual solution a tight one. The last
 arguments of `upper` and `lower` count floating-point operations, which sets the rounding margin.
@@ -108,9 +111,11 @@ def mixing_bound(view: NetworkView, points: FloatArray, duals: BudgetDuals) -> f
 def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None:
     """Return a lower bound on the messages of every plan, also of those that drop edges.
 
-    By Foster's theorem, sum_e rate_e R_e = n - 1, so at a total cost of 1 the squared messages are
-    at least (n - 1) / (sum of rates * lambda_2). By the AM-GM inequality, this denominator is at
-    most max_k [(a + h_k / a) / (2 c_k)]^2 for every a > 0.
+    Scale the rates w to a total cost of 1, and let W be their sum. Foster's theorem,
+    sum_k w_k R_k = n - 1, gives R_max >= (n - 1) / W. The messages are thus at least
+    sqrt(n - 1) / sqrt(W lambda_2). For every a > 0, the AM-GM inequality gives
+
+        sqrt(W lambda_2) <= sum_k w_k (a + h_k / a) / 2 <= max_k (a + h_k / a) / (2 c_k).
     """
     stretch = stretches(view, points)
     if stretch is None:
@@ -215,6 +220,7 @@ def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> fl
     The left side of (*) in the module docstring is at most the total cost times the largest
     (h_k + beta^2 s_k) / c_k. The messages are thus at least 2 beta rho over that maximum.
     """
+    # `terms` holds rho times `terms.rate`, and s times its square. Dividing beta undoes both.
     scaled_beta = beta / terms.rate
     coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
     max_per_cost = float((coefficient / view.cost)[view.usable].max())
@@ -312,7 +318,8 @@ def radius_bound(
 
     # Bound sum_e w_e coefficient_e from above.
     if len(node_dual):
-        # Raise the duals until y_i + y_j >= coefficient_e on every edge.
+        # Raise the duals y until y_i + y_j >= coefficient_e on every edge. A Markov chain has
+        # w >= 0 and L_ii <= 1, so then sum_e w_e coefficient_e <= sum_i y_i L_ii <= sum_i y_i.
         feasible_dual = np.maximum(node_dual / normalised.scale / normalised.scale, 0.0)
         i, j = view.ends.T
         np.maximum.at(feasible_dual, i, coefficient - feasible_dual[j])
@@ -328,8 +335,8 @@ def radius_bound(
 
     # Weights whose Laplacian has q = lambda_2 / lambda_max can be scaled to a radius of
     # (1 - q) / (1 + q). The bound so far thus implies q <= (1 - radius) / (1 + radius). The limit
-    # on the eigenvalues of I - L means lambda_max <= 1 - min_eigenvalue. The product of these two
-    # bounds lambda_2, and every radius is at least 1 - lambda_2.
+    # on the eigenvalues of I - L means lambda_max <= 1 - min_eigenvalue. Multiplying these two
+    # limits bounds lambda_2 = q lambda_max from above, and every radius is at least 1 - lambda_2.
     spectral_gap = (1 - view.min_eigenvalue) * (1 - radius) / (1 + radius)
     return max(radius, 1 - upper(spectral_gap, 4 * view.nodes))
 

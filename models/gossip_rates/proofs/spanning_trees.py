@@ -7,8 +7,9 @@ The solver and the certificate check both grow a forest edge by edge, with three
 
 - Cut bound: a tree edge of weight w with s nodes on one side gives lambda_2 <= n w / (s (n - s)).
   The forest's components at its two ends limit the range of s.
-- Subtree bound: lambda_2 of a tree is at most that of any subtree, whose Fiedler vector extends by
-  constants with the same energy and a larger norm.
+- Subtree bound: lambda_2 of a tree is at most that of any subtree. To see this, take the subtree's
+  Fiedler vector x, and give each other node the value of its nearest subtree node. That keeps
+  x^T L x, and cannot lower the norm of the centred x, so the Rayleigh quotient does not rise.
 - Fail first: branching is on the component with the fewest candidate edges.
 """
 
@@ -155,7 +156,11 @@ class SpanningTreeSearch:
 
 
 def wants_tree(view: NetworkView) -> bool:
-    """Return whether every connected selection of edges is a spanning tree."""
+    """Return whether every connected selection of edges is a spanning tree.
+
+    That holds if the mandatory edges form a forest, and the `max_edges` further edges are just
+    enough to join its components.
+    """
     mandatory = np.flatnonzero((view.min_rate > 0) & view.usable)
     component_count = int(components(view.nodes, view.ends[mandatory]).max()) + 1
     is_forest = len(mandatory) == view.nodes - component_count

@@ -178,8 +178,10 @@ def _min_total_resistance(instance: GossipRates) -> tuple[FloatArray, Proof]:
     rate = tree_resistance(view) if _is_tree(view) else np.ones(view.edges)
     rate = rate / float(view.cost @ rate)
 
-    # An edge's sensitivity is minus the derivative of tr L^+ by its rate. By convexity, any rates w
-    # have tr L(w)^+ >= trace / sum_e w_e (sensitivity_e / trace). That sum is at most C * `dual`.
+    # `trace` is tr L^+ at these rates, and an edge's sensitivity is minus its derivative by the
+    # edge's rate. 1 / tr L^+ is concave and scales with the rates, so its tangent bounds it:
+    #     1 / tr L(w)^+ <= sum_e w_e sensitivity_e / trace^2 <= C * dual / trace
+    # for any rates w of total cost C.
     trace, sensitivity = trace_sensitivities(view.nodes, view.ends, rate)
     dual = float((sensitivity / view.cost).max()) / trace
     return rate, ReferenceCertificate(value=0.0, reference=rate, total_price=dual)

@@ -202,7 +202,8 @@ def _reduced_model(view: NetworkView, classes: EdgeClasses) -> _ReducedModel:
         cones = [eigenvalue]
     else:
         # `gradient_rate` is the total cost divided by the messages, so both share one program.
-        # Scaling the rates by tau gives R / tau and tau lambda_2, and s starts between the two.
+        # Scaling the rates by tau turns R into R / tau, and lambda_2 into tau lambda_2. With this
+        # tau, they become s / 2 and 2 s for s = `level`, so both constraints hold strictly.
         potentials = classes.potentials(classes.inverse(rate))
         max_resistance = float(classes.resistances(potentials).max())
         tau = 2 * np.sqrt(max_resistance / connectivity)
@@ -238,6 +239,8 @@ def _starting_rates(classes: EdgeClasses) -> FloatArray:
     for _ in range(D_OPTIMAL_STEPS):
         rate = rate * classes.resistances(classes.potentials(classes.inverse(rate))) / edge_cost
         rate = rate / float(classes.cost @ rate)
+
+    # Both `rate` and `uniform` cost 1, so this blend of 9 to 1 costs 1/2.
     mixed: FloatArray = 0.45 * rate + 0.05 * uniform
     return mixed
 
@@ -283,7 +286,8 @@ class _BestClassRates:
         if not isinstance(self.proof, MessagesCertificate):
             return
 
-        # The certificate has no duals of the budget, so it is polished as one of `fewest_messages`.
+        # A bound on `gradient_rate` involves the dual of the budget, which this certificate does
+        # not store. `fewest_messages` needs none and has the same optimum, so polish for that.
         messages_view = replace(self.view, objective="fewest_messages")
         proof = with_bound(messages_view, self.proof)
         if proof is not None:

@@ -89,7 +89,8 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
     ends = np.frombuffer(ends_bytes, dtype=np.int64).reshape(-1, 2)
     cost = np.frombuffer(cost_bytes)
 
-    # Classify by end degrees and cost first, which one complex number per edge encodes.
+    # Classify by end degrees and cost first. The real part of an edge's key encodes its two degrees
+    # and the imaginary part is its cost, so `np.unique` numbers the distinct combinations.
     end_degrees = np.sort(np.bincount(ends.ravel())[ends], axis=1)
     degree_pair_key = end_degrees @ [nodes, 1]
     _, label = np.unique(degree_pair_key + 1j * cost, return_inverse=True)
@@ -103,7 +104,8 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
     if has_heavy_fill(nodes, ends) and orbits(nodes, ends, 1 / cost) is None:
         return None
 
-    # Resistances may split a single class, and must then be constant within both classes.
+    # If all edges are alike so far, split them into those of low and of high resistance. Either
+    # way, there must now be two classes, each with a single resistance.
     log_resistance = np.log(resistances(nodes, ends, np.ones(len(ends))))
     if label.max() == 0 and np.ptp(log_resistance) > EQUALITY_TOLERANCE:
         midpoint = (log_resistance.min() + log_resistance.max()) / 2
@@ -191,7 +193,7 @@ class _Surrogate:
         self._class_incidence = [incidence(view.nodes, view.ends[label == k]).T for k in (0, 1)]
 
         # A unit current across one edge of each class, shape (n, 2).
-        representatives = [label.argmin(), label.argmax()]
+        representatives = [label.argmin(), label.argmax()]  # The first edges of classes 0 and 1.
         self._currents = incidence(view.nodes, view.ends[representatives]).toarray()
 
         # Each eigenspace X has one row of `_cuts`, with tr(X^T L_k X) for both classes.
@@ -209,7 +211,8 @@ class _Surrogate:
         rate = self.rate(log_odds)
         matrix = laplacian(view.nodes, view.ends, rate).tocsc()
 
-        # Add a cutting plane if the true lambda_2 is below all known ones.
+        # Add a cutting plane if the known planes all overestimate lambda_2 at this split. One
+        # factorisation tests whether lambda_2 lies below `threshold`, without computing it.
         lowest_cut = float((self._cuts @ _shares(log_odds)).min(initial=np.inf))
         threshold = lowest_cut * (1 - CONVERGENCE_TOLERANCE)
         if not self._eigenspaces or _is_above_lambda_2(_shifted_factors(matrix, threshold)):
@@ -278,7 +281,8 @@ class _Surrogate:
             return EmbeddingCertificate(value=0.0, points=points)
 
         # The certificate replaces R by a mean of the edges' resistances, with the weights theta,
-        # which are equal within a class. Its factor beta is best at the optimal merit.
+        # which are equal within a class. It uses the AM-GM inequality lambda_2 + beta^2 R >=
+        # 2 beta sqrt(lambda_2 R), which is tight if beta is the merit, sqrt(lambda_2 / R).
         classes = [left.edge_class, right.edge_class]
         class_weight = np.bincount(classes, [left_weight, right_weight], minlength=2)
         theta = class_weight / np.bincount(self.label)
@@ -316,6 +320,7 @@ def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
     rayleigh_quotient = float(start @ (matrix @ start))
     factors = _shifted_factors(matrix, rayleigh_quotient * (1 - EQUALITY_TOLERANCE))
     if _is_above_lambda_2(factors):
+        # `start` was too rough to give a shift below lambda_2, so compute lambda_2 accurately.
         eigenpair = bracket_fiedler(matrix, start)
         if eigenpair is None:
             raise ArithmeticError("the second eigenvalue cannot be enclosed")
@@ -336,7 +341,8 @@ def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
             is_lowest = values < values[0] + EQUALITY_TOLERANCE * abs(values[0])
             previous = space
             space = block @ rotation[:, is_lowest]
-            if np.linalg.norm(space - previous @ (previous.T @ space)) < CONVERGENCE_TOLERANCE:
+            outside_previous = space - previous @ (previous.T @ space)
+            if np.linalg.norm(outside_previous) < CONVERGENCE_TOLERANCE:
                 break
 
         # If the eigenspace fills the block, it may have further dimensions.
