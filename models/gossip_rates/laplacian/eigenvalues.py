@@ -2,8 +2,8 @@
 
 - Small graphs use a dense eigensolver.
 - Large graphs use Lanczos iteration on L^+, applied through a sparse factorisation.
-- Graphs whose factors fill in mix fast, so Lanczos iteration on a Chebyshev polynomial of L
-  converges instead (Zhou and Saad 2007).
+- If the factors would fill in (become nearly dense), the graph is usually well connected. Lanczos
+  iteration on a Chebyshev polynomial of L then converges without them (Zhou and Saad 2007).
 - Clustered eigenvalues are separated by spectrum slicing: the negative pivots of L - s I count the
   eigenvalues below s (Sylvester's law of inertia), and inverse iteration refines the vector.
 
@@ -161,7 +161,8 @@ def _chebyshev_lanczos(
     if not 0 < cutoff < upper:
         return None
 
-    # At the eigenvalue 0, the filter has the value cosh(degree * growth).
+    # The filter stays within [-1, 1] on [cutoff, upper]. At the eigenvalue 0 it has the value
+    # cosh(degree * growth), so the degree is chosen to make that product `LOG_AMPLIFICATION`.
     growth = np.arccosh((upper + cutoff) / (upper - cutoff))
     degree = int(np.clip(LOG_AMPLIFICATION / growth, MIN_FILTER_DEGREE, probe))
 
@@ -206,8 +207,9 @@ def _chebyshev_argument(matrix: Any, vector: FloatArray, cutoff: float, upper: f
 def _filter_cutoff(matrix: Any, start: FloatArray, count: int, steps: int) -> float:
     """Estimate a value above the `count` smallest eigenvalues, from a few Lanczos steps.
 
-    Without reorthogonalisation, converged Ritz values reappear as spurious copies. Their rank alone
-    is thus unreliable, and `MIN_CUTOFF_RATIO` applies too.
+    The Ritz values approximate the eigenvalues, so the estimate is the first one after the `count`
+    smallest. Without reorthogonalisation, that may be a spurious copy of the smallest. The estimate
+    is therefore at least `MIN_CUTOFF_RATIO` times the smallest Ritz value.
     """
     from scipy.linalg import eigh_tridiagonal
 
@@ -260,7 +262,7 @@ def bracket_fiedler(matrix: Any, vector: FloatArray) -> tuple[float, FloatArray]
             return None
 
         eigenvalues_below = int((factors.U.diagonal() < 0).sum())
-        if eigenvalues_below > 1:
+        if eigenvalues_below > 1:  # Both 0 and lambda_2 are below the shift.
             high = shift
             share = 0.5
             continue

@@ -158,7 +158,8 @@ def trace_sensitivities(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[f
     """
     is_tree = len(ends) == nodes - 1
     if is_tree:
-        # A unit current across an edge raises the potential of one side by 1 / rate.
+        # A unit current across an edge raises the potentials of the s nodes on one side by
+        # 1 / rate. Once centred, they have the squared norm s (n - s) / (n rate^2).
         pairs = _separated_pairs(nodes, ends)
         return float((pairs / rate).sum()) / nodes, pairs / nodes / rate**2
 
@@ -220,7 +221,8 @@ def complex_step_sensitivities(
     row_sums = np.append(factors.solve(np.ones(nodes - 1, dtype=complex)).real, 0.0)
     trace = float(diagonal.real.sum()) - float(row_sums.sum()) / nodes
 
-    # The imaginary parts give b^T Z^2 b = (Z^2)_ii + (Z^2)_jj - 2 (Z^2)_ij.
+    # The imaginary parts give b^T Z^2 b = (Z^2)_ii + (Z^2)_jj - 2 (Z^2)_ij. They hold -h Z^2, so
+    # the last term is added, not subtracted.
     square_diagonal = np.append(-diagonal.imag / COMPLEX_STEP, 0.0)  # (Z^2)_ii, 0 at the ground.
     diagonal_sum = square_diagonal[ends].sum(axis=1)
     potential_sum = row_sums[ends[:, 0]] - row_sums[ends[:, 1]]  # 1^T Z b of each edge.
@@ -233,6 +235,7 @@ def complex_step_sensitivities(
     if deviation > TRACE_IDENTITY_TOLERANCE * trace:
         safety_factor = 16 * float(rate.max() / rate.min())
 
+    # The margin has a relative part, and a part for cancellation in the subtractions above.
     rounded_up = (1 + SENSITIVITY_MARGIN) * sensitivity + safety_factor * ROUNDING * diagonal_sum
     return trace / scale, rounded_up / scale**2
 
@@ -334,6 +337,7 @@ def _separated_pairs(nodes: int, ends: IntArray) -> FloatArray:
     for node in order[:0:-1].tolist():
         subtree_size[parent_of[node]] += subtree_size[node]
 
+    # Removing an edge cuts off the subtree of its end that is further from the root.
     child = np.where(parent[j] == i, j, i)
     side = np.array(subtree_size)[child]
     pairs: FloatArray = side * (nodes - side)

@@ -1,7 +1,8 @@
 """Supernodal selected inversion: entries of a sparse matrix's inverse on its factor's pattern.
 
-A symmetric n x n matrix is factorised as L D L^T. Consecutive columns of L with the same pattern
-form a supernode S. Their non-zero rows are its front, which consists of S and the rows R below it.
+A symmetric n x n matrix is factorised as L D L^T. The pattern of a column of L is the set of its
+non-zero rows. A supernode S is a run of columns in which each has the pattern of the next, plus its
+own diagonal. The pattern of the first is the front, which consists of S and the rows R below it.
 With the multipliers M = L_RS L_SS^-1, the inverse Z satisfies (Takahashi, Fagan and Chin 1973)
 
     Z_RS = -Z_RR M,    Z_SS = (L_SS D_S L_SS^T)^-1 - M^T Z_RS.
@@ -220,6 +221,8 @@ def _front_inverses(
     indptr = factors.lower.indptr
     block = np.zeros((len(batch), size, width), factors.lower.dtype)
     for column in range(width):
+        # In CSC format, this column stores the front's rows from its diagonal down, contiguously.
+        # `entry`, shape (count, size - column), holds their positions in `data`.
         entry = indptr[start + column][:, None] + np.arange(size - column)
         block[:, column:, column] = factors.lower.data[entry]
     pivot = factors.pivot[start[:, None] + np.arange(width)]
@@ -298,7 +301,8 @@ def _fronts(lower: Any) -> _Fronts:
         key, key_start, columns, parent[supernode[is_below]], row[is_below]
     )
 
-    # Lay out the buffer of each level so that blocks of equal shape are adjacent.
+    # Lay out the buffer of each level so that blocks of equal shape are adjacent. A block's offset
+    # is the number of entries before it in `order`, less the entries of all earlier levels.
     depth = _depths(parent)
     order = np.lexsort((size, width, depth))
     block_entries = (size * size)[order]

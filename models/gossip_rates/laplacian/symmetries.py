@@ -103,7 +103,8 @@ def _orbits(nodes: int, ends_bytes: bytes, rate_class_bytes: bytes) -> Orbits | 
             _merge_orbits(partition.node, image.node), _merge_orbits(partition.edge, image.edge)
         )
         edge_orbit_count = partition.edge.max() + 1
-        without_merge = without_merge + 1 if edge_orbit_count == previous_count else 0
+        has_merged = edge_orbit_count != previous_count
+        without_merge = 0 if has_merged else without_merge + 1
         if without_merge == PATIENCE or edge_orbit_count == 1:
             break
 
@@ -115,6 +116,7 @@ def _merge_orbits(label: IntArray, image: IntArray) -> IntArray:
     from scipy import sparse
     from scipy.sparse import csgraph
 
+    # Link each item's orbit to the orbit of its image. The components are the new orbits.
     size = int(label.max()) + 1
     pairs = (np.ones(len(label)), (label, label[image]))
     graph = sparse.coo_array(pairs, shape=(size, size))
@@ -155,8 +157,8 @@ def _automorphisms(nodes: int, ends: IntArray, rate_class: Any) -> Iterator[_Aut
 class _ColourRefinement:
     """Finds discrete colourings, in which all nodes have different colours.
 
-    These are the leaves of the individualisation-refinement tree. A cell is the set of nodes that
-    have one colour.
+    A cell is the set of nodes that have one colour. The choices of which node of a cell to
+    individualise form a search tree, whose leaves are the discrete colourings.
     """
 
     def __init__(self, nodes: int, ends: IntArray, rate_class: Any) -> None:
@@ -221,6 +223,7 @@ class _ColourRefinement:
 
     def _round(self, colour: _Hashes) -> _Hashes:
         """Return a hash of each node's colour and of the multiset of its neighbours' colours."""
+        # A sum does not depend on the order of the neighbours. It wraps around at 2^64.
         mixed = _splitmix(colour)
         result: _Hashes = mixed + self.adjacency @ _splitmix(mixed)
         return result
