@@ -88,6 +88,7 @@ def _dual_solution(
     view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...]
 ) -> Proof | None:
     """Return the certificate of the objective's kind, with its `value` not yet computed."""
+    # Only the model of a synchronous mixing matrix limits both ends of the spectrum.
     if model.min_eigenvalue is not None and model.eigenvalue is not None:
         return _radius_certificate(model, model.eigenvalue, model.min_eigenvalue)
 
@@ -97,6 +98,8 @@ def _dual_solution(
     reference[view.usable] = np.maximum(reference[view.usable], min_reference)
 
     if model.trace is not None:  # The objective is the total resistance.
+        # The certificate's linear function has no multiplier and refers to the unscaled rates, so
+        # the duals are divided by the resistance constraint's multiplier, and multiplied by tau.
         tau = float(z[-1])
         duals = _budget_duals(view, model, sets, tau / float(model.trace.dual[0]))
         return ReferenceCertificate(value=0.0, reference=reference / tau, **duals)
@@ -193,6 +196,8 @@ def _edge_coefficients(view: NetworkView, proof: DualCertificate) -> FloatArray 
         terms = unscaled_terms(view, proof.points, proof.theta, proof.reference)
         return None if terms is None else terms.stretch + proof.beta**2 * terms.sensitivity
     if isinstance(proof, ReferenceCertificate):
+        # With L^+ the Laplacian's pseudo-inverse, the total resistance is proportional to tr L^+.
+        # Its fall per unit of an edge's rate is the squared distance between two rows of L^+.
         inverse = pseudo_inverse(view.nodes, view.ends, proof.reference)
         return squared_lengths(inverse, view.ends) / float(np.trace(inverse))
     return None
@@ -200,6 +205,7 @@ def _edge_coefficients(view: NetworkView, proof: DualCertificate) -> FloatArray 
 
 def _with_set(proof: P, nodes: IntArray, multiplier: float) -> P:
     """Return the certificate with one more odd set and its dual."""
+    # Set k has the nodes set_node[set_start[k] : set_start[k + 1]].
     set_start = proof.set_start if len(proof.set_start) else np.zeros(1, dtype=np.int64)
     return proof.model_copy(
         update={

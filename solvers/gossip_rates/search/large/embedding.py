@@ -91,7 +91,8 @@ class Embedding:
         squared_norms, axes = np.linalg.eigh(self._state.T @ self._state)
         axis_norms = np.sqrt(np.maximum(squared_norms, 1e-16))  # In ascending order.
         min_norm = MIN_AXIS_NORM * min(1.0, AXIS_DECAY_STEP / self._steps)
-        points: FloatArray = self._state @ (axes * np.maximum(1.0, min_norm / axis_norms))
+        boost = np.maximum(1.0, min_norm / axis_norms)  # Lengthens each short axis to `min_norm`.
+        points: FloatArray = self._state @ (axes * boost)
 
         # If even the shortest axis is in use, the optimum may need more dimensions.
         nodes = self._view.nodes
@@ -118,8 +119,9 @@ class Embedding:
             inverse: Inverse = grounded_solver(factors)
             return inverse
 
-        # Conjugate gradients need about sqrt(condition number) steps. The Rayleigh quotient of the
-        # iterate estimates the lowest eigenvalue of the preconditioned matrix, and so that number.
+        # Conjugate gradients need about sqrt(condition number) steps. With D the diagonal of L, the
+        # eigenvalues of the preconditioned matrix D^-1 L are at most 2. The lowest positive one is
+        # about tr(X^T L X) / tr(X^T D X), whose inverse thus estimates the condition number.
         matrix = (self._incidence * rate).tocsr() @ self._incidence_transpose
         degree = matrix.diagonal()[:, None]
         points = self._state

@@ -71,7 +71,7 @@ class RateAllocator:
 
         self._matrix = sparse.vstack(blocks, format="csr")
         self._transpose = self._matrix.T  # It shares its entries with `_matrix`.
-        self._membership = self._matrix.sign()
+        self._membership = self._matrix.sign()  # 1 where an edge counts towards a budget.
         self.free_share: FloatArray = 1 - self._matrix @ view.min_rate
         self._dual = np.full(len(self.free_share), 1 / view.nodes)
 
@@ -117,6 +117,8 @@ class RateAllocator:
         """Return initial rates, shape (m,), that roughly maximise the product of all rates."""
         if self.view.clock is not None:
             return uniform_calls_plan(self.view).rate
+
+        # At the maximum of the mean of log(rate), each 1 / (m rate_e) equals the edge's dual cost.
         for _ in range(SWEEPS):
             rate = self.allocate(1 / (self.view.edges * self.dual_cost))
         return rate
@@ -157,6 +159,8 @@ class RateAllocator:
         excess = rate - view.min_rate
         load = self._matrix @ excess / self.free_share
 
+        # The positive start avoids a division by zero. The concurrency rows come first in `load`,
+        # so nodes index them directly, and the total cost comes last.
         peak_load = np.full(view.edges, MIN_DUAL_SHARE)
         if view.concurrency is not None:
             busier_end_load = np.maximum(load[self._first_end], load[self._second_end])
@@ -192,12 +196,14 @@ class RateAllocator:
                 total = float((coefficient / view.cost).max())
             return BudgetDuals(total, no_duals)
 
-        # Near its maximum rate, the dual of the edge's own limit covers the remainder.
+        # An edge near its maximum rate asks the budgets for no more than its present dual cost.
+        # The dual of its own limit covers the rest of its coefficient.
         is_capped = rate > NEARLY_CAPPED * view.max_rate
         coefficient = np.where(is_capped, np.minimum(coefficient, self.dual_cost), coefficient)
         uncovered = coefficient - total * view.cost
         if nic is not None:
-            uncovered = uncovered - (self._nic_time * nic)[view.ends].sum(axis=1)
+            nic_cost = self._nic_time * nic  # Per unit of rate at each node, shape (n,).
+            uncovered = uncovered - nic_cost[view.ends].sum(axis=1)
 
         clock = None
         if view.clock is not None:
