@@ -145,7 +145,8 @@ def accelerated_decay(
         centred = pair_centring @ covariance @ pair_centring
         deflation = 4 * total_rate * (covariance - centred)  # As in `plain_decay`.
         derivative = drift @ centred + centred @ drift.T - deflation
-        jumps = step_products * jump(centred[:nodes, :nodes])[:, None]
+        jump_of_x = jump(centred[:nodes, :nodes])[:, None]  # Shape (n, 1, n).
+        jumps = step_products * jump_of_x
         image: FloatArray = derivative.ravel() + jumps.ravel()
         return image
 

@@ -124,7 +124,8 @@ def linear_bound(view: NetworkView, coefficient: FloatArray, duals: BudgetDuals)
 def _tighter_end(view: NetworkView, concurrency: FloatArray) -> IntArray:
     """Return the end of each edge that has less slack at the minimum rates, shape (m,).
 
-    Raising the dual of a saturated node does not weaken the bound.
+    Raising a node's dual adds its whole limit to the bound, but the lower reduced costs take back
+    the part that the minimum rates use. The end with less slack thus weakens the bound less.
     """
     busy = node_sums(view.nodes, view.ends, view.min_rate * view.duration)
     slack = (concurrency - busy)[view.ends]

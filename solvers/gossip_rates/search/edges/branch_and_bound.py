@@ -109,7 +109,8 @@ class EdgeBranchAndBound:
         # When it is stopped at once, `packed_trees` yields its starting tree.
         tree = next(packed_trees(view, self.run.rng("grow"), stop=lambda: True))
         if subproblem.included.any():
-            # Use the tree only to join the components of the mandatory edges.
+            # Use the tree only to join the components of the mandatory edges. These are numbered
+            # from 0, so the highest number is the count of edges that this takes.
             joining_edges = int(components(view.nodes, view.ends[subproblem.included]).max())
             joining = replace(subproblem, count=joining_edges)
             tree = kruskal_selection(view, joining, tree * view.max_rate)
@@ -244,7 +245,10 @@ class EdgeBranchAndBound:
         if self._prune(node):  # The incumbent may have improved since the node was queued.
             return
         subproblem = node.subproblem
-        if subproblem.count <= 0 or int(subproblem.undecided.sum()) <= subproblem.count:
+        takes_none_or_all = (
+            subproblem.count <= 0 or int(subproblem.undecided.sum()) <= subproblem.count
+        )
+        if takes_none_or_all:
             self._close_leaf(node)
             return
 
@@ -278,7 +282,11 @@ class EdgeBranchAndBound:
         self.pruned_bound = max(self.pruned_bound, node.bound)
 
     def _fix_by_reduced_cost(self, node: Node) -> Node:
-        """Fix every edge whose reduced cost exceeds the gap; return the remaining descendant."""
+        """Decide the edges for which one of the two branches would be pruned at once.
+
+        An edge's reduced cost is the loss in the node's bound if it is forced the other way. Each
+        fixing adds a level to the tree. Return the deepest node, which has all these edges decided.
+        """
         contribution = self.contributions[node.embedding]
         count = node.subproblem.count
         undecided = np.flatnonzero(node.subproblem.undecided)
@@ -309,6 +317,7 @@ class EdgeBranchAndBound:
     def _fix_edge(self, node: Node, edge: int, *, exclude: bool) -> Node:
         """Record a fixing as a branch with one pruned child; return the other child."""
         children = self._children(node, edge)
+        # The first child includes the edge, so it is the one to prune if the edge is excluded.
         pruned, surviving = children if exclude else reversed(children)
         if not self._prune(pruned):
             return node  # With its rounding margin, the bound does not decide the edge after all.

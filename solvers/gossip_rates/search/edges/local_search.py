@@ -73,7 +73,8 @@ def breadth_first_rankings(view: NetworkView) -> list[FloatArray]:
     node_depth = csgraph.dijkstra(graph, directed=False, indices=centres, unweighted=True)
     edge_depth = node_depth[:, view.ends].sum(axis=2)  # Shape (centres, m).
 
-    # The offset keeps all priorities above zero, which is that of forbidden edges.
+    # The depths are integers and the rate adds at most 0.5, so the rate only breaks ties. Adding
+    # 2 n + 1 keeps all priorities above zero, which is the priority of forbidden edges.
     return list(2 * view.nodes + 1 - edge_depth + 0.5 * rate / float(rate.max()))
 
 
@@ -209,7 +210,7 @@ def _improving_swap(
 
     # Rank all pairs by their first-order gain. The Rayleigh quotient bounds lambda_2 from above, so
     # a swap without such a gain cannot help.
-    gain = score[addable][None, :] - score[removable][:, None]
+    gain = score[addable][None, :] - score[removable][:, None]  # Shape (removable, addable).
     max_swaps = max(MIN_SWAPS, MAX_SWAPS * SMALL_NODES // max(SMALL_NODES, view.nodes))
     swaps = np.argsort(-gain, axis=None)[:max_swaps]  # Indices into the flattened `gain`.
     swaps = swaps[gain.flat[swaps] > 0]

@@ -58,6 +58,7 @@ def polished(view: NetworkView, proof: Referenced, stop: Callable[[], bool]) -> 
         is_fixed = ~view.usable
     else:
         dual_cost, _ = dual_terms(view, duals)
+        # `dual_cost` omits the dual of an edge's own maximum rate, so such edges are left alone.
         is_fixed = ~view.usable | (view.max_rate < NO_LIMIT)
     is_adjustable = (proof.reference > 0) & (dual_cost > 0) & ~is_fixed
 

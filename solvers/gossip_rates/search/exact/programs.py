@@ -13,8 +13,9 @@ With L the Laplacian on n nodes, P = I - 11^T / n, and R_e the effective resista
     gradient_rate     L(x) >= s P,  R_e(x) <= s      gradient rate = 1 / tau
     total_resistance  1 / (n tr L(x)^+) >= 1         n tr L^+ = tau
 
-The objectives `fdla` and `fmmc` choose the weights w of a mixing matrix, and have no budgets. They
-minimise its spectral radius r, the last variable, subject to -r P <= P - L(w) <= r P.
+The objectives `fdla` (fastest distributed linear averaging) and `fmmc` (fastest mixing Markov
+chain) choose the weights w of a mixing matrix I - L(w), and have no budgets. They minimise its
+spectral radius r, the last variable, subject to -r P <= P - L(w) <= r P.
 """
 
 from dataclasses import dataclass
@@ -209,7 +210,8 @@ def _objective_constraints(
         eigenvalue = LaplacianLmi(view.nodes, ends, slope=np.zeros(1), constant=-1.0)
         return _ObjectiveConstraints(np.append(interior * tau, tau), eigenvalue)
 
-    # Scaling the rates by tau gives R / tau and tau lambda_2. The level s starts between the two.
+    # Scaling the rates by tau turns the largest resistance R into R / tau, and lambda_2 into
+    # tau lambda_2. With this tau, they become s / 2 and 2 s for s = `level`.
     max_resistance = float(edge_forms(pseudo_inverse(view.nodes, ends, interior), ends).max())
     tau = 2 * np.sqrt(max_resistance / connectivity)
     level = np.sqrt(max_resistance * connectivity)
@@ -236,6 +238,8 @@ def _direction_basis(
     """
     if not is_fixed.any():
         return None
+
+    # Fixed rates lose their own columns. They move only with tau, whose column is the last.
     fixed = np.flatnonzero(is_fixed)
     basis = np.eye(variable_count)
     basis[fixed, -1] = min_rate[fixed]

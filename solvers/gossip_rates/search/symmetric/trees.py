@@ -115,7 +115,8 @@ def _centre_of_gravity(view: NetworkView, tree: RootedTree, length: FloatArray) 
             return _Centre(node, node, 0.0)
 
         # A move by x towards the child lowers the moment of its side by x per node, and raises that
-        # of the other side by x per node. Their difference thus falls by n x, and vanishes here.
+        # of the other side by x per node. Their difference thus falls by n x, and is zero at the
+        # centre. If that point lies beyond the child, the walk goes on from the child.
         offset = (2 * float(moment[heaviest]) - total) / view.nodes
         if offset < parent_length[heaviest]:
             return _Centre(node, heaviest, offset)
@@ -175,7 +176,8 @@ def _directions(moment: FloatArray) -> FloatArray:
         # The longest side balances the other two. Centring later absorbs the rounding error.
         return opposite_directions[np.where(group == int(sides.argmax()), 0, 1)]
 
-    # The law of cosines gives the second direction, and the third closes the triangle.
+    # The directions must satisfy a first + b second + c third = 0. Then |a first + b second| = c,
+    # which gives the cosine of the angle between the first two.
     cosine = (c * c - a * a - b * b) / (2 * a * b)
     first = np.array([1.0, 0.0])
     second = np.array([cosine, np.sqrt(max(0.0, 1 - cosine * cosine))])
