@@ -198,6 +198,7 @@ def _map_matchings(mapping: _IndexMap, plan: MatchingPlan) -> MatchingPlan:
     edge = _new_indices(mapping.edge, mapping.old_edge_count)[plan.edge]
     survives = edge >= 0
 
+    # Matching k has the edges plan.edge[start[k] : start[k + 1]]; recount them without the removed.
     matching_of = np.repeat(np.arange(len(plan.share)), np.diff(plan.start))
     sizes = np.bincount(matching_of[survives], minlength=len(plan.share))
     start = np.append(0, np.cumsum(sizes))
@@ -339,6 +340,7 @@ def _map_odd_sets(mapping: _IndexMap, proof: DualCertificate) -> dict[str, Float
     if not len(proof.set_price):
         return {}
 
+    # The map from old to new indices must cover the surviving nodes and all nodes of the sets.
     old_count = int(max(mapping.node.max(), proof.set_node.max())) + 1
     new_index = _new_indices(mapping.node, old_count)
     sets = np.split(new_index[proof.set_node], proof.set_start[1:-1])

@@ -228,6 +228,7 @@ class _LogBarrier:
         """Return S as a full matrix, whose all-ones vector has the eigenvalue s instead of -s."""
         matrix = self._laplacian(probability)
         matrix[np.diag_indices_from(matrix)] -= level
+        # Adding 2 s 11^T / n raises only that eigenvalue, so the matrix can be positive definite.
         return matrix + 2 * level / self.nodes
 
 
@@ -295,7 +296,8 @@ def _centre(
 ) -> FloatArray:
     """Return the minimiser for one weight, as exactly as floating point lets it be found.
 
-    Steps are scaled by the point itself, whose entries are positive and of very different size.
+    The point's entries are positive and of very different size. The Newton system is therefore
+    solved for their relative changes: a full step leads to point * (1 + direction).
     """
     value = barrier.value(point, weight)
     for _ in range(MAX_STEPS):

@@ -132,7 +132,8 @@ class GossipSdp:
         self.laplacian = self.projected_incidence @ cp.diag(self.rate) @ self.projected_incidence.T
         # Rounding errors in place of zeros would make the matrices dense.
         self.projection = (self.basis.T @ self.basis).round(12)
-        # An upper limit on eigenvalues holds for constants too, so it needs no change of basis.
+        # Constraints 2 and 3 limit the eigenvalues of L from above. The constant vector's
+        # eigenvalue 0 satisfies them anyway, so they use L without the change of basis.
         self.full_laplacian = self.incidence @ cp.diag(self.rate) @ self.incidence.T
 
     def add(self, name: str, constraint: Any, index: int = 0, label: str | None = None) -> None:
@@ -197,7 +198,10 @@ def connectivity(sdp: GossipSdp) -> None:
 
 
 def resistance(sdp: GossipSdp) -> None:
-    """(6) The effective resistance of each edge is at most 1 / a."""
+    """(6) The effective resistance of each edge is at most 1 / a.
+
+    By the Schur complement, L >> a b_e b_e^T is equivalent to b_e^T L^+ b_e <= 1 / a.
+    """
     for edge, b in enumerate(sdp.projected_incidence.T):
         constraint = sdp.laplacian - sdp.conductance * np.outer(b, b) >> 0
         sdp.add("resistance", constraint, edge, label=f"resistance_{edge}")

@@ -155,6 +155,7 @@ def _spanning_tree(view: NetworkView, centre: int | None, weight: FloatArray | N
 
     used = np.flatnonzero(view.usable)
     i, j = view.ends[used].T
+    # The shortest spanning tree under the lengths 2 - weight is the one of maximum weight.
     length = np.ones(len(used)) if weight is None else 2 - weight[used]
     graph = csr_array((length, (i, j)), shape=(view.nodes, view.nodes))
     if centre is None:
@@ -196,9 +197,10 @@ def _descend(
 
 
 def _to_drop(view: NetworkView, current: Support) -> list[int]:
-    """Return the kept edges, by their share of the multipliers minus their spending, descending.
+    """Return the kept edges, the most promising to drop first.
 
-    A large multiplier means that the edge's resistance limits the objective.
+    An edge is promising if its resistance limits the objective, which shows as a large share of the
+    multipliers theta, and if little of the budget is spent on it.
     """
     used = np.flatnonzero(current.kept)
     score = current.theta[used] / current.theta.sum() - current.rate[used] * view.cost[used]

@@ -12,7 +12,8 @@ recurrence:
 The pivot of v is positive if the denominator of its load is; otherwise v is "overloaded". Each node
 thus has a capacity for more mass, as in bin packing, and all new parents of a subtree can be tested
 without an eigensolver. Starting from a shortest-path tree, subtrees are reattached, possibly
-ejecting others, until no node is overloaded. Then the target is raised.
+overloading their new branch, from which later moves then eject other subtrees. Once no node is
+overloaded, the target is raised.
 """
 
 import math
@@ -187,9 +188,9 @@ class _TreePacking:
         neighbours = self.graph.indices[first:last]
         edge_length = self.graph.data[first:last]
 
-        # `fit` is each neighbour's capacity over the load that it would get, or 0 if the edge
-        # itself is too long. Descendants of an overloaded node have no capacity, so no cycle can
-        # arise.
+        # `fit` is each neighbour's capacity over the load that it would get, or 0 if the edge is
+        # so long that `node` itself would be overloaded. `node` lies in the subtree of an
+        # overloaded node, where all capacities are 0, so it cannot choose one of its descendants.
         inverse_load = np.maximum(1 / self.mass[node] - self.target * edge_length, 1e-300)
         fit = np.where(inverse_load > 1e-300, inverse_load * self.capacity[neighbours], 0.0)
         best = int(fit.argmax())
@@ -249,4 +250,5 @@ class _TreePacking:
             scaled_length = self.target * self.length[node]
             max_load = self.capacity[parent] + load[node]
             self.capacity[node] = 1 / (scaled_length + 1 / max_load) - mass[node]
+            # The same if the node is alone in its subtree, and so has a mass of 1.
             self.max_capacity[node] = 1 / (scaled_length + 1 / self.max_capacity[parent]) - 1
