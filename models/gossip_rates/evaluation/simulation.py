@@ -84,6 +84,7 @@ def simulate_poisson(
     fired_edges = np.searchsorted(np.cumsum(rate) / total_rate, uniform)
     fired_edges = np.minimum(fired_edges, len(rate) - 1)
 
+    # `fired_edges` has the shape (events, replicas). A replica is active while it has events left.
     for event, edge in enumerate(fired_edges):
         active = np.flatnonzero(event_counts > event)
         i, j = ends[edge[active]].T

@@ -82,7 +82,7 @@ def _elimination_fills_in(nodes: int, ends_bytes: bytes) -> bool:
         eliminated = is_candidate & (priority <= lowest_nearby)
 
         # Any two neighbours of an eliminated node become adjacent.
-        neighbours = remaining[eliminated][:, ~eliminated]
+        neighbours = remaining[eliminated][:, ~eliminated]  # Shape (eliminated, surviving).
         work_left -= int((degree[eliminated].astype(np.int64) ** 2).sum())
         remaining = (remaining[~eliminated][:, ~eliminated] + neighbours.T @ neighbours).tocsr()
 

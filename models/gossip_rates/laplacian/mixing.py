@@ -50,7 +50,7 @@ def spectrum(nodes: int, ends: IntArray, weight: FloatArray, *, dense: bool = Fa
 
     if dense or nodes <= FULL_SPECTRUM_NODES or (weight < 0).any():
         values = eigvalsh(error_matrix(nodes, ends, weight))
-        # The error matrix maps the constant vector to zero.
+        # The error matrix maps the constant vector to zero, so remove the eigenvalue nearest to 0.
         values = np.delete(values, np.abs(values).argmin())
     else:
         # The largest eigenvalues of paths and grids are too clustered for a tight tolerance.

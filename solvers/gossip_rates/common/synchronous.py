@@ -56,7 +56,11 @@ def best_multiple(view: NetworkView, weight: FloatArray) -> FloatArray:
 
 
 def within_eigenvalue_limit(view: NetworkView, weight: FloatArray) -> FloatArray:
-    """Return weights scaled down to meet `min_eigenvalue`; the optimum of `fdla` stays optimal."""
+    """Return the weights, scaled down if W has an eigenvalue below `min_eigenvalue`.
+
+    Applied to the unrestricted optimum of `fdla` (averaging with weights of any sign), this gives
+    the optimum under that limit.
+    """
     if view.min_eigenvalue is None:
         return weight
     lambda_n = float(np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, weight))[-1])

@@ -51,6 +51,7 @@ def decompose_rates(
     The search ends once the total share is at most `target_share`, or is minimal. The total may
     exceed 1: by rounding, if the demand is outside the matching polytope, or if the run stops.
     """
+    # `support` lists the edges with a demand, each of which is one row of the LP.
     # The first columns are the single edges, which make the LP feasible for every demand.
     support = np.flatnonzero(demand > 0)
     rng = run.rng("rounds")
@@ -66,6 +67,7 @@ def decompose_rates(
 
         if iteration % PEEL_EVERY == 0:
             peeled = peel(view, demand, rng, run)
+            # Adopt a shorter schedule at once, in case the LP below is stopped.
             if sum(peeled.shares) < share.sum():
                 share = np.append(np.zeros(len(matchings)), peeled.shares)
             matchings += peeled.matchings

@@ -8,7 +8,8 @@ the residual demand of its edges. The aim is a small total share.
 The total share is at least the load of the busiest node, so each matching prefers the edges of busy
 nodes. Edmonds' odd-set constraints, which allow at most k edges of a matching within any 2k + 1
 nodes, are ignored, so the total may be a little above the optimum. A step is called exact if its
-matching has maximum weight, and is otherwise greedy.
+matching has maximum weight, and is otherwise greedy. `peel` serves all of the demand, whereas
+`peel_coarsely` takes fewer, "coarse" steps and may leave a little unserved.
 """
 
 from typing import NamedTuple
@@ -82,7 +83,7 @@ def peel(
         # happens after a share equal to the idle node's `slack`.
         share = residual[matching].min()
         if is_exact:
-            is_waiting = ~is_busiest
+            is_waiting = ~is_busiest  # The idle nodes that are not yet among the busiest.
             is_waiting[view.ends[matching].ravel()] = False
             share = slack.min(where=is_waiting, initial=share)
 

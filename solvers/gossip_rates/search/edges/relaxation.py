@@ -112,7 +112,8 @@ def solve_relaxation(
                 best.points = points
                 best.bound = bound
 
-        # No bound can be lower than the value 1 / tau of the fractional selection.
+        # No bound can be lower than the value 1 / tau of the fractional selection. Once that is
+        # clearly above the cutoff, further iterations cannot prune the subproblem.
         cannot_prune = is_inner_node and 1 / tau > GIVE_UP_RATIO * cutoff
         return best.bound <= cutoff or duality_gap <= gap or stop() or cannot_prune
 

@@ -95,7 +95,8 @@ def _step(program: ConicProgram, z: FloatArray, mu: float, degree: int) -> Float
     if solve is None:
         return None
 
-    # Predictor: the affine-scaling direction, whose progress sets the target for mu.
+    # Predictor: the affine-scaling direction, which aims at mu = 0 and would reach `affine_mu`. By
+    # Mehrotra's rule, the target is mu (affine_mu / mu)^3: the more progress, the lower the target.
     for cone in cones:
         cone.set_corrector(on=False)
     dz = solve(sum(cone.rhs(0.0) for cone in cones) - program.objective)
