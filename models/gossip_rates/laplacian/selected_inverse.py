@@ -1,7 +1,8 @@
 """Supernodal selected inversion: entries of a sparse matrix's inverse on its factor's pattern.
 
-A symmetric n x n matrix is factorised as L D L^T. Consecutive columns of L with the same pattern
-form a supernode S. Their non-zero rows are its front, which consists of S and the rows R below it.
+A symmetric n x n matrix is factorised as L D L^T. The pattern of a column of L is the set of its
+non-zero rows. A supernode S is a run of columns in which each has the pattern of the next, plus its
+own diagonal. The pattern of the first is the front, which consists of S and the rows R below it.
 With the multipliers M = L_RS L_SS^-1, the inverse Z satisfies (Takahashi, Fagan and Chin 1973)
 
     Z_RS = -Z_RR M,    Z_SS = (L_SS D_S L_SS^T)^-1 - M^T Z_RS.
@@ -121,8 +122,10 @@ def selected_inverse(
     flat_index = fronts.offset[owner] + front_row * fronts.size[owner] + front_column
 
     # Group the requests by level, as each buffer is discarded once the next one is complete.
-    by_level = np.argsort(fronts.depth[owner], kind="stable")
-    level_start = np.searchsorted(fronts.depth[owner][by_level], np.arange(fronts.depth.max() + 2))
+    # Those of level d are by_level[level_start[d] : level_start[d + 1]].
+    request_depth = fronts.depth[owner]
+    by_level = np.argsort(request_depth, kind="stable")
+    level_start = np.searchsorted(request_depth[by_level], np.arange(fronts.depth.max() + 2))
 
     dtype = factors.lower.dtype
     diagonal = np.empty(len(permutation), dtype)
@@ -137,7 +140,8 @@ def selected_inverse(
             level[offset : offset + inverse.size] = inverse.ravel()
 
             local = np.arange(fronts.width[batch[0]])
-            diagonal[fronts.start[batch][:, None] + local] = inverse[:, local, local]
+            own_columns = fronts.start[batch][:, None] + local  # The columns S, (count, width).
+            diagonal[own_columns] = inverse[:, local, local]
 
         requested = by_level[level_start[depth] : level_start[depth + 1]]
         entries[requested] = level[flat_index[requested]]
@@ -217,6 +221,8 @@ def _front_inverses(
     indptr = factors.lower.indptr
     block = np.zeros((len(batch), size, width), factors.lower.dtype)
     for column in range(width):
+        # In CSC format, this column stores the front's rows from its diagonal down, contiguously.
+        # `entry`, shape (count, size - column), holds their positions in `data`.
         entry = indptr[start + column][:, None] + np.arange(size - column)
         block[:, column:, column] = factors.lower.data[entry]
     pivot = factors.pivot[start[:, None] + np.arange(width)]
@@ -231,9 +237,11 @@ def _front_inverses(
     if size == width:  # A root has no rows R.
         return np.asarray(block_inverse)
 
-    # Gather Z_RR from the blocks of the parents.
+    # Gather Z_RR, shape (count, |R|, |R|), from the parents' blocks, which are stored row by row.
+    # `position`, shape (count, |R|), says where each row of R lies in the parent's front.
     parent = fronts.parent[batch]
-    position = fronts.row_in_parent[fronts.key_start[batch][:, None] + np.arange(width, size)]
+    rows_below = fronts.key_start[batch][:, None] + np.arange(width, size)
+    position = fronts.row_in_parent[rows_below]
     row_offset = fronts.offset[parent][:, None] + position * fronts.size[parent][:, None]
     z_rr = parent_level[row_offset[:, :, None] + position[:, None, :]]
 
@@ -272,32 +280,37 @@ def _fronts(lower: Any) -> _Fronts:
     owner = np.repeat(np.arange(len(start)), width)
 
     # A front has the rows of its supernode's first column. List those of all fronts in one array.
+    # Entry k of that list is the matrix row `row[k]`, at `position[k]` in the front `supernode[k]`.
     indptr = lower.indptr.astype(np.int64)
     size = np.diff(indptr)[start]
     key_start = np.concatenate([[0], np.cumsum(size)])
     supernode = np.repeat(np.arange(len(start)), size)
     position = np.arange(key_start[-1]) - key_start[supernode]
-    row = lower.indices[indptr[start][supernode] + position].astype(np.int64)
+    first_entry = indptr[start]  # Where each supernode's first column begins in `lower.indices`.
+    row = lower.indices[first_entry[supernode] + position].astype(np.int64)
     key = supernode * columns + row
 
     # The first row of R determines the parent, in whose front all rows of R are looked up.
     has_parent = size > width
     parent = np.full(len(start), -1, dtype=np.int64)
-    parent[has_parent] = owner[row[(key_start[:-1] + width)[has_parent]]]
+    first_below = key_start[:-1] + width  # Where each front's rows R begin in `row`.
+    parent[has_parent] = owner[row[first_below[has_parent]]]
     is_below = position >= width[supernode]
     row_in_parent = np.full(len(row), -1, dtype=np.int64)
     row_in_parent[is_below] = _row_positions(
         key, key_start, columns, parent[supernode[is_below]], row[is_below]
     )
 
-    # Lay out the buffer of each level so that blocks of equal shape are adjacent.
+    # Lay out the buffer of each level so that blocks of equal shape are adjacent. A block's offset
+    # is the number of entries before it in `order`, less the entries of all earlier levels.
     depth = _depths(parent)
     order = np.lexsort((size, width, depth))
     block_entries = (size * size)[order]
     level_entries = np.bincount(depth, size * size).astype(np.int64)
     level_start = np.concatenate([[0], np.cumsum(level_entries)[:-1]])
     offset = np.empty(len(start), dtype=np.int64)
-    offset[order] = np.cumsum(block_entries) - block_entries - level_start[depth[order]]
+    entries_before = np.cumsum(block_entries) - block_entries  # Counted over all levels.
+    offset[order] = entries_before - level_start[depth[order]]
 
     return _Fronts(
         start=start,

@@ -6,9 +6,10 @@ same effective resistance. A few conjugate gradient solves thus replace a factor
 fill in on hypercubes, 3D tori and circulant graphs.
 
 Colour refinement (Weisfeiler and Leman 1968) alternates with individualising a node, that is,
-giving it a colour of its own, until all colours differ (McKay and Piperno 2014). Matching the
-colours of two such colourings gives a permutation. Colours are hashes, so each permutation is
-verified. The search is random and may miss automorphisms, which only costs more solves.
+giving it a colour of its own, until all colours differ (McKay and Piperno 2014). Such a colouring
+is called discrete, and matching the colours of two of them gives a permutation. Colours are hashes,
+so each permutation is verified. The search is random and may miss automorphisms, which only costs
+more solves.
 
 The graph has n nodes, and m edges with the nodes `ends` (m, 2) and the weights `rate` (m,). L^+ is
 the pseudo-inverse of its Laplacian, and b_e the incidence vector of edge e.
@@ -97,12 +98,14 @@ def _orbits(nodes: int, ends_bytes: bytes, rate_class_bytes: bytes) -> Orbits | 
     partition = Orbits(np.arange(nodes), np.arange(len(ends)))
     without_merge = 0
     for image in _automorphisms(nodes, ends, rate_class):
-        last_orbit = partition.edge.max()
+        previous_count = partition.edge.max() + 1
         partition = Orbits(
             _merge_orbits(partition.node, image.node), _merge_orbits(partition.edge, image.edge)
         )
-        without_merge = without_merge + 1 if partition.edge.max() == last_orbit else 0
-        if without_merge == PATIENCE or partition.edge.max() == 0:
+        edge_orbit_count = partition.edge.max() + 1
+        has_merged = edge_orbit_count != previous_count
+        without_merge = 0 if has_merged else without_merge + 1
+        if without_merge == PATIENCE or edge_orbit_count == 1:
             break
 
     return partition if partition.edge.max() < MAX_ORBITS else None
@@ -113,6 +116,7 @@ def _merge_orbits(label: IntArray, image: IntArray) -> IntArray:
     from scipy import sparse
     from scipy.sparse import csgraph
 
+    # Link each item's orbit to the orbit of its image. The components are the new orbits.
     size = int(label.max()) + 1
     pairs = (np.ones(len(label)), (label, label[image]))
     graph = sparse.coo_array(pairs, shape=(size, size))
@@ -153,8 +157,8 @@ def _automorphisms(nodes: int, ends: IntArray, rate_class: Any) -> Iterator[_Aut
 class _ColourRefinement:
     """Finds discrete colourings, in which all nodes have different colours.
 
-    These are the leaves of the individualisation-refinement tree. A cell is the set of nodes that
-    have one colour.
+    A cell is the set of nodes that have one colour. The choices of which node of a cell to
+    individualise form a search tree, whose leaves are the discrete colourings.
     """
 
     def __init__(self, nodes: int, ends: IntArray, rate_class: Any) -> None:
@@ -182,7 +186,8 @@ class _ColourRefinement:
             distinct, cell_size = np.unique(colour, return_counts=True)
             if len(distinct) == len(colour):
                 return colour
-            # Automorphisms preserve the root's colours, and an edge orbit touches at most two.
+            # Automorphisms preserve the root's colours, so the edges of one orbit touch at most two
+            # of these colours. With more than 2 * MAX_ORBITS colours, there are too many orbits.
             if not self.steps and len(distinct) > 2 * MAX_ORBITS:
                 return None
 
@@ -218,6 +223,7 @@ class _ColourRefinement:
 
     def _round(self, colour: _Hashes) -> _Hashes:
         """Return a hash of each node's colour and of the multiset of its neighbours' colours."""
+        # A sum does not depend on the order of the neighbours. It wraps around at 2^64.
         mixed = _splitmix(colour)
         result: _Hashes = mixed + self.adjacency @ _splitmix(mixed)
         return result

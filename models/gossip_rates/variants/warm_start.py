@@ -11,7 +11,8 @@ kinds of certificate share field names, so they are mapped field by field:
   rounds of matchings.
 - `reference` (rates) and `theta` (multipliers of the resistances) have one entry per edge.
 - `side`, `members` and `node` name the nodes that prove infeasibility.
-- `branch` and `place` encode a branch-and-bound tree over edges, in preorder.
+- `branch` and `place` encode a branch-and-bound tree over edges, in preorder: the edge that each
+  tree node branches on, and the index of the embedding that bounds each leaf.
 """
 
 import numpy as np
@@ -197,6 +198,7 @@ def _map_matchings(mapping: _IndexMap, plan: MatchingPlan) -> MatchingPlan:
     edge = _new_indices(mapping.edge, mapping.old_edge_count)[plan.edge]
     survives = edge >= 0
 
+    # Matching k has the edges plan.edge[start[k] : start[k + 1]]; recount them without the removed.
     matching_of = np.repeat(np.arange(len(plan.share)), np.diff(plan.start))
     sizes = np.bincount(matching_of[survives], minlength=len(plan.share))
     start = np.append(0, np.cumsum(sizes))
@@ -283,6 +285,9 @@ def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
         return proof.beta
 
     # The bound is inversely proportional to the largest (stretch / beta + sensitivity beta) / cost.
+    # An edge's stretch is its squared length in the embedding, and its sensitivity the fall of the
+    # theta-weighted resistance per unit of its rate. `terms` refers to reference rates divided by
+    # `terms.rate`, which is undone here.
     sensitivity = terms.sensitivity / terms.rate / terms.rate
     cost = view.cost[view.usable]
     return minimax_scale(terms.stretch[view.usable] / cost, sensitivity[view.usable] / cost)
@@ -335,6 +340,7 @@ def _map_odd_sets(mapping: _IndexMap, proof: DualCertificate) -> dict[str, Float
     if not len(proof.set_price):
         return {}
 
+    # The map from old to new indices must cover the surviving nodes and all nodes of the sets.
     old_count = int(max(mapping.node.max(), proof.set_node.max())) + 1
     new_index = _new_indices(mapping.node, old_count)
     sets = np.split(new_index[proof.set_node], proof.set_start[1:-1])
@@ -381,9 +387,9 @@ def _map_branch_tree(view: NetworkView, new_index: IntArray, tree: BranchTree) -
 
         new_edge = int(new_index[edge])
         if new_edge < 0 or subproblem.excluded[new_edge]:
-            stack += [subproblem, None]
+            stack += [subproblem, None]  # Keep only the child that excludes the edge.
         elif subproblem.included[new_edge]:
-            stack += [None, subproblem]
+            stack += [None, subproblem]  # Keep only the child that includes it.
         else:
             branch.append(new_edge)
             place.append(NO_EMBEDDING)

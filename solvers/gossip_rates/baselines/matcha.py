@@ -170,6 +170,8 @@ class _LogBarrier:
         except np.linalg.LinAlgError:
             return np.inf
 
+        # The full matrix has the extra eigenvalue s, on the all-ones vector. Its logarithm is
+        # subtracted here, and `derivatives` likewise removes it from the inverse.
         log_det = 2 * float(np.log(factor.diagonal()).sum()) - np.log(level)
         log_slacks = float(np.log(probability).sum() + np.log1p(-probability).sum() + np.log(slack))
         return float(-weight * level - log_det - log_slacks)
@@ -197,7 +199,9 @@ class _LogBarrier:
         gradient[count] = np.trace(inverse) - weight
 
         # Its second derivatives are tr(S^-1 L_j S^-1 L_k), -tr(S^-1 L_j S^-1) and tr(S^-1 S^-1).
-        pair_traces = np.array([self._by_matching(row) for row in self._sum_rows(gram * gram)])
+        # The first is the sum of (b_e^T S^-1 b_f)^2 over the edges e of matching j and f of k.
+        row_sums = self._sum_rows(gram * gram)  # Shape (M, edges).
+        pair_traces = np.array([self._by_matching(row) for row in row_sums])  # Shape (M, M).
         level_column = -self._by_matching((potentials * potentials).sum(axis=1))
         hessian = np.empty((count + 1, count + 1))
         hessian[:count, :count] = pair_traces + of_budget * of_budget
@@ -224,6 +228,7 @@ class _LogBarrier:
         """Return S as a full matrix, whose all-ones vector has the eigenvalue s instead of -s."""
         matrix = self._laplacian(probability)
         matrix[np.diag_indices_from(matrix)] -= level
+        # Adding 2 s 11^T / n raises only that eigenvalue, so the matrix can be positive definite.
         return matrix + 2 * level / self.nodes
 
 
@@ -291,7 +296,8 @@ def _centre(
 ) -> FloatArray:
     """Return the minimiser for one weight, as exactly as floating point lets it be found.
 
-    Steps are scaled by the point itself, whose entries are positive and of very different size.
+    The point's entries are positive and of very different size. The Newton system is therefore
+    solved for their relative changes: a full step leads to point * (1 + direction).
     """
     value = barrier.value(point, weight)
     for _ in range(MAX_STEPS):

@@ -12,7 +12,8 @@ recurrence:
 The pivot of v is positive if the denominator of its load is; otherwise v is "overloaded". Each node
 thus has a capacity for more mass, as in bin packing, and all new parents of a subtree can be tested
 without an eigensolver. Starting from a shortest-path tree, subtrees are reattached, possibly
-ejecting others, until no node is overloaded. Then the target is raised.
+overloading their new branch, from which later moves then eject other subtrees. Once no node is
+overloaded, the target is raised.
 """
 
 import math
@@ -57,8 +58,10 @@ def packed_trees(
     for centre in _centres(graph):
         distance, parent = csgraph.dijkstra(graph, indices=centre, return_predecessors=True)
         length = distance - distance[np.maximum(parent, 0)]  # Of each node's edge to its parent.
-        # The shortest-path tree achieves this target: no eigenvalue of the inverse matrix is above
-        # its trace, which is the sum of the distances.
+
+        # The shortest-path tree achieves this target. Without the centre's row and column, its
+        # Laplacian has an inverse whose diagonal holds the distances from the centre. No eigenvalue
+        # of that inverse exceeds its trace, the sum of these distances.
         achieved = 1 / float(distance.sum())
 
         rise = FIRST_RISE
@@ -70,7 +73,8 @@ def packed_trees(
             else:
                 rise /= 2
 
-        yield (parent[i] == j) | (parent[j] == i)
+        is_tree_edge = (parent[i] == j) | (parent[j] == i)
+        yield is_tree_edge
         if stop():
             return
 
@@ -98,7 +102,9 @@ def _centres(graph: Any) -> list[int]:
         longest_edge = np.maximum.reduceat(graph.data, graph.indptr[:-1])
         keys.insert(0, np.where(is_star_centre, longest_edge, np.inf))
 
-    interleaved = np.argsort(keys, axis=1, kind="stable").T.ravel().tolist()
+    # Take the best node of each ranking, then the second best of each, and so on.
+    rankings = np.argsort(keys, axis=1, kind="stable")  # Shape (rankings, nodes).
+    interleaved = rankings.T.ravel().tolist()
     distinct = list(dict.fromkeys(interleaved))
     return distinct[: max(MIN_CENTRES, CENTRE_BUDGET // nodes)]
 
@@ -182,9 +188,9 @@ class _TreePacking:
         neighbours = self.graph.indices[first:last]
         edge_length = self.graph.data[first:last]
 
-        # `fit` is each neighbour's capacity over the load that it would get, or 0 if the edge
-        # itself is too long. Descendants of an overloaded node have no capacity, so no cycle can
-        # arise.
+        # `fit` is each neighbour's capacity over the load that it would get, or 0 if the edge is
+        # so long that `node` itself would be overloaded. `node` lies in the subtree of an
+        # overloaded node, where all capacities are 0, so it cannot choose one of its descendants.
         inverse_load = np.maximum(1 / self.mass[node] - self.target * edge_length, 1e-300)
         fit = np.where(inverse_load > 1e-300, inverse_load * self.capacity[neighbours], 0.0)
         best = int(fit.argmax())
@@ -237,10 +243,12 @@ class _TreePacking:
         # would be all that its parent can take.
         for node in branch:
             parent = self.parent[node]
+            # A load of zero marks an overloaded node.
             if not load[node] or self.capacity[parent] <= 0:
                 self.capacity[node] = self.max_capacity[node] = 0.0
                 continue
             scaled_length = self.target * self.length[node]
             max_load = self.capacity[parent] + load[node]
             self.capacity[node] = 1 / (scaled_length + 1 / max_load) - mass[node]
+            # The same if the node is alone in its subtree, and so has a mass of 1.
             self.max_capacity[node] = 1 / (scaled_length + 1 / self.max_capacity[parent]) - 1

@@ -10,6 +10,8 @@ The rows of A are, in this order and as far as the instance has them: the concur
 each node, the clock of each node, the NICs that have a rate, and the total cost. A clock limits the
 calls that its node initiates. Its row therefore depends on how each edge's rate is split between
 the two ends, and this split shifts towards the end with the smaller dual.
+
+Each row is divided by its limit, so a budget's load, its entry of A rate, is 1 when it is full.
 """
 
 import numpy as np
@@ -69,7 +71,7 @@ class RateAllocator:
 
         self._matrix = sparse.vstack(blocks, format="csr")
         self._transpose = self._matrix.T  # It shares its entries with `_matrix`.
-        self._membership = self._matrix.sign()
+        self._membership = self._matrix.sign()  # 1 where an edge counts towards a budget.
         self.free_share: FloatArray = 1 - self._matrix @ view.min_rate
         self._dual = np.full(len(self.free_share), 1 / view.nodes)
 
@@ -115,6 +117,8 @@ class RateAllocator:
         """Return initial rates, shape (m,), that roughly maximise the product of all rates."""
         if self.view.clock is not None:
             return uniform_calls_plan(self.view).rate
+
+        # At the maximum of the mean of log(rate), each 1 / (m rate_e) equals the edge's dual cost.
         for _ in range(SWEEPS):
             rate = self.allocate(1 / (self.view.edges * self.dual_cost))
         return rate
@@ -145,11 +149,18 @@ class RateAllocator:
         return self.rescale(rate)
 
     def rescale(self, rate: FloatArray) -> FloatArray:
-        """Return feasible rates: each excess over a minimum rate, over its most loaded budget."""
+        """Return the rates scaled to fit the budgets, with the minimum rates left intact.
+
+        Only the excess over the minimum rates is scaled, and loads count only this excess against
+        the free share of a budget. Each edge's excess is divided by the highest load among its
+        budgets, so that no load remains above 1.
+        """
         view = self.view
         excess = rate - view.min_rate
         load = self._matrix @ excess / self.free_share
 
+        # The positive start avoids a division by zero. The concurrency rows come first in `load`,
+        # so nodes index them directly, and the total cost comes last.
         peak_load = np.full(view.edges, MIN_DUAL_SHARE)
         if view.concurrency is not None:
             busier_end_load = np.maximum(load[self._first_end], load[self._second_end])
@@ -165,10 +176,13 @@ class RateAllocator:
     def certificate_duals(self, coefficient: FloatArray, rate: FloatArray) -> BudgetDuals:
         """Return duals for a bound on a linear function of the rates, given the current `rate`.
 
-        By LP duality, the bound needs dual costs that cover the function's `coefficient` on every
-        edge, and is tighter for smaller duals. The total cost and the NICs keep their current
-        duals, and those of the clocks and nodes are fitted to the remainder. `linear_bound` repairs
-        any shortfall. The duals refer to the budgets before their division by the limits.
+        By LP duality, coefficient @ rate <= sum(y) for all rates within the budgets, provided that
+        A^T y >= `coefficient` on every edge. Smaller duals thus give a tighter bound.
+
+        The total cost and the NICs keep their current duals. The part of a coefficient that these
+        leave `uncovered` is met by the duals of the clocks, and then by those of the nodes'
+        concurrency. The caller's `linear_bound` raises the duals further if they still fall short.
+        The returned duals refer to the budgets before their division by the limits.
         """
         view = self.view
         no_duals = np.zeros(0)
@@ -182,17 +196,20 @@ class RateAllocator:
                 total = float((coefficient / view.cost).max())
             return BudgetDuals(total, no_duals)
 
-        # Near its maximum rate, the dual of the edge's own limit covers the remainder.
+        # An edge near its maximum rate asks the budgets for no more than its present dual cost.
+        # The dual of its own limit covers the rest of its coefficient.
         is_capped = rate > NEARLY_CAPPED * view.max_rate
         coefficient = np.where(is_capped, np.minimum(coefficient, self.dual_cost), coefficient)
         uncovered = coefficient - total * view.cost
         if nic is not None:
-            uncovered = uncovered - (self._nic_time * nic)[view.ends].sum(axis=1)
+            nic_cost = self._nic_time * nic  # Per unit of rate at each node, shape (n,).
+            uncovered = uncovered - nic_cost[view.ends].sum(axis=1)
 
         clock = None
         if view.clock is not None:
-            # A clock's dual need not exceed the largest remainder at its node, and must equal that
-            # remainder if there is no other budget.
+            # Either end may call on an edge, so only the smaller of its two clock duals counts.
+            # A clock's dual need not exceed the largest uncovered part among its node's edges, and
+            # must equal that part if there is no other budget.
             clock = np.zeros(view.nodes)
             np.maximum.at(clock, view.ends.ravel(), np.repeat(uncovered, 2))
             has_other_budgets = len(self._dual) > view.nodes

@@ -9,13 +9,17 @@ sqrt(lambda_2 / max_e R_e). One step of the method:
 2. Maximise the linear function with this gradient over the budgets. By concavity, that gives an
    upper bound on the merit, and a certificate of the bound.
 3. Multiply each rate by the square root of its gain (Silvey, Titterington and Torsney 1978). The
-   gain is the edge's gradient divided by its dual cost in the budgets, and is 1 at the optimum.
+   gain is the edge's gradient divided by its dual cost: the price of a unit of its rate under the
+   budgets' Lagrange multipliers. At the optimum, it is 1 for rates that are not at a limit.
 4. Fit the new rates into the budgets with the `RateAllocator`, which also updates the dual costs.
 
 The gradient of lambda_2 is the "stretch": the squared length of each edge in an embedding of the
 nodes by the lowest eigenvectors. The largest resistance is replaced by a weighted mean, sum_e
 theta_e R_e, whose weights grow on the edges of high resistance (Lawson 1961). Minus the gradient of
 a resistance is called its sensitivity.
+
+If workers have clocks, each may initiate only so many exchanges ("calls") per unit of time. A plan
+then also says which share of each edge's rate its first end initiates.
 """
 
 import math
@@ -106,7 +110,7 @@ class Reweighting(ABC):
         self.proof: Proof | None = None
 
         self._momentum = MOMENTUM
-        self._last_desired = self.rate
+        self._last_desired = self.rate  # The last step's rates, before momentum and budgets.
         # For each edge, the consecutive steps in which its rate rose (positive) or fell (negative).
         self._streak = np.zeros(view.edges, dtype=np.int64)
 
@@ -146,6 +150,9 @@ class Reweighting(ABC):
     ) -> dict[str, Any] | None:
         """Bound the merit of every plan by the maximum of `merit * gradient @ rate` in the budgets.
 
+        `merit` and `gradient`, that of the log-merit, are taken at the current rates. The product
+        is the merit's tangent plane, which lies above it and passes through the origin.
+
         Return `None` unless this improves `upper_bound`. Otherwise return the duals of the budgets
         as certificate fields, multiplied by `dual_scale` to match the certificate's normalisation.
         """
@@ -178,7 +185,8 @@ class Reweighting(ABC):
         self._last_desired = desired
 
         # An edge's momentum grows while it keeps moving in one direction, and restarts when it
-        # turns (O'Donoghue and Candes 2015).
+        # turns (O'Donoghue and Candes 2015). After k steady steps it is 1 - 2 / k, up to a limit,
+        # and the rate repeats its last relative change, `trend`, to that power.
         direction = np.where(gain > 1, 1, -1)
         is_steady = (direction * self._streak > 0) & (direction * (trend - 1) > 0)
         self._streak = np.where(is_steady, self._streak + direction, direction)
@@ -275,15 +283,20 @@ class MessagesReweighting(Reweighting):
         other_rate = np.maximum(other_rate, 1e-9 * rate[:, None])
         bypass = 1 / (1 / other_rate).sum(axis=1)
 
-        # One factor on all bypasses makes Foster's theorem hold: sum_e rate_e R_e = n - 1.
+        # One factor on all bypasses makes Foster's theorem hold: sum_e rate_e R_e = n - 1. A larger
+        # factor lowers the sum, so the iteration raises the factor while the sum is too high.
         bypass_factor = 1.0
         for _ in range(FOSTER_ITERATIONS):
             foster_sum = float(rate @ (1 / (rate + bypass_factor * bypass)))
             bypass_factor *= (foster_sum / (view.nodes - 1)) ** 2
         resistance = 1 / (rate + bypass_factor * bypass)
 
-        # A rate lowers its own edge's resistance, and those of adjacent edges via their bypasses.
+        # The sensitivity of sum_e theta_e R_e to a rate has two parts. The rate lowers its own
+        # edge's resistance directly, and those of adjacent edges through their bypasses.
         direct = self._theta * resistance**2
+
+        # via_end[e, k], shape (m, 2), is the fall of theta_e R_e per unit of other rate at end k of
+        # edge e. An edge collects these terms from all the other edges at its two nodes.
         via_end = bypass_factor * direct[:, None] * (bypass[:, None] / other_rate) ** 2
         via_node = np.bincount(view.ends.ravel(), via_end.ravel())
         indirect = (via_node[view.ends] - via_end).sum(axis=1)
@@ -306,6 +319,12 @@ class MessagesReweighting(Reweighting):
         connectivity = float(stretch @ rate)
         mean_resistance = float(theta @ resistance)
         merit = math.sqrt(connectivity / mean_resistance)
+
+        # At any rates w, the merit is at most `merit` * sqrt(a b), where
+        #     a = stretch @ w / connectivity  and  b = sensitivity @ w / mean_resistance.
+        # By the AM-GM inequality, sqrt(a b) <= (tilt a + b / tilt) / 2 = gradient @ w, so each tilt
+        # gives a linear bound. The certificate writes it as stretch + beta^2 sensitivity, which is
+        # `gradient` times 2 connectivity / tilt. Its duals need the same factor.
         for tilt in TILTS:
             gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
             if fields := self._tighten_bound(merit, gradient, 2 * connectivity / tilt):
@@ -336,9 +355,11 @@ class MessagesReweighting(Reweighting):
         theta = np.maximum(theta / theta.sum(), min_theta)
         theta /= theta.sum()
 
-        # Anticipate the effect of each edge's new theta on its own gain. Momentum applies only to
-        # the share of the gradient that comes from lambda_2.
+        # An edge's sensitivity includes the term theta_e R_e^2, so its new theta will change its
+        # gain by about this much.
         look_ahead = (theta - self._theta) * resistance**2 / (2 * mean_resistance * dual_cost)
+
+        # Momentum applies only to the share of the gradient that comes from lambda_2.
         stretch_share = stretch / connectivity / 2 / gradient
         self._update_rates(gain + look_ahead, stretch_share, additive)
         self._theta = theta
@@ -347,8 +368,10 @@ class MessagesReweighting(Reweighting):
         self, growth: FloatArray, resistance: FloatArray, mean_resistance: float
     ) -> FloatArray:
         """Return the amount to add to each rate, given the factor `growth` >= 1 on that rate."""
-        # Let the edge make up for the rest of the network not growing with it, and add what would
-        # bring its resistance down to the mean.
+        # The conductance 1 / R_e between an edge's ends is its own rate, plus the conductance of
+        # the rest of the network in parallel. For all of 1 / R_e to grow by `growth`, the edge must
+        # also supply the growth of the parallel part. If R_e is above the mean, the edge further
+        # gets the conductance that would lower R_e to the mean.
         parallel_conductance = 1 / resistance - self.rate
         missing_conductance = np.maximum(1 / mean_resistance - 1 / resistance, 0.0)
         additive: FloatArray = (growth - 1) * parallel_conductance + missing_conductance
@@ -356,6 +379,7 @@ class MessagesReweighting(Reweighting):
         # Parallel weak edges would each make the full correction, so limit its total cost to twice
         # that of making the same changes by multiplication.
         dual_cost = self.allocator.dual_cost
+        # The relative change is (growth - 1), plus the relative excess of R_e over the mean.
         relative_change = growth + np.maximum(resistance / mean_resistance, 1.0) - 2
         multiplicative_cost = float((self.rate * dual_cost) @ relative_change)
         additive_cost = max(float(additive @ dual_cost), 1e-300)
@@ -375,6 +399,8 @@ class MessagesReweighting(Reweighting):
         connectivity = self._connectivity(rate)
         self._submit(rate, math.sqrt(connectivity / float(resistance.max())), call_share)
 
+        # The levels leave between 0.01% and 90% of the edges above them. Raising rates cannot lower
+        # lambda_2, and scaling them into the budgets scales the merit by the same factor.
         for level in np.quantile(resistance, 1 - np.geomspace(1e-4, 0.9, CLIPPING_LEVELS)):
             raised = rate + np.maximum(1 / level - 1 / resistance, 0.0)
             scale = max_scale(self.view, raised)

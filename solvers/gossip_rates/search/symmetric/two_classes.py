@@ -2,15 +2,17 @@
 
 If the edges form two symmetric classes, as in a rectangular torus, all edges of a class share one
 rate. The only decision is then the share s of the total budget that class 0 gets. The search
-represents it by its log-odds, log(s / (1 - s)).
+represents this split by its log-odds, log(s / (1 - s)).
 
 It maximises a "merit" that is concave in s: the algebraic connectivity lambda_2, or
 sqrt(lambda_2 / R) with R the largest effective resistance of an edge. Computing these on a large
 graph is costly, so the search keeps a cheap surrogate that never underestimates the merit:
 
-- Each Fiedler eigenspace found so far gives a linear upper bound on lambda_2, a cutting plane
-  (Kelley 1960).
-- R is computed within the span of the node potentials found so far (a Galerkin projection).
+- Each Fiedler eigenspace X found so far, scaled to norm 1, gives lambda_2 <= tr(X^T L X) for the
+  Laplacian L of any split. This bound is linear in s: a cutting plane (Kelley 1960).
+- A unit current across an edge sets up node potentials, whose difference is the resistance. R is
+  computed within the span of the potentials found so far (a Galerkin projection), which can only
+  underestimate it.
 
 The search alternates between making the surrogate exact at the current split, and maximising it by
 bisection, until the split stops moving. The total resistance is smooth, and needs no surrogate.
@@ -87,19 +89,23 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
     ends = np.frombuffer(ends_bytes, dtype=np.int64).reshape(-1, 2)
     cost = np.frombuffer(cost_bytes)
 
-    # Classify by end degrees and cost first, which one complex number per edge encodes.
+    # Classify by end degrees and cost first. The real part of an edge's key encodes its two degrees
+    # and the imaginary part is its cost, so `np.unique` numbers the distinct combinations.
     end_degrees = np.sort(np.bincount(ends.ravel())[ends], axis=1)
-    _, label = np.unique(end_degrees @ [nodes, 1] + 1j * cost, return_inverse=True)
+    degree_pair_key = end_degrees @ [nodes, 1]
+    _, label = np.unique(degree_pair_key + 1j * cost, return_inverse=True)
     if label.max() > 1 or components(nodes, ends).max() > 0:
         return None
 
-    # Give up if the resistances are too expensive.
+    # The resistances need sparse factors. If these fill in heavily, the resistances are affordable
+    # only on a graph whose symmetries `orbits` finds.
     if is_unfactorisable(nodes, ends):
         return None
     if has_heavy_fill(nodes, ends) and orbits(nodes, ends, 1 / cost) is None:
         return None
 
-    # Resistances may split a single class, and must then be constant within both classes.
+    # If all edges are alike so far, split them into those of low and of high resistance. Either
+    # way, there must now be two classes, each with a single resistance.
     log_resistance = np.log(resistances(nodes, ends, np.ones(len(ends))))
     if label.max() == 0 and np.ptp(log_resistance) > EQUALITY_TOLERANCE:
         midpoint = (log_resistance.min() + log_resistance.max()) / 2
@@ -113,7 +119,8 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
     # across an edge tell them apart, so compare these for a sample of each class.
     rng = np.random.default_rng(0)
     sample = np.concatenate([rng.choice(np.flatnonzero(label == k), SAMPLE) for k in (0, 1)])
-    potential = laplacian_solver(nodes, ends, 1 / cost)(incidence(nodes, ends[sample]).toarray())
+    solve = laplacian_solver(nodes, ends, 1 / cost)
+    potential = solve(incidence(nodes, ends[sample]).toarray())  # Shape (n, 2 * SAMPLE).
     log_norm = np.log(np.linalg.norm(potential, axis=0)).reshape(2, SAMPLE)
     return label if np.ptp(log_norm, axis=1).max() < POTENTIAL_TOLERANCE else None
 
@@ -186,7 +193,7 @@ class _Surrogate:
         self._class_incidence = [incidence(view.nodes, view.ends[label == k]).T for k in (0, 1)]
 
         # A unit current across one edge of each class, shape (n, 2).
-        representatives = [label.argmin(), label.argmax()]
+        representatives = [label.argmin(), label.argmax()]  # The first edges of classes 0 and 1.
         self._currents = incidence(view.nodes, view.ends[representatives]).toarray()
 
         # Each eigenspace X has one row of `_cuts`, with tr(X^T L_k X) for both classes.
@@ -204,7 +211,8 @@ class _Surrogate:
         rate = self.rate(log_odds)
         matrix = laplacian(view.nodes, view.ends, rate).tocsc()
 
-        # Add a cutting plane if the true lambda_2 is below all known ones.
+        # Add a cutting plane if the known planes all overestimate lambda_2 at this split. One
+        # factorisation tests whether lambda_2 lies below `threshold`, without computing it.
         lowest_cut = float((self._cuts @ _shares(log_odds)).min(initial=np.inf))
         threshold = lowest_cut * (1 - CONVERGENCE_TOLERANCE)
         if not self._eigenspaces or _is_above_lambda_2(_shifted_factors(matrix, threshold)):
@@ -242,8 +250,12 @@ class _Surrogate:
         # A resistance is the energy of its unit current. energy[k, c] is the part that the current
         # across an edge of class k dissipates in class c, per unit of that class's share.
         projected = self._projected_laplacians
-        potential = np.linalg.solve(np.tensordot(share, projected, 1), self._projected_currents)
+        matrix = np.tensordot(share, projected, 1)  # s L_0 + (1 - s) L_1 in the basis, (r, r).
+        potential = np.linalg.solve(matrix, self._projected_currents)  # Shape (r, 2).
         energy = np.einsum("ak,cab,bk->kc", potential, projected, potential)
+
+        # The derivative of a resistance by the share of class c is -energy[k, c]. The log-merit is
+        # (log lambda_2 - log R) / 2, so that energy adds to its slope.
         edge_class = int((energy @ share).argmax())
         resistance = float(energy[edge_class] @ share)
         slope += float(energy[edge_class] @ TOWARDS_CLASS_0) / resistance
@@ -252,7 +264,9 @@ class _Surrogate:
     def proof(self, low: float, high: float) -> Proof:
         """Return a dual solution for the full graph, from two splits that bracket the optimum.
 
-        It is the convex combination of their eigenspaces and resistances whose slope is zero.
+        `low` and `high` are log-odds. The merit may have a kink between them, where the lowest
+        eigenspace or the class of largest resistance changes. The two sides are therefore mixed,
+        with weights that cancel their slopes: moving budget to either class then gains nothing.
         """
         left, right = self.evaluate(low), self.evaluate(high)
         left_weight = 0.0
@@ -266,7 +280,9 @@ class _Surrogate:
         if self.view.objective == "fastest_mixing":
             return EmbeddingCertificate(value=0.0, points=points)
 
-        # theta, the weight of each edge's resistance, is spread evenly within a class.
+        # The certificate replaces R by a mean of the edges' resistances, with the weights theta,
+        # which are equal within a class. It uses the AM-GM inequality lambda_2 + beta^2 R >=
+        # 2 beta sqrt(lambda_2 R), which is tight if beta is the merit, sqrt(lambda_2 / R).
         classes = [left.edge_class, right.edge_class]
         class_weight = np.bincount(classes, [left_weight, right_weight], minlength=2)
         theta = class_weight / np.bincount(self.label)
@@ -304,6 +320,7 @@ def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
     rayleigh_quotient = float(start @ (matrix @ start))
     factors = _shifted_factors(matrix, rayleigh_quotient * (1 - EQUALITY_TOLERANCE))
     if _is_above_lambda_2(factors):
+        # `start` was too rough to give a shift below lambda_2, so compute lambda_2 accurately.
         eigenpair = bracket_fiedler(matrix, start)
         if eigenpair is None:
             raise ArithmeticError("the second eigenvalue cannot be enclosed")
@@ -324,7 +341,8 @@ def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
             is_lowest = values < values[0] + EQUALITY_TOLERANCE * abs(values[0])
             previous = space
             space = block @ rotation[:, is_lowest]
-            if np.linalg.norm(space - previous @ (previous.T @ space)) < CONVERGENCE_TOLERANCE:
+            outside_previous = space - previous @ (previous.T @ space)
+            if np.linalg.norm(outside_previous) < CONVERGENCE_TOLERANCE:
                 break
 
         # If the eigenspace fills the block, it may have further dimensions.
@@ -338,7 +356,8 @@ def _min_total_resistance(
 ) -> tuple[FloatArray, Proof]:
     """Find the split at which both classes lower the total resistance equally per unit of cost.
 
-    The secant method seeks the zero of the imbalance, the logarithm of the ratio of the two gains.
+    A class's gain is the rate at which the total resistance falls with its share of the budget. The
+    secant method seeks the zero of the imbalance, the logarithm of the ratio of the two gains.
     """
     view = surrogate.view
     step = previous_imbalance = 0.0
@@ -350,7 +369,8 @@ def _min_total_resistance(
         if has_converged or abs(log_odds) > MAX_LOG_ODDS or deadline.is_late():
             break
 
-        # The first step assumes that a gain falls with the square of its rate, as in a tree.
+        # `decline` estimates the fall of the imbalance per unit of log-odds. The first step assumes
+        # that a gain falls with the square of its rate, as in a tree.
         decline = 2.0
         if step:
             decline = max((previous_imbalance - imbalance) / step, EQUALITY_TOLERANCE)
