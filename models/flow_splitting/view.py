@@ -8,10 +8,18 @@
 3. Traffic within a server is taken off the network. It uses the scale-up links (NVLink) instead,
    whose time is a lower bound on that of the step.
 
-A host is one NIC, and the host -1 marks a flow that starts or ends at a switch as a whole. Rail k
-connects the k-th NIC of every server. A flow's relay is the host of the sending server to which it
-is first handed over the scale-up links. A channel is one of NCCL's copies of a ring or tree. A flow
-whose source and target switch are equal loads no link of the fabric.
+The network is either a fabric (leaves and spines) or a general graph. Further terms:
+
+- A host is one NIC, also called a port of its server. The host -1 marks a flow that starts or ends
+  at a switch as a whole. A flow whose source and target switch are equal loads no fabric link.
+- Rail k connects the k-th NIC of every server. A flow's relay is the host of the sending server to
+  which it is first handed over the scale-up links.
+- On a graph, no path may lead through a host. A host with a single cable is therefore folded into
+  its switch, and the cable's rate becomes its NIC rate. Any other host becomes two vertices, of
+  which one only sends and one only receives.
+- All-pairs traffic is implicit (`AllPairs`) unless it is listed flow by flow (`Flows`).
+- A channel is one of NCCL's copies of a ring or tree. A flow's connections are the number of
+  transfers that NCCL opens for it, which ECMP hashes independently.
 """
 
 import functools
@@ -63,8 +71,8 @@ from planner.models.topologies.training_traffic import RINGS, phases, spread_rin
 FEW_PAIRS = 1_000
 """Flows up to which all-pairs traffic on a graph is listed, so that its plan has subflows."""
 MANY_PAIRS = 1_000_000
-"""Flows above which all-pairs traffic is not listed to separate that within servers. Where a
-server spans leaves, that share (under 1 % with 8 NICs, 7 % with 72) still counts on the links."""
+"""Flows above which all-pairs traffic stays implicit even if a server spans several leaves. The
+flows within such a server (under 1 % with 8 NICs, 7 % with 72) then count as load on the fabric."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -76,6 +84,7 @@ class View:
     steps: tuple[Step, ...]
     """Distinct steps; a graph without hosts has exactly one."""
     splitting: Literal["free", "equal", "whole"]
+    """Whether a flow may be split into subflows of any size, of equal size, or not at all."""
     unit: str
     """Unit of the objective: `s`, or `1` for normalised instances and rates on graphs."""
     limits: Limits | None = None
@@ -90,10 +99,12 @@ class View:
     per_target: bool = False
     """Whether a switch has one next hop per target; `splitting` is then `whole`."""
     may_hash: bool = False
-    """Whether targets may also be left to ECMP. Its queue pairs split flows, so only the bounds of
-    splittable flows hold, and `splitting` is `free`."""
+    """Whether, with `per_target`, a plan may leave some targets to ECMP instead of fixing their
+    next hop. ECMP spreads a flow's queue pairs over several paths, so `splitting` is then `free`:
+    a bound for unsplittable flows would not hold."""
     is_striped: bool = False
-    """Whether planes are unfolded: hosts are NIC ports, and flows are stripes (`striping.py`)."""
+    """Whether each flow is divided equally among the planes, the parallel copies of the fabric.
+    Each share (stripe) is then a flow of its own, and a NIC counts as one host per plane."""
 
     @property
     def objective(self) -> Literal["completion_time", "max_utilisation"]:
@@ -108,7 +119,7 @@ class View:
 
     @property
     def pins(self) -> Pins | None:
-        """The pinned flows; a workload with pins has one step."""
+        """The flows whose spine or path the user has fixed; such a workload has one step."""
         traffic = self.steps[0].traffic if self.steps else None
         return traffic.pins if isinstance(traffic, Flows) else None
 
@@ -119,7 +130,10 @@ class View:
 
     @property
     def has_route_lengths(self) -> bool:
-        """Whether metric proofs give a length to each link of `Routes`."""
+        """Whether an LP dual bound on the fabric needs a length (dual variable) for every link.
+
+        This is so with core switches, planes or pins. Otherwise, similar links share a length.
+        """
         return self.fabric is not None and (self.fabric.is_tiered or self.pins is not None)
 
     @property
@@ -132,10 +146,15 @@ class View:
         return np.broadcast_to(self.fabric.nic_rates, len(self.fabric.host_leaf))
 
     def arc_ends(self) -> IntArray:
-        """Return node[arc, 2] of `network`; a host's receiving half counts as its sending half."""
+        """Return the tail and head of each arc as vertex[arc, 2], with one vertex for each host."""
         assert self.network is not None
         ends = np.column_stack([self.network.tail, self.network.head])
-        return ends if self.hosts is None else self.hosts.start[self.hosts.origin[ends]]
+        if self.hosts is None:
+            return ends
+
+        # Going to the graph's node and back replaces a host's receiving vertex by its sending one.
+        graph_nodes = self.hosts.origin[ends]
+        return self.hosts.start[graph_nodes]
 
 
 def compile_view(
@@ -150,7 +169,7 @@ def compile_view(
 
     hosts = network = None
     if isinstance(topology, Graph) and topology.hosts:
-        # Steady rates can overload the cable of a host like any other, so it stays an arc.
+        # Steady rates can overload a host's cable like any other link, so no host is folded then.
         hosts = compile_hosts(topology, fold=not workload.is_steady)
         network = hosts.network
         is_listed = workload.fluid or workload.splitting != "free"
@@ -344,32 +363,41 @@ def _compile_steps(
     return (Step(label="demands" if workload.demands else "flows", repeat=1, traffic=traffic),)
 
 
+def _ports_by_channel(
+    collective: Collective, topology: LeafSpine | Graph, hosts: IntArray
+) -> tuple[IntArray, int]:
+    """Return the sending host[member, channel], and the most NICs that one member has.
+
+    The members are the participants between which a collective sends over the network. If NCCL
+    runs one channel per NIC across several servers, each server is a member. Otherwise there is
+    one channel, and each of the collective's `hosts` is a member.
+    """
+    if runs_per_nic(collective):
+        servers = rank_ports(collective, topology)
+        if len(servers) > 1:
+            return channel_ports(servers, topology), max(map(len, servers))
+    return hosts[:, None], 1
+
+
 def _collective_steps(
     collective: Collective, topology: LeafSpine | Graph, ranks_per_host: float
 ) -> tuple[Step, ...]:
     """Return the distinct steps of a collective in which `ranks_per_host` GPUs share each NIC."""
     hosts = rank_hosts(collective, topology)
     leaf = host_switches(topology)
-
-    # ports[member, channel] is the host through which a member of the ring or tree sends. If NCCL
-    # runs one channel per NIC, the members are whole servers; otherwise they are single NICs.
-    ports = hosts[:, None]
-    nics_per_member = 1
-    if runs_per_nic(collective):
-        servers = rank_ports(collective, topology)
-        if len(servers) > 1:
-            ports = channel_ports(servers, topology)
-            nics_per_member = max(map(len, servers))
+    ports, nics_per_member = _ports_by_channel(collective, topology, hosts)
     members, channels = ports.shape
 
     # A channel visits all n GPUs of a member, and n - 1 of their n hops stay within the server.
     gpus_per_nic = max(ranks_per_host, 1)
-    share_inside = 1 - 1 / (nics_per_member * gpus_per_nic)
+    gpus_per_member = nics_per_member * gpus_per_nic
+    share_inside = 1 - 1 / gpus_per_member
 
+    # The schedule has one rank per NIC, except that a ring has one per GPU.
     ranks = len(hosts)
     connections = 1
     if collective.algorithm == "ring":
-        ranks = round(len(hosts) * gpus_per_nic)  # Every GPU adds steps to a ring.
+        ranks = round(len(hosts) * gpus_per_nic)
         connections = 2  # NCCL duplicates every ring.
     elif collective.algorithm == "direct":
         # Each pair of the GPUs behind two NICs has its own connection.
@@ -410,13 +438,18 @@ def _training_steps(workload: Workload, topology: LeafSpine | Graph) -> tuple[St
     servers, ports = job_ports(server_ports(topology), training)  # ports is host[server, rail].
     leaf = host_switches(topology)
 
-    # Classify the phases by name.
+    # The names of the ring phases: those that `phases` generates, and those given flow by flow.
     rings = {"data", *(other.name for other in training.other if other.pattern == "ring")}
     listed_rings = RINGS & training.flows.keys()
-    # A context ring consists of sends, which keep to the NICs of their own GPUs.
-    ring_collectives = (rings | listed_rings) - {"context"}
     all_to_alls = {"experts", *(other.name for other in training.other)} - rings
-    duplicated = rings | ring_collectives if workload.counts_connections else rings
+
+    # A ring collective leaves an NVLink domain through all its servers. The context-parallel ring
+    # is no collective: it consists of sends, which keep to the NICs of their own GPUs.
+    ring_collectives = (rings | listed_rings) - {"context"}
+
+    # NCCL duplicates every ring, so its flows have two connections. The option `counts_connections`
+    # extends this from the generated rings to the ring collectives that are given flow by flow.
+    duplicated = (rings | ring_collectives) if workload.counts_connections else rings
 
     steps = []
     for between_nodes in phases(training, training.nodes or len(servers)):
@@ -429,9 +462,15 @@ def _training_steps(workload: Workload, topology: LeafSpine | Graph) -> tuple[St
         weights = phase.rail_weights(ports.shape[1])
         rails = np.count_nonzero(weights)
         peers = rails if training.across_rails and phase.name in all_to_alls else 1
-        source = ports[phase.source, :rails].repeat(peers)
-        target = np.tile(ports[phase.target, :rails], peers).ravel()
-        sizes = np.repeat(phase.size * weights.max() / peers, rails * peers)
+        sending_ports = ports[phase.source, :rails]  # [pair of servers, rail]
+        receiving_ports = ports[phase.target, :rails]
+        flow_size = phase.size * weights.max() / peers  # [pair of servers]
+
+        # The flows are in the order [pair of servers, sending port, peer]. With two rails and two
+        # peers, the ports 0, 0, 1, 1 of a server send to the ports 0, 1, 0, 1 of its partner.
+        source = sending_ports.repeat(peers)
+        target = np.tile(receiving_ports, peers).ravel()
+        sizes = np.repeat(flow_size, rails * peers)
 
         flows = Flows(leaf[source], leaf[target], sizes, source, target)
         steps.append(Step(phase.name, 1, flows, connections=2 if phase.name in duplicated else 1))

@@ -5,6 +5,9 @@ sorts the leaves and spines by colour refinement (Weisfeiler and Leman 1968), in
 colour is a hash of its links' rates and its neighbours' colours. The key is the digest of the
 instance in that order. `rename` then maps a plan and its certificate between instances of one key.
 
+A workload is a sequence of steps. The traffic of a step is either listed flow by flow (`Flows`), or
+an all-to-all that only lists its ranks (`AllPairs`). A host is one NIC.
+
 Equal keys imply isomorphic instances; a missed isomorphism only costs a solve.
 """
 
@@ -64,11 +67,15 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     rates = rates / max_rate
     leaves, spines = _refine_colours(rates, traffics)
 
-    # Hash the settings and the network.
+    # With one next hop per target, `routes` decides how flows may be split. It also tells apart
+    # the two such modes, with and without ECMP.
+    routing_mode = instance.workload.routes if view.per_target else view.splitting
+
+    # Hash the settings and the network. Rates are divided by `max_rate`, and times multiplied.
     header = (
         rates.shape,
         None if fabric.nic is None else fabric.nic / max_rate,
-        instance.workload.routes if view.per_target else view.splitting,
+        routing_mode,
         instance.is_infiniband,
         instance.limits,
         [(step.repeat, len(step.traffic), step.scale_up_time * max_rate) for step in view.steps],
@@ -103,13 +110,19 @@ def _traffic_columns(
         if traffic.server is not None:
             columns.append(traffic.server)
     else:
-        pair = position[traffic.source] * len(position) + position[traffic.target]
-        host_index = np.append(fabric.host_place, -1)  # The last entry serves the host -1 (none).
-        columns = [pair, traffic.size, np.broadcast_to(step.connections, len(pair))]
-        columns += [host_index[hosts] for hosts in traffic.nics]
+        leaf_pair = position[traffic.source] * len(position) + position[traffic.target]
+        connections = np.broadcast_to(step.connections, len(leaf_pair))
+
+        # A host is identified by its place below its leaf, which no permutation of leaves changes.
+        # An end without a NIC has the host -1, and so reads the appended entry.
+        place_of_host = np.append(fabric.host_place, -1)
+        sender, receiver = traffic.nics
+        sender_place, receiver_place = place_of_host[sender], place_of_host[receiver]
+        columns = [leaf_pair, traffic.size, connections, sender_place, receiver_place]
         if traffic.job is not None:
             columns.append(traffic.job)
 
+    # If the NICs differ, add the rate at each end; an end without a NIC reads the appended 0.
     if fabric.host_rate is not None:
         ends = traffic.nics if isinstance(traffic, Flows) else (traffic.host,)
         host_rate = np.append(fabric.host_rate / rate, 0.0)
@@ -150,7 +163,10 @@ def _renamed_plan(plan: FlowPlan, old: Numbering, new: Numbering) -> FlowPlan:
 def _renamed_certificate(
     certificate: BoundsCertificate, old: Numbering, new: Numbering
 ) -> BoundsCertificate:
-    """Return the certificate with its times scaled to the new rates, and its classes permuted."""
+    """Return the certificate with its times scaled to the new rates, and its switches renumbered.
+
+    Only a metric proof refers to switches: it assigns each leaf and each spine to a class.
+    """
     factor = old.rate / new.rate
     old_leaf = _mapping(new.leaves, old.leaves)
     old_spine = _mapping(new.spines, old.spines)
@@ -163,6 +179,7 @@ def _renamed_certificate(
             update["spine_class"] = proof.spine_class[old_spine]
         proofs.append(proof.model_copy(update=update))
 
+    # `parts_at` is a time too: the bound on the subflows holds for plans that finish by then.
     parts_at = None if certificate.parts_at is None else factor * certificate.parts_at
     update = {"value": factor * certificate.value, "steps": tuple(proofs), "parts_at": parts_at}
     return certificate.model_copy(update=update)
@@ -181,6 +198,8 @@ def _refine_colours(rates: NDArray[np.float64], steps: list[Traffic]) -> tuple[I
     # Unless the traffic may be symmetric, all leaves get one colour, and so keep their order.
     leaf_colour = np.zeros(leaf_count, dtype=np.uint64)
     if all(_may_be_symmetric(traffic, leaf_count) for traffic in steps):
+        # A leaf's initial colour is its number of ranks in the last all-to-all. Ignoring the other
+        # steps is safe: colours only choose the order, and the key covers all traffic.
         for traffic in steps:
             if isinstance(traffic, AllPairs):
                 leaf_colour = traffic.ranks_per_leaf(leaf_count).astype(np.uint64)
@@ -201,7 +220,10 @@ def _may_be_symmetric(traffic: Traffic, leaves: int) -> bool:
         return traffic.server is None
     if traffic.relay is not None or traffic.job is not None:
         return False
-    return len(traffic.crosses) >= leaves * (leaves - 1) and traffic.equal_size is not None
+
+    # Listed flows qualify if they look like an all-to-all: equal, and enough for every leaf pair.
+    may_cover_all_pairs = len(traffic.crosses) >= leaves * (leaves - 1)
+    return may_cover_all_pairs and traffic.equal_size is not None
 
 
 def _mapping(old: IntArray, new: IntArray) -> IntArray:
