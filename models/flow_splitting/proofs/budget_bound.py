@@ -4,6 +4,10 @@ A flow's extra subflows are those beyond its first. Two arguments raise the degr
 flow with p subflows uses at best the p fastest links of a tier (one direction of one layer of the
 fabric). Second, a time is infeasible if reaching it needs more extra subflows than the budgets
 allow (see `proofs.subflow_count`); bisection finds the longest such time.
+
+The degree bound is the largest traffic / total link rate of a NIC, leaf or pair of leaves. A budget
+limits the subflows of each of its owners, which are the flows, the sending hosts or the whole step.
+`lower(x, n)` rounds x down by the error of n floating-point operations.
 """
 
 import numpy as np
@@ -31,17 +35,21 @@ def budget_bound(view: View, step: Step) -> float:
     if not len(routes.routed):
         return bound
 
-    # The extra subflows that each flow may have, and that all flows may have together.
+    # The extra subflows that each flow may have, and that all flows may have together. A budget
+    # has owner[flow] and allowed_extra[owner], and one flow may use its owner's whole allowance.
     max_extra = np.full(len(step.flows), routes.count - 1)
     max_total = np.inf
     for _, owner, allowed_extra in budgets(view.limits, step.flows):
         max_extra = np.minimum(max_extra, allowed_extra[owner])
-        max_total = min(max_total, allowed_extra[np.unique(owner[routes.routed])].sum())
+        routed_owners = np.unique(owner[routes.routed])  # Those with a flow that uses a link.
+        max_total = min(max_total, allowed_extra[routed_owners].sum())
 
+    # First argument: a flow needs at least its size / the total rate of the links that it can use.
     # `end` is each flow's leaf, pod or host in the tier, or -1 if the flow skips the tier.
     for end, rates in zip(routes.ends, routes.tiers, strict=True):
         links_per_end = rates[0].size
-        descending = np.sort(rates.reshape(len(rates), -1))[:, ::-1]
+        link_rates = rates.reshape(len(rates), -1)  # [end, link]
+        descending = np.sort(link_rates)[:, ::-1]
         top_rates = descending.cumsum(axis=1)  # [end, k]: the total of the k + 1 fastest links.
         flow_rate = top_rates[end, np.minimum(max_extra, links_per_end - 1)]
 
@@ -49,6 +57,7 @@ def budget_bound(view: View, step: Step) -> float:
         time = float((step.flows.size[uses_tier] / flow_rate[uses_tier]).max(initial=0.0))
         bound = max(bound, lower(time, links_per_end + 2))
 
+    # Second argument: the time must be long enough for the extra subflows to fit the budgets.
     max_per_flow = int(max_extra[routes.routed].max())
     return _bisect_time(groups_by_tier(view, step), bound, max_per_flow, max_total)
 

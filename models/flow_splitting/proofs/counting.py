@@ -79,6 +79,7 @@ def end_groups(view: View, traffic: Flows | AllPairs, side: str) -> Iterator[Flo
 
 def _sizes_by_end(ends: IntArray, sizes: FloatArray) -> Iterator[tuple[int, FloatArray]]:
     """Yield each end with the sizes of its flows, from arrays sorted by end; -1 is skipped."""
+    # A run starts wherever the end changes. Padding with -1 hides the leading run of that value.
     boundaries = np.flatnonzero(np.diff(ends, prepend=-1, append=-1))
     for start, stop in itertools.pairwise(boundaries):
         yield ends[start], sizes[start:stop]
@@ -119,7 +120,8 @@ def _counts(traffic: Flows | AllPairs, side: str, nodes: int) -> IntArray:
     """Return how many flows each leaf or node sends or receives."""
     if isinstance(traffic, AllPairs):
         ranks = traffic.ranks_per_leaf(nodes)
-        return ranks * (len(traffic.host) - ranks)
+        ranks_elsewhere = len(traffic.host) - ranks
+        return ranks * ranks_elsewhere
     sent, received = traffic.degrees
     return sent if side == "out" else received
 
@@ -209,6 +211,7 @@ class _LargestFlowsTest:
 
     `sums[q]` is the total size of the q largest flows, so the k smallest among these have the total
     size sums[q] - sums[q - k]. `error` bounds the rounding error of such a difference.
+    Links of equal rate are tested once, and counted `multiplicity[rate]` times.
     """
 
     def __init__(self, group: FlowGroup) -> None:
@@ -223,8 +226,11 @@ class _LargestFlowsTest:
         q = np.arange(1, len(self.sums))
         capacity = time * self.rates * (1 + SLACK) + self.error
 
-        # A link takes the largest k with sums[q - k] >= sums[q] - capacity.
-        fit = q - np.searchsorted(self.sums, self.sums[1:] - capacity[:, None])
+        # The k smallest of the q flows fit if sums[q] - sums[q - k] <= capacity. So the number of
+        # flows left out, q - k, is the first index at which `sums` reaches sums[q] - capacity.
+        excess = self.sums[1:] - capacity[:, None]  # [rate, q - 1]
+        left_out = np.searchsorted(self.sums, excess)
+        fit = q - left_out
         total_fit = (fit * self.multiplicity[:, None]).sum(axis=0)
         return q[total_fit < q], fit
 

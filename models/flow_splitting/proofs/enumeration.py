@@ -33,6 +33,8 @@ MAX_STATE_ENTRIES = 8_000_000
 """Limit on states times links in memory; larger steps are not enumerated."""
 MAX_WORK = 100_000_000
 """Limit on states times links, summed over the flows of a step; a few seconds."""
+ROUNDING_MARGIN = 8
+"""Floating-point operations that a bound allows for, beyond one addition per flow."""
 TIE = 1e-13
 """Relative improvement on the incumbent below which a state is pruned."""
 MAX_FLOWS = 200
@@ -61,7 +63,8 @@ def optimum(instance: FlowSplitting) -> float | None:
     """Return the optimal objective of a small instance, or `None` if it is unknown.
 
     With free splitting it is known only if unsplit flows, or a split in proportion to the rates of
-    the spines, reach the degree bound.
+    the spines, reach the degree bound: the time that the busiest NIC, leaf or pair of leaves needs
+    at the total rate of its links.
     """
     view = instance.view
     if view.limits or view.per_target or (view.fabric is not None and view.fabric.is_tiered):
@@ -93,7 +96,7 @@ def step_optimum(view: View, step: Step) -> float | None:
 def step_bound(view: View, step: Step) -> float | None:
     """Return `step_optimum` as a safe lower bound, allowing for `TIE` and rounding errors."""
     time = step_optimum(view, step)
-    return None if time is None else lower(time * (1 - TIE), len(step.traffic) + 8)
+    return None if time is None else lower(time * (1 - TIE), len(step.traffic) + ROUNDING_MARGIN)
 
 
 def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float | None:
@@ -102,7 +105,8 @@ def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float |
     if incumbent <= nic:
         return incumbent
 
-    # Pins tell spines apart, so identical spines are interchangeable only without them.
+    # A pin ties a flow to one spine, so identical spines are interchangeable only without pins.
+    # Otherwise, and on a graph, `np.asarray` leaves the states as they are.
     canonical: Callable[[FloatArray], FloatArray] = np.asarray
     if view.fabric is not None and view.pins is None:
         canonical = _spine_sorter(view.fabric)

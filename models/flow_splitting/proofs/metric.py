@@ -8,6 +8,10 @@ D_ij dist(i, j), and in time theta the links supply the volume theta sum c_e l_e
 (the metric inequalities of Iri 1971, and Onaga and Kakusho 1971). The distance of a pinned flow is
 that of the shortest path that its pin allows. A flow without any path is left out.
 
+Theta is the largest load / rate of a link, and a pin is a spine or path that the user has fixed for
+a flow. On a leaf-spine fabric, the leaves and the spines are grouped into classes, and all uplinks
+(or downlinks) between two classes share one length.
+
 To stay valid in floating point, each bound is rounded down by `lower(value, n)`. Here n counts the
 terms of all sums behind the value, plus a constant margin for the remaining operations.
 """
@@ -123,7 +127,8 @@ def arc_metric(
     supplied = float((length * network.rate).sum())
 
     sources, row = np.unique(traffic.source, return_inverse=True)
-    distance = distances(network, sources, length)[row, traffic.target]
+    distance_from_source = distances(network, sources, length)  # [distinct source, node]
+    distance = distance_from_source[row, traffic.target]  # [flow]
     if traffic.pins is not None:
         for flow in traffic.pins.hops:
             distance[flow] = length[traffic.pins.shortest(flow, length)].sum()
@@ -165,6 +170,7 @@ def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> 
     if not whole or len(np.unique(size)) != 1:
         return bound
 
+    # Unsplittable flows of one size load every link with a multiple of that size.
     unit = size[0]
     consumed_units = lower(consumed, 2 * terms) / unit
     return _integral_time(bound, consumed_units, rate / unit, length)
@@ -243,7 +249,9 @@ def shortest_arcs(
 def widest_time(network: ArcNetwork, traffic: Flows) -> float:
     """Return the widest-path bound: the largest size / bottleneck rate of an unsplittable flow.
 
-    If the arcs of at least some rate do not connect a flow's ends, it must use a slower arc.
+    If the arcs of at least some rate do not connect a flow's ends, it must use a slower arc. With
+    the distinct rates in ascending order, a flow that the arcs of rates[level] and above do not
+    connect therefore needs at least the time size / rates[level - 1].
     """
     rates = np.unique(network.rate)
     if len(rates) < 2:

@@ -34,7 +34,8 @@ def pair_cuts(fabric: Fabric) -> FloatArray:
     """Return rate[source leaf, target leaf]: the sum over spines of the slower of the two links."""
     sources, targets = fabric.up_kinds, fabric.down_kinds
     cut_by_kind = _sum_of_smaller(fabric.up_total[sources.first], fabric.down_total[targets.first])
-    return cut_by_kind.take(targets.of_leaf, axis=1)[sources.of_leaf]
+    cut_to_leaf = cut_by_kind.take(targets.of_leaf, axis=1)  # [source kind, target leaf]
+    return cut_to_leaf[sources.of_leaf]
 
 
 def pair_time(fabric: Fabric, traffic: Traffic, start: float) -> float:
@@ -61,6 +62,8 @@ def _equal_time(fabric: Fabric, traffic: Traffic, size: float, time: float) -> f
     sources, targets = fabric.up_kinds, fabric.down_kinds
     up_rate = fabric.up[sources.first]  # [source kind, spine, lane]
     down_rate = fabric.down[targets.first]  # [target kind, spine, lane]
+
+    # All leaf pairs of the same two kinds have one capacity, so the one with most flows decides.
     counts = _flow_counts(traffic, fabric.leaves)
     required = _highest_by_kind(counts, sources.of_leaf, targets.of_leaf)
 

@@ -44,8 +44,10 @@ MAX_EXACT_GROUPS = 64
 def subflow_bound(view: View, at: float) -> int:
     """Return a lower bound on the subflows of any plan whose objective is at most `at`.
 
-    Every flow of every distinct step counts once, including those within a leaf. Each step may use
-    all the time that remains if the other steps meet their degree bounds.
+    The objective is the sum of repeat * time over the steps. No step is faster than its degree
+    bound (traffic / total link rate at the busiest node), so a step can take at most its own bound
+    plus the spare time that all bounds leave. Every flow of every distinct step counts once,
+    including those within a leaf.
     """
     flows = sum(len(step.traffic) for step in view.steps)
     if view.splitting == "whole":
@@ -96,8 +98,10 @@ def extra_subflows(group: FlowGroup, time: float, *, exact: bool = True) -> int:
     rates, links = np.unique(group.rates, return_counts=True)
     capacity = time * rates / group.sizes[0]  # In flows per link, for each distinct rate.
     if exact and math.prod((links + 1).tolist()) <= MAX_STATES:
+        # Of the n + s - K subflows in the module's formula, s - K are extra.
         return int(links.sum()) - _max_components(capacity, links, group.count)
 
+    # Each flow beyond those that fit unsplit has at least one extra subflow.
     unsplit = int((np.floor(capacity * (1 + ROUNDING)) * links).sum())
     return group.count - unsplit
 
@@ -121,10 +125,11 @@ def _max_components(capacity: FloatArray, links: IntArray, flows: int) -> int:
     For each distinct rate, `capacity` is the fractional number of flows that fit on a link, and
     `links` the number of links. A state is a set of links, given by its number of links of each
     rate. The tables have one axis per rate, so their first entry is the empty set, and their last
-    is the set of all links.
+    is the set of all links. With links = [2, 1], for example, the tables have the shape (3, 2),
+    and the state (1, 1) is one link of each rate.
     """
     axes = [np.arange(count + 1) for count in links]
-    states = np.stack(np.meshgrid(*axes, indexing="ij"), axis=-1)
+    states = np.stack(np.meshgrid(*axes, indexing="ij"), axis=-1)  # count[*state, rate]
 
     # carried[state] is the number of flows that these links carry as a single component.
     carried = np.floor((states @ capacity) * (1 + ROUNDING))
