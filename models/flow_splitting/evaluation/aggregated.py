@@ -104,7 +104,8 @@ def _sorted_entries(
     # Sorted by (pair, spine), an entry is a repetition if it equals its predecessor.
     path = pair[valid] * spines + spine[valid]
     order = np.argsort(path, kind="stable")
-    repeated = order[1:][path[order[1:]] == path[order[:-1]]]
+    later, earlier = order[1:], order[:-1]
+    repeated = later[path[later] == path[earlier]]
     violations += _bad_entries(context, step, rows[valid[repeated]], "part-repeated", "spine")
 
     lane = np.zeros(len(valid), dtype=np.int64)  # `with_lanes` chooses parallel links later.

@@ -9,6 +9,9 @@ Large steps use two approximations, which `Precision` controls. Batching lets se
 complete before the speeds are recomputed. Banding saturates links with nearly equal fair shares in
 the same round. A plan that leaves flows to ECMP is simulated for several samples of the hash, and
 its times are averaged.
+
+A hop is a position on a path, so links[hop, subflow] lists the links of every subflow. NICs and the
+scale-up links within a server (NVLink) are modelled as further hops.
 """
 
 from typing import NamedTuple
@@ -117,7 +120,8 @@ class FluidSimulation:
         now = 0.0
 
         while len(active):
-            # Regular traffic has few different shares, and is simulated exactly at any size.
+            # Banding starts only after a batch has made the result inexact. Regular traffic, whose
+            # subflows complete together, is thus simulated exactly at any size.
             is_banded = not self.is_exact and len(active) >= MIN_BANDED_SUBFLOWS
             speed = self._speeds(links, rate, is_banded=is_banded)
             due = now + remaining / speed
@@ -160,7 +164,8 @@ class FluidSimulation:
         """Return the time at which the speeds are next recomputed.
 
         `due` is the completion time of each subflow at its current `speed`. With a `batch_share`
-        of 0, the result is the earliest of these times.
+        of 0, the result is the earliest of these times. Otherwise the batch ends when that share
+        of the subflows is complete, or earlier if `MAX_STRETCH` or `max_delay` requires it.
         """
         batch_size = int(batch_share * len(due))
         full_batch_end = float(np.partition(due, batch_size)[batch_size])
@@ -172,7 +177,8 @@ class FluidSimulation:
             batch_links = links[:, significant]
             freed = _link_sums(batch_links, speed[significant], len(rate))
             is_relieved = SIGNIFICANCE * freed > rate
-            significant = significant[is_relieved[batch_links].any(axis=0)]
+            uses_relieved_link = is_relieved[batch_links].any(axis=0)
+            significant = significant[uses_relieved_link]
         first_significant = float(due[significant].min(initial=full_batch_end))
 
         return min(
@@ -205,11 +211,13 @@ def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:
         # The hops at which a subflow has its smallest share, as flat indices into [hop, subflow].
         limiting_hops = np.flatnonzero(fair_shares <= min_share * SHARE_TIE)
         limiting_links = links.take(limiting_hops)
-        is_bottleneck = np.bincount(limiting_links, minlength=len(rate)) == users
+        limited_users = np.bincount(limiting_links, minlength=len(rate))  # [link]
+        is_bottleneck = limited_users == users
 
-        # The remainder of a flat index is its subflow.
+        # Fix the subflows on bottlenecks. A flat index is hop * len(active) + subflow.
+        bottleneck_hops = limiting_hops[is_bottleneck[limiting_links]]
         is_fixed = np.zeros(len(active), dtype=bool)
-        is_fixed[limiting_hops[is_bottleneck[limiting_links]] % len(active)] = True
+        is_fixed[bottleneck_hops % len(active)] = True
         fixed_speed = min_share[is_fixed]
         speed[active[is_fixed]] = fixed_speed
 
@@ -227,9 +235,10 @@ def _banded_rates(links: IntArray, rate: FloatArray, band: float) -> FloatArray:
     residual = rate.copy()
     users = np.bincount(links.ravel(), minlength=len(rate))
 
-    # The subflows of a link are the `count[link]` entries of `members` before `end[link]`. A
-    # narrow integer type lets numpy use radix sort.
-    by_link = np.argsort(links.ravel().astype(np.min_scalar_type(len(rate))), kind="stable")
+    # `members` lists the subflows link by link: those of a link are the `count[link]` entries
+    # before `end[link]`. A narrow integer type lets numpy use radix sort.
+    link_of_hop = links.ravel().astype(np.min_scalar_type(len(rate)))  # Flat [hop, subflow].
+    by_link = np.argsort(link_of_hop, kind="stable")
     members = by_link % len(speed)
     count = users.copy()
     end = np.cumsum(users)
@@ -241,13 +250,15 @@ def _banded_rates(links: IntArray, rate: FloatArray, band: float) -> FloatArray:
         if not np.isfinite(min_share):
             break
 
-        # Concatenate the members of the saturated links, and keep those without a speed.
+        # Concatenate the members of the saturated links, and keep those without a speed. `offset`
+        # is the distance from an entry's index in the concatenation to its index in `members`.
         saturated = np.flatnonzero(fair_share <= min_share * band)
         offset = np.repeat(end[saturated] - np.cumsum(count[saturated]), count[saturated])
         subflows = members[offset + np.arange(len(offset))]
         subflows = subflows[speed[subflows] == 0]
 
-        # Remove duplicates without sorting: only one write per subflow survives.
+        # A subflow on two saturated links occurs twice. To drop duplicates without sorting, each
+        # occurrence writes its position, and only the one whose write survives is kept.
         position = np.arange(len(subflows))
         last_position[subflows] = position
         subflows = subflows[last_position[subflows] == position]
@@ -274,6 +285,8 @@ def step_simulations(
             f"the fluid simulation supports at most {MAX_SIMULATED_FLOWS:,} flows per step"
         )
 
+    # A plan is random if it leaves flows to ECMP, or lists the paths of one hash (`hashed`). With
+    # `counts_connections`, each hashed queue pair (RDMA connection) gets a fair share of its own.
     is_sample = uses_ecmp(plan) or getattr(plan, "hashed", False)
     precision = COARSE if is_sample and instance.workload.counts_connections else FINE
     if isinstance(plan, ExplicitPathsPlan):
@@ -282,7 +295,7 @@ def step_simulations(
     assert view.fabric is not None
     simulations = []
     if uses_ecmp(plan):
-        # Unless connections are counted, a flow's queue pairs on one path share as one subflow.
+        # Without that option, a flow's queue pairs on the same path merge into one subflow.
         merge = not instance.workload.counts_connections
         for forwarded in forwarding(view, plan):
             subflows = forwarded.sample(sample, merge=merge)
@@ -317,7 +330,8 @@ def _on_fabric(
     if np.isfinite(server_rate):
         nic_count = len(instance.topology.host_names()) or 1
         for host in flows.scale_up():
-            # The ports of a striped NIC are separate hosts, but they belong to one GPU.
+            # With several planes, port p of NIC n may be a host of its own, p * nic_count + n.
+            # All ports of a NIC share the scale-up link of one GPU.
             gpu = np.where(host < 0, -1, host % nic_count)
             links, rate = _with_host_hop(links, rate, gpu[flow], np.full(host_count, server_rate))
     return FluidSimulation(flow, size, links, rate, precision)
@@ -341,7 +355,8 @@ def _on_graph(
     hops = np.diff(step_plan.path_start)
     subflow = np.repeat(np.arange(len(hops)), hops)
     links = np.zeros((hops.max(initial=0), len(flow)), dtype=np.int64)
-    links[rank_by(subflow), subflow] = step_plan.arcs + 1
+    position_on_path = rank_by(subflow)
+    links[position_on_path, subflow] = step_plan.arcs + 1
     rate = np.append(np.inf, view.network.rate)
 
     if view.hosts is not None:
@@ -375,7 +390,8 @@ def simulated_samples(instance: FlowSplitting, plan: FlowPlan) -> range:
 def samples_for(subflows: int, *, merge: bool = False) -> range:
     """Return the numbers of the ECMP samples to simulate, given the `subflows` of one sample.
 
-    With `merge` (no `workload.counts_connections`), only the limits for small workloads apply.
+    Each pair of limits allows about its work / `subflows` samples, up to its maximum. If queue
+    pairs on one path are merged (`merge`), only the limits for small workloads apply.
     """
     small = min(1 + SMALL_SAMPLE_WORK // (1 + subflows), MAX_SMALL_SAMPLES)
     large = min(1 + HASH_SAMPLE_WORK // (1 + subflows), MAX_HASH_SAMPLES)

@@ -3,6 +3,8 @@
 Such a plan has one row per flow, which either pins the flow to a spine or has the spine `HASHED`.
 The switches hash each queue pair of a hashed flow onto a path, and do the same for a flow that is
 pinned to a failed link. Times are therefore means over samples of the hash (`plans/hashing.py`).
+
+A queue pair is one RDMA connection, and theta is the largest load / rate of a link.
 """
 
 from collections.abc import Iterator
@@ -71,7 +73,8 @@ def _captured_flows(
 
     violations: list[Violation] = []
     for step, step_rows in enumerate(rows):
-        captured = plan.flow[step_rows[is_captured[step_rows]]]
+        captured_rows = step_rows[is_captured[step_rows]]
+        captured = plan.flow[captured_rows]
         violations += context.flow_violations("next-hop-conflict", "plan.spine", step, captured)
     return violations
 
@@ -99,5 +102,6 @@ def expected_loads(step: Forwarding) -> Loads:
     """Return the mean loads of the uplinks and downlinks."""
     routes = step.routes
     # `Routes` numbers its placeholder links first, then the uplinks, and then the downlinks.
-    up, down = step.mean_loads()[routes.first[0] :].reshape(2, *routes.fabric.up.shape)
+    link_loads = step.mean_loads()[routes.first[0] :]
+    up, down = link_loads.reshape(2, *routes.fabric.up.shape)  # Each is [leaf, spine, lane].
     return Loads(up, down)

@@ -104,7 +104,14 @@ def bus_bytes(instance: FlowSplitting) -> float | None:
 def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> float:
     """Return the time that NCCL needs for a collective in addition to its `transfer` time.
 
-    The formulas are those under "Start-up time" in docs/problems/flow_splitting.md.
+    With n servers of g GPUs, r the time of a ring step and h that of a network step, it is
+
+    - 2 h + n r per step for `direct`, and h per step for `halving_doubling` (on one server, r
+      replaces h in both);
+    - 2 ((g - 1) r + h log2 n) for a tree;
+    - r per step for a ring, unless it is an all-reduce that a tree would finish sooner.
+
+    "Start-up time" in docs/problems/flow_splitting.md gives the source and accuracy of r and h.
     """
     collective, topology = instance.workload.collective, instance.topology
     assert collective is not None
@@ -130,7 +137,8 @@ def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> fl
     if collective.operation != "all_reduce":
         return ring
 
-    # NCCL replaces the ring by a tree where that is faster, despite its lower bandwidth.
+    # NCCL replaces the ring by a tree where that is faster, despite its lower bandwidth. The tree's
+    # transfer takes transfer / tree_efficiency, and the difference counts as start-up time.
     extra_transfer = transfer * (1 / costs.tree_efficiency - 1)
     return min(ring, tree + extra_transfer)
 

@@ -61,7 +61,8 @@ def repeated_paths(flow: IntArray, path: IntArray, paths: int) -> IntArray:
     # Sorted by (flow, path), a subflow is a repetition if it equals its predecessor.
     key = flow * paths + path
     order = np.argsort(key, kind="stable")
-    repeated = order[1:][key[order[1:]] == key[order[:-1]]]
+    later, earlier = order[1:], order[:-1]
+    repeated = later[key[later] == key[earlier]]
     return np.sort(repeated)
 
 
