@@ -8,6 +8,9 @@ and downlink lane. All flows share the same route numbers.
 A tier is one direction of one layer of links. Tiers 0 and 1 are the uplinks and downlinks of the
 leaves. The core links (up, down) and the hosts' ports (up, down) follow if the fabric has them. A
 path uses at most one link of each tier, so paths are arrays link[tier, ...].
+
+The end of a link is its lower side: a leaf, a pod or a host. A flow is pinned if the user has fixed
+its spine.
 """
 
 import math
@@ -79,6 +82,7 @@ class Routes:
             self.tiers += [fabric.port] * 2
             self.ends += flows.nics
 
+        # The links 0 and 1 are the placeholders, so tier 0 starts at 2.
         self.first = np.cumsum([2, *(tier.size for tier in self.tiers)])
         """Number of the first link of each tier, followed by the number of links."""
         self.rate = np.concatenate([[np.inf, 0.0], *(tier.ravel() for tier in self.tiers)])
@@ -88,9 +92,8 @@ class Routes:
 
     def number(self, up: IntArray, spine: IntArray, core: IntArray, down: IntArray) -> IntArray:
         """Return the routes with the given uplink lane, spine, core switch and downlink lane."""
-        return np.asarray(
-            np.ravel_multi_index((up, spine, core, down % self._down_lanes), self.shape)
-        )
+        down_choice = down % self._down_lanes  # Always 0 where a path cannot change its lane.
+        return np.asarray(np.ravel_multi_index((up, spine, core, down_choice), self.shape))
 
     def choices(self, route: IntArray) -> tuple[IntArray, IntArray, IntArray, IntArray]:
         """Return the uplink lane, spine, core switch and downlink lane; the inverse of `number`."""
@@ -112,7 +115,7 @@ class Routes:
         # A flow within a leaf needs a spine only to change planes.
         uses_spine = (source != target) | (up != down)
         ends = [np.where(uses_spine, source, -1), np.where(uses_spine, target, -1)]
-        ends += [end[flow] for end in self.ends[2:]]
+        ends += [end[flow] for end in self.ends[2:]]  # Pods and hosts do not depend on the route.
 
         # A skipped switch must be 0, so that each path has exactly one route number.
         is_invalid = ~uses_spine & (spine > 0)
@@ -127,7 +130,8 @@ class Routes:
         offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]
         if fabric.core is not None:
             planes = fabric.core.shape[3]
-            offsets += [(spine * self.cores + core) * planes + up % planes] * 2
+            core_plane = up % planes  # Always 0 unless each plane has its own core switches.
+            offsets += [(spine * self.cores + core) * planes + core_plane] * 2
         offsets += [up, down]  # The hosts' ports; unused on a fabric without planes.
 
         links = np.empty((len(ends), *uses_spine.shape), dtype=np.int64)
@@ -198,7 +202,7 @@ class Routes:
         if by_target is not None:
             target = by_target
 
-        # Encode (source, target, pinned spine) as one integer.
+        # Encode (source, target, pinned spine) as one integer. An unpinned flow has the spine -1.
         key = (source * (target.max() + 1) + target)[among]
         if self._pinned_spine is not None:
             key = key * (self.fabric.spines + 1) + self._pinned_spine[among] + 1
@@ -211,7 +215,11 @@ class Routes:
     def distances(self, flow: IntArray, length: FloatArray) -> FloatArray:
         """Return each flow's shortest distance by length[link]; infinite if it has no path."""
         length = np.where(self.rate > 0, length, np.inf)
-        return np.concatenate([length[path].sum(axis=0).min(axis=1) for path in self.blocks(flow)])
+        shortest = []
+        for links in self.blocks(flow):
+            path_length = length[links].sum(axis=0)  # [flow, route]
+            shortest.append(path_length.min(axis=1))
+        return np.concatenate(shortest)
 
     def cut_off(self) -> IntArray:
         """Return the flows without a path."""

@@ -87,13 +87,15 @@ class Striping:
 
         Each row of `plane_pairs` is a source plane and a target plane.
         """
+        # The candidates are all combinations, in the order [pair of planes, flow].
         source_plane, target_plane = plane_pairs.T.repeat(len(among), axis=1)
         flow = np.tile(among, len(plane_pairs))
         candidates = self._between_ports(flows, _Stripes(flow, source_plane, target_plane))
 
         sender, receiver = candidates.nics
         works = self._port_works[sender] & self._port_works[receiver]
-        works[Routes(self.fabric, candidates).cut_off()] = False
+        without_path = Routes(self.fabric, candidates).cut_off()
+        works[without_path] = False
         return _Stripes(flow[works], source_plane[works], target_plane[works])
 
     def _between_ports(self, flows: Flows, stripes: _Stripes) -> Flows:

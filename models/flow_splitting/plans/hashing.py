@@ -5,6 +5,10 @@ Otherwise it hashes each queue pair uniformly over its working shortest paths. A
 divided equally among its queue pairs, which are its subflows. One sample draws a path for every
 such subflow, and its time is the largest load / rate of a link.
 
+A queue pair is one RDMA connection, and a target is the NIC or leaf at which a flow ends. `Routes`
+numbers the links, and the routes that any flow may take. A path has one link in each tier: the
+leaf's uplink (0), the spine's downlink (1), and with planes the sending and receiving port (2, 3).
+
 The random bits come from a counter-based generator, so any sample can be drawn by itself. Stored
 results are verified with these samples. The generator, the order of its counters and the numbers of
 samples must therefore never change.
@@ -103,13 +107,16 @@ class Forwarding:
         # A link is preferred if it is a pinned next hop for the group's target. Each pair
         # (target, link) is encoded as one integer.
         link_count = len(routes.rate)
-        hop = target[representative, None, None] * link_count + links
-        is_preferred = np.isin(hop, hops.target * link_count + hops.link)
+        group_target = target[representative, None, None]  # [group, 1, 1]
+        hop = group_target * link_count + links  # [tier, group, uplink, downlink]
+        pinned_hops = hops.target * link_count + hops.link
+        is_preferred = np.isin(hop, pinned_hops)
         works = routes.rate[links].min(axis=0) > 0
         self._takes_up, self._takes_down = _ecmp_members(is_preferred, works)
 
     def mean_loads(self) -> FloatArray:
         """Return the expected load[link]."""
+        # A group is spread evenly over its eligible uplinks, and from each over its downlinks.
         up_share = self._takes_up / self._takes_up.sum(axis=-1, keepdims=True)
         down_share = self._takes_down / self._takes_down.sum(axis=-1, keepdims=True)
         group_size = sum_by(self._group, self.routes.flows.size[self.hashed], len(up_share))
@@ -187,10 +194,13 @@ class Forwarding:
 
             # The high half of the bits chooses the uplink, and the low half the downlink. For such
             # a half x, the value (x * n) >> HOP_BITS is uniform on 0, ..., n - 1.
-            path = uplinks[up_start + (((bits >> HOP_BITS) * up_count) >> HOP_BITS)]
+            up_choice = ((bits >> HOP_BITS) * up_count) >> HOP_BITS
+            # With a single downlink, the index of (group, uplink) is already that of the path.
+            path = uplinks[up_start + up_choice]
             if self._downlinks > 1:
                 low_bits = bits & (2**HOP_BITS - 1)
-                path = downlinks[down_start[path] + ((low_bits * down_count[path]) >> HOP_BITS)]
+                down_choice = (low_bits * down_count[path]) >> HOP_BITS
+                path = downlinks[down_start[path] + down_choice]
             yield path
 
 
@@ -205,7 +215,8 @@ def _ecmp_members(is_preferred: BoolArray, works: BoolArray) -> tuple[BoolArray,
     # With planes, the NIC's port (tier 2) is chosen before the leaf's uplink, and so outranks it.
     # Without planes, the slice is empty and its sum is zero.
     port_rank = 2 * is_preferred[2:3].sum(axis=0)
-    up_rank = np.where(works, port_rank + is_pinned_up, -1).max(axis=2)
+    path_rank = np.where(works, port_rank + is_pinned_up, -1)  # [group, uplink, downlink]
+    up_rank = path_rank.max(axis=2)  # An uplink ranks as its best path.
     down_rank = np.where(works, is_pinned_down, -1)
 
     takes_up = up_rank == up_rank.max(axis=1, keepdims=True)

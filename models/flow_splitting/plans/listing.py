@@ -169,7 +169,8 @@ def _from_aggregated(
     entries = step_entries(plan, step, flows, fabric)
     cuts = cuts_of(flows, entries, fabric.leaves)
     flow_of_interval, intervals = flow_intervals(flows, fabric.leaves)
-    interval_of_cut = np.searchsorted(intervals.pair, cuts.pair) + cuts.flow
+    first_interval_of_pair = np.searchsorted(intervals.pair, cuts.pair)  # By cut.
+    interval_of_cut = first_interval_of_pair + cuts.flow  # `cuts.flow` counts within the pair.
 
     # A subflow ends at every cut and at the end of every flow. The arrays below have one entry per
     # subflow, and `begin` and `end` are fractions of its flow.
@@ -183,8 +184,10 @@ def _from_aggregated(
 
     # Each subflow takes the path of the entry that contains its midpoint on the axis.
     length = (intervals.end - intervals.start)[interval]
-    midpoint = intervals.start[interval] + ((begin + end) / 2 * length).astype(np.int64)
-    entry = locate(lay_out(entries.pair, entries.size), intervals.pair[interval], midpoint)
+    midpoint_in_flow = ((begin + end) / 2 * length).astype(np.int64)  # The axis has integer points.
+    midpoint = intervals.start[interval] + midpoint_in_flow
+    entry_intervals = lay_out(entries.pair, entries.size)
+    entry = locate(entry_intervals, intervals.pair[interval], midpoint)
 
     flow = flow_of_interval[interval]
     by_flow = np.argsort(flow, kind="stable")

@@ -4,6 +4,9 @@ The flows of a pair are laid end to end as intervals of an axis. The entries of 
 (the pair's spines, and their parallel links or lanes) partition the same axis. A flow is cut
 wherever an entry ends inside it (McNaughton 1959, "Scheduling with deadlines and loss functions").
 Positions are 62-bit fixed-point integers, so that sums over millions of flows do not drift.
+
+For example, three flows of size 2 and two entries of size 3 give one cut, in the middle of the
+second flow. Each of the two spines then carries one flow and a half.
 """
 
 from dataclasses import dataclass
@@ -139,7 +142,8 @@ def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
     else:
         _, intervals = flow_intervals(traffic, leaves)
         index = locate(intervals, pair, position)
-        flow = index - np.searchsorted(intervals.pair, pair)
+        first_of_pair = np.searchsorted(intervals.pair, pair)
+        flow = index - first_of_pair
         length = np.maximum(intervals.end[index] - intervals.start[index], 1).astype(np.float64)
         share = (position - intervals.start[index]) / length
         tolerance = np.maximum(FLOW_TOLERANCE, AXIS_TOLERANCE * AXIS_LENGTH / length)
