@@ -8,6 +8,10 @@ Link loads are linear in the shares, so one product with a sparse matrix [path, 
 loads of a whole batch. A step lasts as long as its busiest link or NIC needs, and the objective is
 the sum over the steps, weighted by their repeats. Further incidence matrices count the subflows of
 each budget and the next hops of each switch, which decide feasibility.
+
+A tier is one direction of one layer of links, and a path uses at most one link of each. A pin is a
+spine that the user has fixed for a flow. Under `routes: per_target`, all traffic from a switch to
+one target NIC must take the same next hop.
 """
 
 from collections import Counter
@@ -53,6 +57,7 @@ class SpineShares(ArrayForm):
     quantity = "the share of a flow that takes each spine; a flow's shares sum to 1"
 
     def __init__(self, instance: FlowSplitting) -> None:
+        # Shares cannot express hashing, so no target is left to ECMP.
         self.view = view = instance.view.fully_pinned
         if view.fabric is None:
             raise CapabilityError(
@@ -156,13 +161,15 @@ class SpineShares(ArrayForm):
             yield is_unequal
 
         for budget in self.budgets:
-            yield extra_subflows[:, budget.in_step] @ budget.row_owners > budget.allowed_extra
+            owner_extra = extra_subflows[:, budget.in_step] @ budget.row_owners  # [plan, owner]
+            yield owner_extra > budget.allowed_extra
 
         # With routes per target, each forwarding table entry has at most one next hop.
         if self.next_hops is not None:
             path_hops, hop_entries = self.next_hops
-            is_hop_used = is_used.reshape(len(plans), -1) @ path_hops > 0
-            hops_per_entry = is_hop_used @ hop_entries
+            is_path_used = is_used.reshape(len(plans), -1)  # [plan, path]
+            is_hop_used = is_path_used @ path_hops > 0  # [plan, hop]
+            hops_per_entry = is_hop_used @ hop_entries  # [plan, entry]
             yield hops_per_entry > 1
 
     def _budgets(self) -> Iterator[_RowBudget]:

@@ -6,6 +6,11 @@ together (`cross_check`), and adds NCCL's behaviour before a new solve (`correct
 A host is one NIC. On a fabric with planes, each NIC has one port in every plane. A flow is then
 either striped, that is divided equally among the ports as NCCL does, or the plan chooses its ports.
 A bond (`planes.striped: false`) hashes each queue pair onto one port instead of striping.
+
+`workload.routes` says what a plan controls: the paths of each flow (`per_flow`), or the next hop of
+each switch for each target NIC (`per_target`). With `per_target_or_ecmp`, it may also leave targets
+to the switches' hashing. The base class `Instance` calls the private methods that this file does
+not, when it loads, identifies or describes an instance.
 """
 
 import functools
@@ -120,7 +125,10 @@ class FlowSplitting(Instance):
 
     @property
     def under_nccl(self) -> Self:
-        """The instance whose flows take the ports that stock NCCL gives them."""
+        """The instance whose flows take the ports that stock NCCL gives them.
+
+        This is `self`, unless a plan would choose the ports of flows that NCCL stripes.
+        """
         overrides_nccl = self.planes and self.planes.striped and self.chooses_ports
         return self._without_port_choice if overrides_nccl else self
 
@@ -137,10 +145,12 @@ class FlowSplitting(Instance):
         """
         yield self
 
-        if self.under_nccl is not self and not self.pin:
+        overrides_nccl = self.under_nccl is not self
+        if overrides_nccl and not self.pin:
             yield self.under_nccl
         elif self.view.is_striped and plan.kind == "tiered" and not has_bundles(self.topology):
-            # A tiered plan may choose ports, which is possible only without parallel links.
+            # A plan of the kind `tiered` may name the port of each subflow. Such a choice is
+            # possible only if no leaf and spine are joined by a bundle of parallel links.
             yield self._with_striping(striped=False)
 
     def why_not_hashed(self, view: View) -> str | None:
@@ -154,7 +164,8 @@ class FlowSplitting(Instance):
         if self.pin or self.limits.parts_per_step or self.limits.parts_per_host:
             return "ECMP is not planned beside `pin`, or `limits` per host or step"
         if self.planes and not (self.chooses_ports or view.is_striped):
-            return "a flow has no path"  # Nothing else keeps the flows from being striped.
+            # These flows should be striped, which `with_stripes` refuses only for this reason.
+            return "a flow has no path"
         if any(len(step.traffic) > LISTABLE for step in view.steps):
             return "there are too many flows to plan with ECMP"
         return None

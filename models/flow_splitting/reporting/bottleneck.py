@@ -10,6 +10,10 @@ by its capacity nearly reaches that time. `find_cause` tries the cuts behind the
 4. the links with a positive length (dual variable) in the step's certificate.
 
 The explanation also names failed and degraded links at the leaves or nodes concerned.
+
+The lengths are dual variables of the flow LP. They bound the time by the sum of size * distance
+over the flows, divided by the sum of rate * length over the links. No routing can therefore bring
+all links of positive length below that time at once.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -228,7 +232,7 @@ def _pair_cause(instance: FlowSplitting, step: Step, threshold: float) -> Cause 
 def _tier_cause(
     instance: FlowSplitting, step: Step, proof: StepProof | None, threshold: float
 ) -> Cause | None:
-    """Describe the cut of a fat-tree, of planes or of a fabric with pins, link by link."""
+    """Describe link by link the cut of a fat-tree, of planes, or with flows pinned to spines."""
     fabric = instance.view.fabric
     if fabric is None or not instance.view.has_route_lengths:
         return None
@@ -341,7 +345,8 @@ def _degraded_links(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tu
                 yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
         return
 
-    # Compare the fabric with itself without failures, and also without overridden rates.
+    # `repaired` is the fabric without its failures. `intact` also lacks the overridden rates, so a
+    # link that is slower than there has either failed or been overridden.
     fabric = instance.view.fabric
     assert fabric is not None
     to_fabric = unfold_planes if instance.view.is_striped else compile_fabric

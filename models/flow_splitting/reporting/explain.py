@@ -89,7 +89,8 @@ def _causes(
         if time <= (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL):
             continue
 
-        # A plan with ECMP is slower than any cut requires, so the cut behind its bound is sought.
+        # `find_cause` seeks a cut: a set of links whose unavoidable traffic needs the given time.
+        # Hash collisions can make ECMP slower than any cut, so the step's bound is explained then.
         time_to_explain = proof.value if view.may_hash and proof else time
         cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:
@@ -218,6 +219,7 @@ def _busiest_hosts(instance: FlowSplitting) -> list[str]:
 
     # With striped planes, the times are [plane, NIC], and a NIC waits for its slowest port.
     names = topology.host_names()
-    times = host_times(step.traffic, rates).reshape(-1, len(names)).max(axis=0)
+    port_times = host_times(step.traffic, rates).reshape(-1, len(names))
+    times = port_times.max(axis=0)
     slowest = np.flatnonzero(times >= times.max() * (1 - COMBINATORIAL))
     return [names[int(host)] for host in slowest]

@@ -228,7 +228,8 @@ def _crossing_ranks(traffic: AllPairs, leaves: int, index: IntArray) -> tuple[In
     flows_per_source = len(traffic.host) - traffic.ranks_per_leaf(leaves)[traffic.leaf]
     source_ends = np.cumsum(flows_per_source)
     source = np.searchsorted(source_ends, index, side="right")
-    index_in_source = index - (source_ends - flows_per_source)[source]
+    source_starts = source_ends - flows_per_source
+    index_in_source = index - source_starts[source]
 
     target = np.zeros_like(source)
     for leaf in np.unique(traffic.leaf[source]).tolist():
@@ -258,8 +259,11 @@ def _pair_spines(
     j = leaf_index[traffic.leaf[target]]
     used_leaves = int(np.count_nonzero(ranks_per_leaf))
 
+    # A pair's flows are ordered by source and then by target. All these leaves have equally many
+    # ranks, so n is the square of that number.
     index_in_leaf = rank_by(traffic.leaf)
-    t = index_in_leaf[source] * ranks_per_leaf[traffic.leaf[target]] + index_in_leaf[target]
+    ranks_on_target_leaf = ranks_per_leaf[traffic.leaf[target]]
+    t = index_in_leaf[source] * ranks_on_target_leaf + index_in_leaf[target]
     n = int(ranks_per_leaf.max()) ** 2
     return np.asarray((t + n * ((j - i) % used_leaves)) % spines)
 

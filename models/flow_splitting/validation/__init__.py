@@ -69,7 +69,8 @@ def _lists_all_flows(
     if not (topology.hosts and workload.collective and is_valid_topology):
         return False
 
-    # On a graph, a host without exactly one cable to a switch has an infinite NIC rate.
+    # On a graph, the flows are listed unless they split freely and each host has exactly one cable
+    # to a switch. `compile_hosts` gives any other host an infinite NIC rate.
     return workload.splitting != "free" or math.inf in compile_hosts(topology).nic
 
 

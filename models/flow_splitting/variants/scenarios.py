@@ -110,16 +110,23 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
             up_rate, _ = link_rates(topology, plane)
             parallel_links.append(np.count_nonzero(up_rate, axis=2))
 
-    # Each layer of links has an upward and a downward tier, so the even tiers list each cable once.
-    for first, rates in zip(routes.first[:-1:2], routes.tiers[::2], strict=True):
+    # `routes` numbers the links in tiers: up and down for the leaves, then for any core links and
+    # NIC ports. The upward tiers are the even ones, and list each cable once.
+    upward_tiers = routes.tiers[::2]
+    first_links = routes.first[:-1:2]  # The number of the first link of each of these tiers.
+    for first, rates in zip(first_links, upward_tiers, strict=True):
+        is_port_tier = rates is fabric.port
+        is_core_tier = rates is fabric.core
+
+        # `offset` is a working link's flat position in `rates`, and `index` its coordinates.
         for offset, index in zip(np.flatnonzero(rates), np.argwhere(rates).tolist(), strict=True):
             label = labels.link(routes, first + offset)
             ends = (label.tail, label.head)
 
-            if rates is fabric.port:
+            if is_port_tier:
                 _, plane = index
                 yield _Link(ends, "planes.failed_ports", {"host": label.tail, "plane": plane})
-            elif rates is fabric.core:
+            elif is_core_tier:
                 pod, spine, core, plane = index
                 entry = {"pod": pod, "spine": labels.spines[spine], "core": core}
                 if fabric.keeps_lane:  # Each plane has its own core switches.
@@ -130,6 +137,8 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
                 entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine]}
                 if topology.planes:
                     entry["plane"] = lane
+
+                # Only one of any parallel cables fails. A plane without them needs no count.
                 if parallel_links or not topology.planes:
                     entry["links"] = 1
                 cables = parallel_links[lane][leaf, spine] if parallel_links else 1
