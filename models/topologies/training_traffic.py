@@ -1,4 +1,9 @@
-"""The traffic between the nodes of a training job, phase by phase."""
+"""The traffic between the nodes of a training job, phase by phase.
+
+A phase is a set of flows that start together, such as the data-parallel ring. A node is a server,
+and its position is its index in the job's rank order. A port is one of its NICs, and port k of
+every node is on rail k. An NVLink domain is a set of nodes that exchange data without their NICs.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

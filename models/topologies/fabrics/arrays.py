@@ -3,6 +3,7 @@
 A leaf-spine fabric or fat-tree becomes a `Fabric`, and a general graph an `ArcNetwork`. A *lane* is
 one of the parallel links between a leaf and a spine. A *plane* is one of the copies of the fabric
 to which the ports of a multi-port NIC connect; where there are planes, each plane is one lane.
+Planes are *joined* if they share their spines and core switches, and otherwise never meet.
 """
 
 import functools
@@ -41,7 +42,8 @@ class Fabric:
     latency: float
     """Seconds per link."""
     core: FloatArray | None = None
-    """Rate[pod, spine, core, plane] per direction in a fat-tree. Joined planes count as one."""
+    """Rate[pod, spine, core, plane] per direction in a fat-tree. Joined planes share these links,
+    so the last axis then has the length 1."""
     port: FloatArray | None = None
     """Rate[host, plane] per direction where there are planes; these are the lanes then."""
     keeps_lane: bool = False
@@ -282,7 +284,11 @@ def host_leaves(topology: LeafSpine) -> IntArray:
 
 
 def _leaves_on_rails(topology: LeafSpine, rails: int) -> IntArray:
-    """Return leaf[host] where each server has one host on each of a group of consecutive leaves."""
+    """Return leaf[host] of a rail-optimised fabric, whose hosts are numbered server by server.
+
+    Each group of `rails` consecutive leaves serves a set of servers. Host k of such a server is on
+    the k-th leaf of the group.
+    """
     server, rail = np.divmod(np.arange(len(topology.host_names())), rails)
     if topology.hosts is None:
         group = server // (topology.hosts_per_leaf or 1)

@@ -181,7 +181,8 @@ def _of_graph(graph: Graph) -> Cabling:
     tail_name, head_name = np.array(ends, dtype=str).reshape(-1, 2).T
     rate = np.array([each.rate or graph.link_rate for each in connections], dtype=float)
 
-    link_works = np.isin(np.arange(2 * len(graph.links)) // 2, graph.working_links())
+    link_of_direction = np.arange(2 * len(graph.links)) // 2
+    link_works = np.isin(link_of_direction, graph.working_links())
     arc_works = np.isin(np.arange(len(graph.arcs)), graph.working_arcs())
     works = np.concatenate([link_works, arc_works])
 
@@ -199,13 +200,14 @@ def _of_graph(graph: Graph) -> Cabling:
     # Lanes number the connections that have the same tail and head.
     between_switches = np.flatnonzero((tail >= 0) & (head >= 0))
     lane = rank_by(tail[between_switches] * len(switches) + head[between_switches])
-    working = between_switches[works[between_switches]]
+    is_working = works[between_switches]
+    working = between_switches[is_working]
 
     return Cabling(
         switches=switches,
         tail=tail[working],
         head=head[working],
-        lane=lane[works[between_switches]],
+        lane=lane[is_working],
         rate=rate[working],
         hosts=hosts,
         host_switch=host_switch,
@@ -253,9 +255,11 @@ def table_paths(
     hops: list[IntArray] = []
     checkpoint = np.full(len(path), -1)
     while True:
-        # Brent's cycle detection: a path that loops returns to where it was after 2^k hops.
+        # Brent's cycle detection: each path's switch is saved after 0, 1, 2, 4, ... hops. A path
+        # that loops eventually returns to the saved switch.
         refuse(switch == checkpoint[path], "sends traffic for {target} around a loop")
-        if len(hops).bit_count() <= 1:
+        is_checkpoint_due = len(hops).bit_count() <= 1
+        if is_checkpoint_due:
             checkpoint[path] = switch
 
         row = row_of_switch[switch]

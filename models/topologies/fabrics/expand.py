@@ -6,6 +6,9 @@ topology. Line rates are multiplied by the NICs' efficiency, so the topology hol
 
 The derived fields are added to an `Expansion`, with notes for the user and, for error messages, the
 field of `cluster` that each comes from. `given` is what the user wrote in the instance.
+
+A fabric is cabled if it lists its own hosts. With rails, the k-th NIC of every node connects to a
+leaf of rail k. The scale-up rate is that of the links within a node (NVLink).
 """
 
 import functools
@@ -139,7 +142,10 @@ def _without_excluded(topology: dict[str, Any], given: Mapping[str, Any]) -> dic
 
 
 def _add_sources(expansion: Expansion, cluster: Cluster, nic: PoolNic) -> None:
-    """Name the fabric as the source of `topology`, and the pools for the rates that it lacks."""
+    """Record which field of `cluster` an error in each derived field should point to.
+
+    This is the fabric, except for the rates that the fabric omits, which come from the pools.
+    """
     nic_rate = nic_rate_path(cluster, nic)
     gpu_rate = common_path(cluster, "gpu.link_bandwidth")
     from_pools = {

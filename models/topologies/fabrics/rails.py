@@ -30,9 +30,10 @@ class RailMap:
     rail: IntArray
     """Rail[host]."""
     leaf_rail: IntArray
-    """Rail[leaf]: that of most ports of complete servers on it."""
+    """Rail[leaf]: the commonest among its ports, counting only servers that have all rails."""
     port: IntArray
-    """Host[server, rail]; -1 where a server has none, and in a last column for rail -1."""
+    """Host[server, rail]; -1 where a server has none. An extra last column holds only -1, so that
+    looking up the rail -1 finds no host."""
     forward: bool
     """Whether servers hand flows to their port on the target's rail."""
 

@@ -1,4 +1,8 @@
-"""The servers of a fabric, and those that a training job may use."""
+"""The servers of a fabric, and those that a training job may use.
+
+A host is one NIC, also called a port of its server. Rail k connects the k-th port of every server.
+An NVLink domain is a set of servers whose GPUs reach each other without their NICs.
+"""
 
 from collections import Counter
 from collections.abc import Mapping, Sized
@@ -21,7 +25,9 @@ def host_names(topology: LeafSpine | Graph) -> Naming:
 def server_ports(topology: LeafSpine | Graph) -> dict[str, IntArray]:
     """Return host[rail] of each server: first `servers`, then every other host by itself.
 
-    With `rails` alone, the server of `gpu01/0`, `gpu01/1` is `gpu01`; others are `server0`, ...
+    If a fabric has `rails` but no `servers`, each run of `rails.count` hosts forms a server. Hosts
+    such as `gpu01/0`, `gpu01/1` give it the name `gpu01`. If any run lacks such a name, servers of
+    several ports are called `server0`, `server1` and so on.
     """
     hosts = host_names(topology)
     named = dict(topology.servers)
@@ -60,7 +66,10 @@ def scale_up_rate(topology: LeafSpine | Graph) -> float:
 
 
 def usual_ports(servers: Mapping[str, Sized]) -> int:
-    """Return the ports per server of the kind of server that has the most ports in all."""
+    """Return the number of ports per server that accounts for the most ports in all.
+
+    With 4 servers of 8 ports and 10 of 1 port, this is 8. In a tie, the larger number wins.
+    """
     kinds = Counter(map(len, servers.values()))
     return max(kinds, key=lambda ports: (ports * kinds[ports], ports), default=0)
 

@@ -45,7 +45,8 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
         fix = "Set `leaves` to the total over all rails."
         raise ExpansionError(f"{place}.leaves", message, fix)
 
-    # A pool that is not wired to listed switches may have grown, so only the job's nodes count.
+    # On a fabric that the cluster lists, the nodes of all pools take ports. An unlisted fabric has
+    # one switch per rail, so the nodes outside the job do not matter.
     pools = cluster.pools if nic.fabric in cluster.fabrics else cluster.selected
     ports = _ports(pools, nic.fabric, has_rails)
     group_of = _groups(ports, len(leaves) // rails, fabric, place)
@@ -80,7 +81,7 @@ def _groups(ports: dict[str, int], groups: int, fabric: Fabric, place: str) -> d
     """Return the leaf, or with rails the group of leaves, of each node."""
     capacity = _count(fabric.model_extra or {}, "hosts_per_leaf", place)
     if capacity is None:  # The nodes are spread evenly.
-        nodes_per_group = -(-len(ports) // groups)
+        nodes_per_group = -(-len(ports) // groups)  # Rounded up.
         return {host: at // nodes_per_group for at, host in enumerate(ports)}
 
     # Otherwise each leaf is filled before the next, and no node is split over two.
