@@ -9,8 +9,7 @@ A bond (`planes.striped: false`) hashes each queue pair onto one port instead of
 
 `workload.routes` says what a plan controls: the paths of each flow (`per_flow`), or the next hop of
 each switch for each target NIC (`per_target`). With `per_target_or_ecmp`, it may also leave targets
-to the switches' hashing. The base class `Instance` calls the private methods that this file does
-not, when it loads, identifies or describes an instance.
+to the switches' hashing. Private methods that are not called here override hooks of `Instance`.
 """
 
 import functools
