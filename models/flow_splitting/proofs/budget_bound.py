@@ -37,6 +37,7 @@ def budget_bound(view: View, step: Step) -> float:
 
     # The extra subflows that each flow may have, and that all flows may have together. A budget
     # has owner[flow] and allowed_extra[owner], and one flow may use its owner's whole allowance.
+    # Even without a budget, a flow has at most one subflow on each of its `routes.count` routes.
     max_extra = np.full(len(step.flows), routes.count - 1)
     max_total = np.inf
     for _, owner, allowed_extra in budgets(view.limits, step.flows):
@@ -51,7 +52,8 @@ def budget_bound(view: View, step: Step) -> float:
         link_rates = rates.reshape(len(rates), -1)  # [end, link]
         descending = np.sort(link_rates)[:, ::-1]
         top_rates = descending.cumsum(axis=1)  # [end, k]: the total of the k + 1 fastest links.
-        flow_rate = top_rates[end, np.minimum(max_extra, links_per_end - 1)]
+        extra_links = np.minimum(max_extra, links_per_end - 1)  # [flow]: links beyond its first.
+        flow_rate = top_rates[end, extra_links]
 
         uses_tier = (end >= 0) & (flow_rate > 0)
         time = float((step.flows.size[uses_tier] / flow_rate[uses_tier]).max(initial=0.0))

@@ -6,6 +6,12 @@ capacity when the smallest are taken first; for equal flows of size D, this is f
 these counts sum to less than the number of flows, T is infeasible, and the next T at which a count
 grows is a lower bound. For unequal sizes, the test is applied to the q largest flows, for every q.
 
+For example, three flows of size 1 on two links of rate 1 fail the test at T = 1.5, because each
+link fits only one. The counts next grow at T = 2, which is the bound.
+
+Traffic is either listed (`Flows`) or implicit (`AllPairs`: equal flows between all ranks). An end
+is the leaf, node, pod or host to which the links of a group belong.
+
 All rounding weakens the bound: `lower(x, n)` rounds x down by the error of n operations.
 """
 
@@ -79,7 +85,8 @@ def end_groups(view: View, traffic: Flows | AllPairs, side: str) -> Iterator[Flo
 
 def _sizes_by_end(ends: IntArray, sizes: FloatArray) -> Iterator[tuple[int, FloatArray]]:
     """Yield each end with the sizes of its flows, from arrays sorted by end; -1 is skipped."""
-    # A run starts wherever the end changes. Padding with -1 hides the leading run of that value.
+    # A run of flows starts wherever the end changes. For the ends [-1, 4, 4, 7], padded with -1 on
+    # both sides, the boundaries are [1, 3, 4]. The leading -1 thus belongs to no run.
     boundaries = np.flatnonzero(np.diff(ends, prepend=-1, append=-1))
     for start, stop in itertools.pairwise(boundaries):
         yield ends[start], sizes[start:stop]
@@ -177,8 +184,9 @@ def may_fit(group: FlowGroup, time: float) -> bool:
 def _unit_relaxation(group: FlowGroup) -> tuple[int, float] | None:
     """Return the count and size of equal flows that relax the group; `None` if there are none.
 
-    With integer sizes, every link load is a multiple of their greatest common divisor, so the flows
-    can be replaced by more flows of that size.
+    Flows of integer sizes are cut into pieces of their greatest common divisor: the sizes 6 and 4
+    become five flows of size 2. Cutting only makes packing easier, so a lower bound for the pieces
+    also holds for the flows.
     """
     sizes = group.sizes
     if group.is_equal:
@@ -242,7 +250,9 @@ class _LargestFlowsTest:
     def next_time(self, time: float) -> float:
         """Return the lower bound implied by an infeasible `time`: when more flows first fit."""
         q, fit = self._failures(time)
-        one_more = fit[:, q - 1] + 1
+
+        # The load of a link that takes one more of the q flows than fit now, smallest first.
+        one_more = fit[:, q - 1] + 1  # [rate, failing q]
         next_load = self.sums[q] - self.sums[q - one_more] - self.error  # [rate, failing q]
 
         # Every failing q needs one more flow on at least one link.

@@ -7,6 +7,10 @@ load[link] of the flows routed so far, and its time is the largest load / rate.
 Each flow extends every state by each of its choices. States that cannot beat the greedy plan are
 then pruned, as are duplicates up to a permutation of identical spines. No better plan is lost. A
 step never ends before its busiest NIC does, so the search stops if the greedy plan is that fast.
+
+A step is a set of concurrent flows. The network is a leaf-spine fabric or a general graph; a tiered
+fabric (one with core switches or planes) is not enumerated. A pin is a spine or path that the user
+has fixed for a flow.
 """
 
 import functools
@@ -67,6 +71,8 @@ def optimum(instance: FlowSplitting) -> float | None:
     at the total rate of its links.
     """
     view = instance.view
+
+    # The enumeration models neither subflow budgets (`limits`) nor one next hop per target.
     if view.limits or view.per_target or (view.fabric is not None and view.fabric.is_tiered):
         return None
 
@@ -119,6 +125,7 @@ def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float |
         if entries > MAX_STATE_ENTRIES or work > MAX_WORK:
             return None
 
+        # Each pair (state, choice) becomes a new state, which is kept if it beats the incumbent.
         states = (states[:, None, :] + choices).reshape(-1, states.shape[1])
         states = states[_times(states, options) < incumbent * (1 - TIE)]
         states = _distinct(canonical(states))
@@ -158,7 +165,8 @@ def _spine_sorter(fabric: Fabric) -> Callable[[FloatArray], FloatArray]:
         loads = states.reshape(len(states), fabric.spines, links_per_spine)
         ordered = loads.copy()
         for spines in classes:
-            order = np.argsort(loads[:, spines] @ weight, axis=1, kind="stable")
+            sort_key = loads[:, spines] @ weight  # [state, spine of the class]
+            order = np.argsort(sort_key, axis=1, kind="stable")
             ordered[:, spines] = np.take_along_axis(loads[:, spines], order[:, :, None], axis=1)
         return ordered.reshape(states.shape)
 
@@ -256,7 +264,8 @@ def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoi
         return None
 
     flows = step.flows
-    largest_first = flows.crosses[np.argsort(-flows.size[flows.crosses], kind="stable")]
+    routed = flows.crosses  # The indices of the flows between different switches.
+    largest_first = routed[np.argsort(-flows.size[routed], kind="stable")]
     links = _Links(view)
     shares_of_pair: dict[tuple[int, int], FloatArray | None] = {}
     choices: list[FloatArray] = []
@@ -271,6 +280,7 @@ def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoi
         if shares is None:
             return None
 
+        # A pinned flow keeps only the choices that obey its pin.
         if flows.pins is not None and flow in flows.pins.key:
             is_forbidden = _forbidden_links(view, flows.pins, flow, links)
             breaks_pin = shares[:, is_forbidden].any(axis=1)
@@ -307,7 +317,8 @@ def _choices(
         return incidence
 
     # The bits of 1, 2, 3, ... select the non-empty subsets of the paths.
-    chosen = (np.arange(1, count + 1)[:, None] >> np.arange(len(paths))) & 1
+    subset = np.arange(1, count + 1)[:, None]
+    chosen = (subset >> np.arange(len(paths))) & 1  # [choice, path]
     shares: FloatArray = chosen @ incidence / chosen.sum(axis=1, keepdims=True)
     return shares
 

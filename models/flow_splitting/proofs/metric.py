@@ -8,6 +8,8 @@ D_ij dist(i, j), and in time theta the links supply the volume theta sum c_e l_e
 (the metric inequalities of Iri 1971, and Onaga and Kakusho 1971). The distance of a pinned flow is
 that of the shortest path that its pin allows. A flow without any path is left out.
 
+In the code, the numerator is `consumed` and the denominator is `supplied`.
+
 Theta is the largest load / rate of a link, and a pin is a spine or path that the user has fixed for
 a flow. On a leaf-spine fabric, the leaves and the spines are grouped into classes, and all uplinks
 (or downlinks) between two classes share one length.
@@ -130,8 +132,9 @@ def arc_metric(
     distance_from_source = distances(network, sources, length)  # [distinct source, node]
     distance = distance_from_source[row, traffic.target]  # [flow]
     if traffic.pins is not None:
-        for flow in traffic.pins.hops:
-            distance[flow] = length[traffic.pins.shortest(flow, length)].sum()
+        for flow in traffic.pins.hops:  # The flows that are pinned to a path.
+            pinned_arcs = traffic.pins.shortest(flow, length)
+            distance[flow] = length[pinned_arcs].sum()
     consumed = float((traffic.size * np.where(np.isinf(distance), 0.0, distance)).sum())
 
     # The sums run over the flows, the arcs, and the nodes of a path.
@@ -191,7 +194,8 @@ def _common_unit(traffic: Flows) -> float | None:
 def _integral_time(start: float, consumed: float, rate: FloatArray, length: FloatArray) -> float:
     """Return the least T from `start` on with sum of length * floor(T * rate) >= consumed.
 
-    `consumed` and rate[link] are measured in the common unit of the flows' sizes.
+    `consumed` and rate[link] are measured in the common unit of the flows' sizes. The sum only
+    grows when some link fits one more unit, so T jumps from one such time to the next.
     """
     # Links of equal rate are merged by adding their lengths.
     rates, rate_of_link = np.unique(rate[length > 0], return_inverse=True)
@@ -232,7 +236,7 @@ def shortest_arcs(
     pair = network.tail * nodes + network.head
     order = np.lexsort((length, pair))
     pairs, first = np.unique(pair[order], return_index=True)
-    arc = order[first]
+    arc = order[first]  # [distinct pair]; `order` sorts by pair, and within a pair by length.
 
     shape = (nodes, nodes)
     adjacency = csr_array((length[arc], (network.tail[arc], network.head[arc])), shape=shape)
@@ -271,7 +275,9 @@ def widest_time(network: ArcNetwork, traffic: Flows) -> float:
             network.rate[fast],
             network.latency[fast],
         )
-        hops = distances(fast_network, sources, np.ones(int(fast.sum())))[row, target]
+        unit_length = np.ones(int(fast.sum()))
+        hops_from_source = distances(fast_network, sources, unit_length)  # [distinct source, node]
+        hops = hops_from_source[row, target]  # [flow], infinite if its ends are not connected.
         largest_cut_off = float(size[np.isinf(hops)].max(initial=0.0))
         time = max(time, largest_cut_off / float(rates[level - 1]))
     return lower(time, 2)

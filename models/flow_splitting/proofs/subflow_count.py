@@ -10,7 +10,10 @@ components of floor(T sum(c) / w) must therefore be at least n. Dynamic programm
 largest K that allows this; for perfectly balanced equal links it is gcd(n, s). If the sizes differ,
 a weaker argument is used: each flow that cannot fit unsplit adds one subflow.
 
-Subflows beyond one per flow are called extra subflows.
+For example, take three flows of size 2, two links of rate 1, and T = 3. As two components, the
+links carry only one flow each. So K = 1, and 3 + 2 - 1 = 4 subflows are needed.
+
+Subflows beyond one per flow are called extra subflows. A step is a set of concurrent flows.
 """
 
 import itertools
@@ -50,7 +53,7 @@ def subflow_bound(view: View, at: float) -> int:
     including those within a leaf.
     """
     flows = sum(len(step.traffic) for step in view.steps)
-    if view.splitting == "whole":
+    if view.splitting == "whole":  # No flow may be split.
         return flows
 
     step_bounds = [degree_bound(view, step) for step in view.steps]
@@ -97,6 +100,7 @@ def extra_subflows(group: FlowGroup, time: float, *, exact: bool = True) -> int:
 
     rates, links = np.unique(group.rates, return_counts=True)
     capacity = time * rates / group.sizes[0]  # In flows per link, for each distinct rate.
+    # A state of the dynamic program takes between none and all of the links of each rate.
     if exact and math.prod((links + 1).tolist()) <= MAX_STATES:
         # Of the n + s - K subflows in the module's formula, s - K are extra.
         return int(links.sum()) - _max_components(capacity, links, group.count)
@@ -138,8 +142,9 @@ def _max_components(capacity: FloatArray, links: IntArray, flows: int) -> int:
     # best[state] is the most flows that these links carry in exactly `components` components.
     best = carried
     for components in range(1, int(links.sum())):
-        # Add one component: extended[s + c] is the maximum of best[s] + carried[c], and the slices
-        # cover all s for one c.
+        # Add one component. For states a and b, extended[a + b] is the maximum of
+        # best[a] + carried[b]. With b = `component`, the slice `before` selects every a that leaves
+        # enough links for b, and `after` selects the matching states a + b.
         extended = np.full(best.shape, -np.inf)
         for component in itertools.product(*axes):
             before = tuple(
@@ -149,6 +154,7 @@ def _max_components(capacity: FloatArray, links: IntArray, flows: int) -> int:
             after = tuple(slice(taken, None) for taken in component)
             extended[after] = np.maximum(extended[after], best[before] + carried[component])
 
+        # Stop if all links together, divided into one more component, carry too few flows.
         if extended.flat[-1] < flows:
             return components
         best = extended
