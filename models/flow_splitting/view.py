@@ -17,6 +17,8 @@ The network is either a fabric (leaves and spines) or a general graph. Further t
 - On a graph, no path may lead through a host. A host with a single cable is therefore folded into
   its switch, and the cable's rate becomes its NIC rate. Any other host becomes two vertices, of
   which one only sends and one only receives.
+- A subflow is the part of a flow that takes one path. A queue pair is one RDMA connection.
+- A normalised instance has no units. A steady workload gives rates instead of sizes.
 - All-pairs traffic is implicit (`AllPairs`) unless it is listed flow by flow (`Flows`).
 - A channel is one of NCCL's copies of a ring or tree. A flow's connections are the number of
   transfers that NCCL opens for it, which ECMP hashes independently.
@@ -152,7 +154,8 @@ class View:
         if self.hosts is None:
             return ends
 
-        # Going to the graph's node and back replaces a host's receiving vertex by its sending one.
+        # `origin` maps a vertex to its node of the graph, and `start` maps a node to its sending
+        # vertex. Both vertices of a host thus become the sending one.
         graph_nodes = self.hosts.origin[ends]
         return self.hosts.start[graph_nodes]
 
@@ -188,6 +191,7 @@ def compile_view(
             _separate_intra_server(step, server, scale_up_rate(topology)) for step in steps
         )
 
+    # A switch with one next hop per target cannot split a flow, and unsplit flows need no budget.
     per_target = workload.routes != "per_flow"
     splitting = "whole" if per_target else workload.splitting
     return View(
@@ -274,6 +278,7 @@ def _separate_intra_server(step: Step, server: IntArray, rate: float) -> Step:
         server_leaf_pairs = np.unique(np.column_stack([rank_server, traffic.leaf]), axis=0)
         spans_leaves = len(server_leaf_pairs) > len(np.unique(rank_server))
         if not spans_leaves or len(traffic) > MANY_PAIRS:
+            # A rank of the fullest server sends one flow to each other rank of that server.
             bytes_inside = (traffic.ranks_in_server().max() - 1) * traffic.size
             return replace(step, traffic=traffic, scale_up_time=float(bytes_inside / rate))
 
@@ -283,6 +288,7 @@ def _separate_intra_server(step: Step, server: IntArray, rate: float) -> Step:
     if not is_inside.any():
         return step
 
+    # An internal flow is handed directly to its receiver, and so starts at its target switch.
     source = np.where(is_inside, flows.target, flows.source)
     relay = np.where(is_inside, receiver, sender)
     return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
@@ -290,7 +296,8 @@ def _separate_intra_server(step: Step, server: IntArray, rate: float) -> Step:
 
 def _with_scale_up(step: Step, flows: Flows, rate: float) -> Step:
     """Return the step with these flows, and the time of their busiest scale-up link."""
-    # The shift by one collects the host -1 (no transfer within a server) in a bin that is dropped.
+    # `scale_up` gives the sending and the receiving host[flow] of the transfer within a server, or
+    # -1 for a flow without one. Adding 1 collects those flows in bin 0, which is dropped.
     sent, received = (np.bincount(host + 1, flows.size)[1:] for host in flows.scale_up())
     max_load = max(sent.max(initial=0), received.max(initial=0))
     scale_up_time = max(step.scale_up_time, float(max_load / rate))
@@ -438,7 +445,9 @@ def _training_steps(workload: Workload, topology: LeafSpine | Graph) -> tuple[St
     servers, ports = job_ports(server_ports(topology), training)  # ports is host[server, rail].
     leaf = host_switches(topology)
 
-    # The names of the ring phases: those that `phases` generates, and those given flow by flow.
+    # A phase is named after its parallelism ("data", "experts", "context") or is one of
+    # `training.other`. `rings` names the ring phases that `phases` generates, and `listed_rings`
+    # those that the input gives flow by flow.
     rings = {"data", *(other.name for other in training.other if other.pattern == "ring")}
     listed_rings = RINGS & training.flows.keys()
     all_to_alls = {"experts", *(other.name for other in training.other)} - rings

@@ -12,6 +12,9 @@ its times are averaged.
 
 A hop is a position on a path, so links[hop, subflow] lists the links of every subflow. NICs and the
 scale-up links within a server (NVLink) are modelled as further hops.
+
+A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. In a
+fabric with planes (parallel copies of the network), a flow may have one stripe in each plane.
 """
 
 from typing import NamedTuple
@@ -108,7 +111,8 @@ class FluidSimulation:
         The time is 0 for a flow that is not sent or that uses no link.
         """
         # Keep the subflows that use a link, and renumber the links that they use.
-        active = active[self.links[:, active].any(axis=0)]
+        uses_link = self.links[:, active].any(axis=0)  # Link 0 is only padding.
+        active = active[uses_link]
         used_links, links = np.unique(self.links[:, active], return_inverse=True)
         links = links.reshape(len(self.links), -1)
         rate = self.rate[used_links]
@@ -130,8 +134,9 @@ class FluidSimulation:
             done = due <= batch_end * TIE
 
             if batch_end > first_due * TIE:
-                # The batch has completions at different times. The other subflows share the
-                # capacity that the completing ones leave on average.
+                # The batch has completions at different times. Spread each completing subflow
+                # evenly over the whole batch, and let the ongoing subflows share the capacity that
+                # is left. At their new speeds, some of these may complete in the batch too.
                 self.is_exact = False
                 mean_speed = remaining[done] / (batch_end - now)
                 residual = rate - _link_sums(links[:, done], mean_speed, len(rate))
@@ -140,7 +145,7 @@ class FluidSimulation:
                 due = now + remaining / speed
                 done = due <= batch_end * TIE
 
-            # A flow ends with its last subflow. The others advance to the end of the batch.
+            # A flow ends with its last subflow. Unfinished subflows advance to the batch's end.
             np.maximum.at(flow_end, self.flow[active[done]], due[done])
             remaining = (remaining - speed * (batch_end - now))[~done]
             active = active[~done]
@@ -171,7 +176,8 @@ class FluidSimulation:
         full_batch_end = float(np.partition(due, batch_size)[batch_size])
 
         # A completion is significant if it noticeably speeds up other subflows, so the batch must
-        # end soon afterwards. Among few subflows, every completion counts as significant.
+        # end soon afterwards. Among many subflows, this means that it uses a link of which the
+        # batch frees more than 1 / SIGNIFICANCE. Among few, every completion is significant.
         significant = np.flatnonzero(due < full_batch_end)
         if len(due) >= MIN_BANDED_SUBFLOWS:
             batch_links = links[:, significant]
@@ -212,7 +218,7 @@ def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:
         limiting_hops = np.flatnonzero(fair_shares <= min_share * SHARE_TIE)
         limiting_links = links.take(limiting_hops)
         limited_users = np.bincount(limiting_links, minlength=len(rate))  # [link]
-        is_bottleneck = limited_users == users
+        is_bottleneck = limited_users == users  # The link limits every one of its subflows.
 
         # Fix the subflows on bottlenecks. A flat index is hop * len(active) + subflow.
         bottleneck_hops = limiting_hops[is_bottleneck[limiting_links]]
@@ -250,10 +256,12 @@ def _banded_rates(links: IntArray, rate: FloatArray, band: float) -> FloatArray:
         if not np.isfinite(min_share):
             break
 
-        # Concatenate the members of the saturated links, and keep those without a speed. `offset`
-        # is the distance from an entry's index in the concatenation to its index in `members`.
+        # Concatenate the members of the saturated links, and keep those without a speed. Entry i of
+        # the concatenation is members[i + offset[i]]. For the slices 2:4 and 7:8 of `members`, the
+        # offsets are [2, 2, 5], which gives the indices [2, 3, 7].
         saturated = np.flatnonzero(fair_share <= min_share * band)
-        offset = np.repeat(end[saturated] - np.cumsum(count[saturated]), count[saturated])
+        end_in_concatenation = np.cumsum(count[saturated])  # [saturated link]
+        offset = np.repeat(end[saturated] - end_in_concatenation, count[saturated])
         subflows = members[offset + np.arange(len(offset))]
         subflows = subflows[speed[subflows] == 0]
 
@@ -285,8 +293,9 @@ def step_simulations(
             f"the fluid simulation supports at most {MAX_SIMULATED_FLOWS:,} flows per step"
         )
 
-    # A plan is random if it leaves flows to ECMP, or lists the paths of one hash (`hashed`). With
-    # `counts_connections`, each hashed queue pair (RDMA connection) gets a fair share of its own.
+    # A plan is a sample if it leaves flows to ECMP, or lists the paths of one hash (`hashed`).
+    # With the workload's option `counts_connections`, each hashed queue pair (RDMA connection) is a
+    # subflow with a fair share of its own. Only such samples are simulated coarsely.
     is_sample = uses_ecmp(plan) or getattr(plan, "hashed", False)
     precision = COARSE if is_sample and instance.workload.counts_connections else FINE
     if isinstance(plan, ExplicitPathsPlan):
@@ -295,7 +304,7 @@ def step_simulations(
     assert view.fabric is not None
     simulations = []
     if uses_ecmp(plan):
-        # Without that option, a flow's queue pairs on the same path merge into one subflow.
+        # Without `counts_connections`, a flow's queue pairs on the same path merge into one subflow.
         merge = not instance.workload.counts_connections
         for forwarded in forwarding(view, plan):
             subflows = forwarded.sample(sample, merge=merge)
@@ -323,7 +332,7 @@ def _on_fabric(
     host_count = len(fabric.host_leaf)
     if fabric.nic_rates is not None:
         nic_rates = np.full(host_count, fabric.nic_rates)
-        for host in flows.nics:
+        for host in flows.nics:  # The sending host[flow], then the receiving one.
             links, rate = _with_host_hop(links, rate, host[flow], nic_rates)
 
     server_rate = scale_up_rate(instance.topology)

@@ -8,6 +8,7 @@ such subflow, and its time is the largest load / rate of a link.
 A queue pair is one RDMA connection, and a target is the NIC or leaf at which a flow ends. `Routes`
 numbers the links, and the routes that any flow may take. A path has one link in each tier: the
 leaf's uplink (0), the spine's downlink (1), and with planes the sending and receiving port (2, 3).
+Planes are parallel copies of the fabric. A step is a set of concurrent flows.
 
 The random bits come from a counter-based generator, so any sample can be drawn by itself. Stored
 results are verified with these samples. The generator, the order of its counters and the numbers of
@@ -175,7 +176,8 @@ class Forwarding:
         group = self._group.repeat(self.subflows)
 
         # `uplinks` lists the eligible (group, uplink) pairs. A subflow chooses among the `up_count`
-        # entries from `up_start` on.
+        # entries from `up_start` on. If two groups have 3 and 2 eligible uplinks, for example, a
+        # subflow of the second has up_start = 3 and up_count = 2.
         uplinks = np.flatnonzero(self._takes_up)
         uplinks_per_group = self._takes_up.sum(axis=1)
         up_start = (np.cumsum(uplinks_per_group) - uplinks_per_group)[group]
@@ -192,9 +194,12 @@ class Forwarding:
             counter = self._first_counter + start * len(group)
             bits = random_bits(counter, count * len(group)).reshape(count, -1)
 
-            # The high half of the bits chooses the uplink, and the low half the downlink. For such
-            # a half x, the value (x * n) >> HOP_BITS is uniform on 0, ..., n - 1.
-            up_choice = ((bits >> HOP_BITS) * up_count) >> HOP_BITS
+            # The high half of the bits chooses the uplink, and the low half the downlink. A half x
+            # stands for the fraction x / 2**HOP_BITS in [0, 1), so (x * n) >> HOP_BITS picks one
+            # of 0, ..., n - 1 uniformly.
+            high_bits = bits >> HOP_BITS
+            up_choice = (high_bits * up_count) >> HOP_BITS
+
             # With a single downlink, the index of (group, uplink) is already that of the path.
             path = uplinks[up_start + up_choice]
             if self._downlinks > 1:
@@ -209,7 +214,9 @@ def _ecmp_members(is_preferred: BoolArray, works: BoolArray) -> tuple[BoolArray,
 
     `is_preferred[tier, group, uplink, downlink]` marks the pinned next hops on each path, and
     `works[group, uplink, downlink]` the paths without a failed link. A switch hashes over its
-    choices of the highest rank: pinned ranks above unpinned, and a failed path ranks last.
+    choices of the highest rank. A failed path has the rank -1. A working path has the rank 0, plus
+    1 if its uplink is pinned, plus 2 if its sending port is pinned. At the spine, a pinned downlink
+    likewise outranks the other working ones.
     """
     is_pinned_up, is_pinned_down = is_preferred[:2]
     # With planes, the NIC's port (tier 2) is chosen before the leaf's uplink, and so outranks it.
@@ -252,7 +259,8 @@ def sample_count(view: View, plan: ExplicitPlan) -> int:
     connections = [np.max(step.connections) for step in view.steps]
     subflows = plan.queue_pairs * int(hashed_flows @ connections)
     target_count = len(view.fabric.host_leaf) + leaves
-    groups = hashed_flows.clip(max=leaves * target_count).sum()
+    groups_per_step = hashed_flows.clip(max=leaves * target_count)
+    groups = groups_per_step.sum()
     if subflows > MAX_SUBFLOWS or groups * routes.count > MAX_PATHS:
         return 0
 

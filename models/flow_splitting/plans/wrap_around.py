@@ -87,7 +87,9 @@ def with_lanes(fabric: Fabric, entries: Entries) -> Entries:
     """Return the entries subdivided by parallel link.
 
     The uplink lanes take consecutive fractions of an entry in proportion to their rates, and so do
-    the downlink lanes. The entry is divided into pieces wherever either lane changes.
+    the downlink lanes. The entry is divided into pieces wherever either lane changes. For example,
+    uplink rates (1, 1) and downlink rates (1, 3) give pieces that end at 1/4, 1/2 and 1, on the
+    (uplink, downlink) lanes (0, 0), (0, 1) and (1, 1).
     """
     if fabric.lanes == 1 or not len(entries.pair):
         return entries
@@ -134,7 +136,8 @@ def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
     if isinstance(traffic, AllPairs):
         # The flows are equal, so a division finds the flow without listing any.
         ranks = traffic.ranks_per_leaf(leaves)
-        flows = (ranks[pair // leaves] * ranks[pair % leaves]).astype(np.float64)
+        source, target = pair // leaves, pair % leaves
+        flows = (ranks[source] * ranks[target]).astype(np.float64)  # In each candidate's pair.
         flows_before = position / AXIS_LENGTH * flows
         flow = np.floor(flows_before).astype(np.int64)
         share = flows_before - flow
