@@ -304,7 +304,7 @@ def step_simulations(
     assert view.fabric is not None
     simulations = []
     if uses_ecmp(plan):
-        # Without `counts_connections`, a flow's queue pairs on the same path merge into one subflow.
+        # Without `counts_connections`, a flow's queue pairs on one path merge into one subflow.
         merge = not instance.workload.counts_connections
         for forwarded in forwarding(view, plan):
             subflows = forwarded.sample(sample, merge=merge)

@@ -117,7 +117,8 @@ class Routes:
         ends = [np.where(uses_spine, source, -1), np.where(uses_spine, target, -1)]
         ends += [end[flow] for end in self.ends[2:]]  # Pods and hosts do not depend on the route.
 
-        # A skipped switch must be 0, so that each path has exactly one route number.
+        # A path that skips the spine or the core would have one route number for each such switch.
+        # Only the route with the switch 0 is valid, so that each path has exactly one number.
         is_invalid = ~uses_spine & (spine > 0)
         if fabric.core is not None:
             stays_in_pod = ends[2] < 0
@@ -126,7 +127,8 @@ class Routes:
             pinned_spine = self._pinned_spine[flow]
             is_invalid |= (pinned_spine >= 0) & (pinned_spine != spine)
 
-        # By tier: the position of the chosen link among the links of its leaf, pod or host.
+        # By tier: the position of the chosen link among the links of its leaf, pod or host. It is
+        # the C-order index of (spine, lane) at a leaf, and of (spine, core, plane) at a pod.
         offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]
         if fabric.core is not None:
             planes = fabric.core.shape[3]
@@ -137,9 +139,8 @@ class Routes:
         links = np.empty((len(ends), *uses_spine.shape), dtype=np.int64)
         for tier, (end, rates) in enumerate(zip(ends, self.tiers, strict=True)):
             links_per_end = rates[0].size
-            links[tier] = np.where(
-                end < 0, NO_LINK, self.first[tier] + end * links_per_end + offsets[tier]
-            )
+            first_link_of_end = self.first[tier] + end * links_per_end
+            links[tier] = np.where(end < 0, NO_LINK, first_link_of_end + offsets[tier])
         links[0, is_invalid] = NO_PATH
         return links
 

@@ -40,7 +40,8 @@ class Striping:
         self._leaf_copy = leaf_copies(topology)  # The unfolded leaf[plane, leaf].
         self._nics, self._planes = folded.port.shape
         self._is_joined = not folded.keeps_lane
-        # Indexed by unfolded host. The last entry serves the host -1, an end without a NIC.
+        # Whether the port of each unfolded host works. An end without a NIC has the host -1, and
+        # so reads the appended `True`.
         self._port_works = np.append(folded.port.T.ravel() > 0, True)
 
     def of(self, step: Step) -> Step | None:
@@ -64,9 +65,12 @@ class Striping:
 
     def _choose_planes(self, flows: Flows) -> _Stripes:
         """Return the stripes of all flows, leaving out those without a path."""
-        uses_nic = np.maximum(*flows.nics) >= 0
+        sender, receiver = flows.nics  # -1 for an end without a NIC.
+        uses_nic = np.maximum(sender, receiver) >= 0
         uses_network = uses_nic | (flows.source != flows.target)
         is_same_plane = np.eye(self._planes, dtype=bool)
+
+        # A flow on the network has a stripe within each plane in which it has a path.
         within = self._working(flows, np.flatnonzero(uses_network), np.argwhere(is_same_plane))
         groups = [within]
 

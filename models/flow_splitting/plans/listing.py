@@ -71,6 +71,7 @@ class ListedSubflows:
 
     def number_in_flow(self) -> IntArray:
         """Return the index of each subflow within its flow, from 0."""
+        # Each flow is a run of `counts` subflows from the index `first` on.
         first = np.flatnonzero(np.diff(self.flow, prepend=-1))
         counts = np.diff(np.append(first, len(self.flow)))
         return np.arange(len(self.flow)) - np.repeat(first, counts)
@@ -173,7 +174,8 @@ def _from_aggregated(
     interval_of_cut = first_interval_of_pair + cuts.flow  # `cuts.flow` counts within the pair.
 
     # A subflow ends at every cut and at the end of every flow. The arrays below have one entry per
-    # subflow, and `begin` and `end` are fractions of its flow.
+    # subflow, and `begin` and `end` are fractions of its flow. For two flows of which the first is
+    # cut at 0.25, the result is interval = [0, 0, 1], begin = [0, 0.25, 0] and end = [0.25, 1, 1].
     interval = np.concatenate([interval_of_cut, np.arange(len(flow_of_interval))])
     end = np.concatenate([cuts.share, np.ones(len(flow_of_interval))])
     by_position = np.lexsort((end, interval))

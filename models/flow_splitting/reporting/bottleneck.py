@@ -9,11 +9,14 @@ by its capacity nearly reaches that time. `find_cause` tries the cuts behind the
 3. on fat-trees and planes, the links of a pod or a host;
 4. the links with a positive length (dual variable) in the step's certificate.
 
-The explanation also names failed and degraded links at the leaves or nodes concerned.
+The lengths are dual variables of the flow LP. With distances measured by them, every routing has
 
-The lengths are dual variables of the flow LP. They bound the time by the sum of size * distance
-over the flows, divided by the sum of rate * length over the links. No routing can therefore bring
-all links of positive length below that time at once.
+    time >= (sum over flows of size * distance) / (sum over links of rate * length).
+
+No routing can therefore bring all links of positive length below that time at once.
+
+The explanation also names failed and degraded links at the leaves or nodes concerned. A step is a
+set of concurrent flows, and a pin is a spine or path that the user has fixed for a flow.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -82,7 +85,8 @@ def find_cause(
     if isinstance(proof, BudgetProof) and proof.value >= time * (1 - TOLERANCE):
         return Cause("limits", "parts", "A faster plan needs more subflows than `limits` allow.")
 
-    # A certificate has lengths only if they prove more than a single leaf or pair does.
+    # A cut explains the time if its bound reaches `threshold`. A certificate has lengths only if
+    # they prove more than a single leaf or pair does, so a simpler cut must then be almost exact.
     has_lengths = isinstance(proof, MetricProof | ArcMetricProof)
     threshold = time * (1 - (METRIC_TOLERANCE if has_lengths else TOLERANCE))
 
@@ -259,7 +263,8 @@ def _saturated_links(routes: Routes, threshold: float) -> IntArray:
         # A flow that skips this tier of links has the end -1, and goes to a bin that is dropped.
         load = sum_by(end + 1, routes.flows.size, len(tier) + 1)[1:]
         is_saturated = load >= threshold * rate.sum(axis=1)
-        links.append(first + np.flatnonzero(is_saturated[:, None] & (rate > 0)))
+        is_in_cut = is_saturated[:, None] & (rate > 0)
+        links.append(first + np.flatnonzero(is_in_cut))  # `first` numbers the tier's first link.
     return np.concatenate(links)
 
 
@@ -345,8 +350,9 @@ def _degraded_links(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tu
                 yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
         return
 
-    # `repaired` is the fabric without its failures. `intact` also lacks the overridden rates, so a
-    # link that is slower than there has either failed or been overridden.
+    # `repaired` is the fabric without its failures, and `intact` has neither failures nor
+    # overridden rates. A link is reported if it is slower than in `intact`. It counts as failed if
+    # it is slower than in `repaired`, and otherwise as overridden.
     fabric = instance.view.fabric
     assert fabric is not None
     to_fabric = unfold_planes if instance.view.is_striped else compile_fabric

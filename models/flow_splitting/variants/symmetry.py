@@ -34,7 +34,10 @@ MAX_FLOWS = 200_000
 
 @dataclass(frozen=True, eq=False)
 class Numbering:
-    """The leaves and spines of an instance in canonical order, and its highest rate."""
+    """The leaves and spines of an instance in canonical order, and its highest rate.
+
+    `leaves[i]` is the leaf at the canonical position i, and likewise for `spines`.
+    """
 
     leaves: IntArray
     spines: IntArray
@@ -49,7 +52,9 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     """Return a key shared by isomorphic instances, and this instance's canonical numbering.
 
     Returns `None` for graphs, fat-trees, planes among which a plan chooses, forwarding tables,
-    budgets and pins. Suboptimal plans are reused too, so the key covers every input of a search,
+    subflow budgets and pins (routes that the user has fixed).
+
+    Suboptimal plans are reused too. The key therefore covers every input that can affect a search,
     and not only the inputs that determine the optimum.
     """
     view = instance.view
@@ -67,8 +72,8 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     rates = rates / max_rate
     leaves, spines = _refine_colours(rates, traffics)
 
-    # With one next hop per target, `routes` decides how flows may be split. It also tells apart
-    # the two such modes, with and without ECMP.
+    # If switches have one next hop per target, `workload.routes` says whether some targets may be
+    # left to ECMP. Otherwise, `splitting` says how a flow may be divided.
     routing_mode = instance.workload.routes if view.per_target else view.splitting
 
     # Hash the settings and the network. Rates are divided by `max_rate`, and times multiplied.
@@ -179,7 +184,8 @@ def _renamed_certificate(
             update["spine_class"] = proof.spine_class[old_spine]
         proofs.append(proof.model_copy(update=update))
 
-    # `parts_at` is a time too: the bound on the subflows holds for plans that finish by then.
+    # The certificate also bounds the number of subflows of any plan that finishes by the time
+    # `parts_at`, so that time is scaled too.
     parts_at = None if certificate.parts_at is None else factor * certificate.parts_at
     update = {"value": factor * certificate.value, "steps": tuple(proofs), "parts_at": parts_at}
     return certificate.model_copy(update=update)
@@ -203,12 +209,16 @@ def _refine_colours(rates: NDArray[np.float64], steps: list[Traffic]) -> tuple[I
         for traffic in steps:
             if isinstance(traffic, AllPairs):
                 leaf_colour = traffic.ranks_per_leaf(leaf_count).astype(np.uint64)
+
+        # Each spine hashes its links with the colours of their leaves, and each leaf then does the
+        # same with the colours of its spines.
         for _ in range(REFINEMENT_ROUNDS):
             spine_colour = mixed(link_colour + leaf_colour[:, None]).sum(axis=0)
             leaf_colour = leaf_colour + mixed(link_colour + spine_colour).sum(axis=1)
     leaves = np.argsort(leaf_colour, kind="stable")
 
-    # With the leaves in place, spines of one colour are interchangeable.
+    # A spine's final colour hashes its links together with the positions of their leaves. Spines of
+    # one colour thus have the same rates to every leaf, and their order does not matter.
     leaf_position = np.arange(leaf_count, dtype=np.uint64)
     spine_colour = mixed(link_colour[leaves] + leaf_position[:, None]).sum(axis=0)
     return leaves, np.argsort(spine_colour, kind="stable")
@@ -216,6 +226,7 @@ def _refine_colours(rates: NDArray[np.float64], steps: list[Traffic]) -> tuple[I
 
 def _may_be_symmetric(traffic: Traffic, leaves: int) -> bool:
     """Return whether the traffic may be invariant under permutations of the leaves."""
+    # Traffic that also depends on servers, on relays within a server or on jobs is not tried.
     if isinstance(traffic, AllPairs):
         return traffic.server is None
     if traffic.relay is not None or traffic.job is not None:
