@@ -9,6 +9,13 @@ The time of a step is the larger of theta and the time of its busiest NIC. The c
 the sum over the steps, weighted by their repeats. Where flows are left to ECMP, times are means
 over random hashes. On a graph without hosts or with steady rates, the objective is theta itself.
 In stored keys and codes, subflows are called `parts`.
+
+The kinds of plan are:
+
+- explicit: the path and size of every subflow, and tiered: the same on a fat-tree or planes;
+- aggregated: the traffic of each pair of leaves on each spine;
+- rule: a formula for each step that gives every flow one spine;
+- on a graph: the path of every subflow, or the traffic of each source on each arc.
 """
 
 import math
@@ -95,7 +102,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
 
     plan_violations, lazy_outcomes = _outcomes(context, plan)
     if not isinstance(plan, GraphPlan):
-        # The loads of thousands of steps would fill the memory.
+        # Keep only each step's busiest link; all loads of thousands of steps would fill the memory.
         lazy_outcomes = map(_without_loads, lazy_outcomes)
     outcomes = list(lazy_outcomes)
 
@@ -106,7 +113,8 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
             violation for violation in violations if violation.code != "part-repeated"
         )
 
-    # Pins, next hops and budgets can only be checked on a plan that is otherwise valid.
+    # Pins (routes that the user has fixed), next hops and subflow budgets are checked in this
+    # order. Each check needs an otherwise valid plan, so it runs only if no violation is known.
     violations = violations or pin_violations(context, plan) or _next_hop_conflicts(context, plan)
     if context.view.objective == "max_utilisation":
         evaluation = _utilisation_evaluation(instance, context, outcomes[0], violations)
@@ -184,6 +192,7 @@ def _over_budget(
     instance: FlowSplitting, context: EvaluationContext, plan: FlowPlan
 ) -> tuple[Violation, ...]:
     """Return a violation for each subflow budget of `limits` that a step exceeds."""
+    # ECMP hashes each queue pair (RDMA connection) on its own, so each counts as a subflow.
     if uses_ecmp(plan) and plan.queue_pairs > (instance.limits.parts_per_flow or math.inf):
         field = "limits.parts_per_flow"
         where = f"{plan.queue_pairs} queue pairs per connection"

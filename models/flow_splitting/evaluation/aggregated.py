@@ -127,8 +127,9 @@ def _service_violations(
     pairs = len(demand)
     served = sum_by(entries.pair, entries.size, pairs)
 
-    # The tolerance follows the smallest flow, so that large flows cannot hide its loss. It also
-    # allows for the rounding of both sums, that of the flows and that of the entries.
+    # The tolerance is a share of the pair's smallest flow, so that large flows cannot hide the loss
+    # of a small one. The rounding errors of summing the flows and the entries are added to it, but
+    # the total never exceeds the same share of the whole demand.
     terms, smallest_flow = _flows_by_pair(context.steps[step].traffic, leaves)
     terms += np.bincount(entries.pair, minlength=pairs)
     allowed = np.minimum(
@@ -200,7 +201,8 @@ def _split_violations(
     is_misplaced = np.abs(cuts.share * p - k) > EQUAL_SIZE_TOLERANCE * p
     uneven = np.unique(split_flow[is_misplaced])
 
-    # A cut gives its flow's position within the pair, which is converted to the flow's number.
+    # `cuts.flow` counts within a pair. To get the flow's number in the step, look it up in the list
+    # of all flows sorted by pair, in which the cut's pair begins at `pair_start`.
     if not isinstance(traffic, AllPairs):
         flows_by_pair, intervals = flow_intervals(traffic, leaves)
         pair_start = np.searchsorted(intervals.pair, cuts.pair[first_cut])

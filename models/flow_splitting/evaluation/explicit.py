@@ -84,6 +84,7 @@ def evaluate_tiered(
     subflows.drop(_outside(plan.core[subflows.row], routes.cores), "path-broken", "flow")
     if context.fabric.keeps_lane:  # The planes are separate, so no path changes between them.
         subflows.drop(subflows.up_lane != subflows.down_lane, "path-broken", "down_lane")
+    # `Routes` marks a route that a flow cannot take by `NO_PATH` in place of its first link.
     uplink = routes.links(subflows.flow, remaining_routes())[0]
     subflows.drop(uplink == NO_PATH, "path-broken", "flow")
 
@@ -98,7 +99,7 @@ def evaluate_tiered(
     )
 
     theta = None if len(absent) else float(times.max())
-    if theta:
+    if theta:  # No link is named if traffic is on a failed link (`None`), or all are idle (0).
         busiest = BusiestLink(theta, link_name(int(times.argmax())), float(load.max()), load)
     else:
         busiest = BusiestLink(theta, link=None, load=float(load.max()))

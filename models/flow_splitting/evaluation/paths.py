@@ -128,7 +128,8 @@ def _flows_with_repeated_path(plan: ExplicitPathsPlan, is_usable: NDArray[np.boo
     # Paths of one length form a matrix, whose rows (flow, arc, arc, ...) can be compared at once.
     for length in np.unique(hops[is_usable]):
         subflows = np.flatnonzero(is_usable & (hops == length))
-        arcs = plan.arcs[plan.path_start[subflows][:, None] + np.arange(length)]
+        first_hop = plan.path_start[subflows]
+        arcs = plan.arcs[first_hop[:, None] + np.arange(length)]  # [subflow, hop]
         flow_and_arcs = np.column_stack([plan.flow[subflows], arcs])
         distinct, counts = np.unique(flow_and_arcs, axis=0, return_counts=True)
         flows.append(distinct[counts > 1, 0])
@@ -175,7 +176,7 @@ def conservation_violations(
     network, labels = context.network, context.labels
     nodes = network.nodes
     vertices = nodes * nodes
-    origin = np.arange(nodes) * (nodes + 1)  # The vertex at which each commodity starts.
+    origin = np.arange(nodes) * (nodes + 1)  # Commodity s starts at the vertex s * nodes + s.
     tail = source * nodes + network.tail[arc]
     head = source * nodes + network.head[arc]
     target = flows.source * nodes + flows.target
@@ -196,7 +197,8 @@ def conservation_violations(
     scale = np.where(is_target, smallest_to_vertex, smallest_of_commodity)
     scale[origin] = sent
 
-    # It also allows for rounding, which grows with the terms in the balance of a vertex.
+    # Add the rounding error, which grows with the number of terms in the balance of a vertex. The
+    # total is capped at `DEMAND_TOLERANCE` of all that the commodity sends.
     terms = np.bincount(np.concatenate([head, tail, target]), minlength=vertices)
     terms[origin] += np.bincount(flows.source, minlength=nodes)
     rounding = rounding_error(inflow + outflow + np.abs(demand), terms)
@@ -232,7 +234,9 @@ def _reached(tail: IntArray, head: IntArray, start: IntArray) -> NDArray[np.bool
     reached[start] = True
     frontier = start
     while len(frontier):
-        # Concatenate the adjacency lists of the whole frontier, without a Python loop.
+        # Concatenate the adjacency lists of the whole frontier, without a Python loop. Entry i of
+        # the concatenation is head[i + offset[i]]. For the lists head[2:4] and head[7:8], the
+        # offsets are [2, 2, 5], which gives the indices [2, 3, 7].
         degree = first[frontier + 1] - first[frontier]
         offset = np.repeat(first[frontier] - np.cumsum(degree) + degree, degree)
         successors = np.unique(head[offset + np.arange(len(offset))])

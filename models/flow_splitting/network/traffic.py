@@ -195,9 +195,12 @@ class Step:
     scale_up_time: float = 0.0
     """Time of the traffic within servers, a lower bound on the step's time under any routing."""
     connections: PerFlow = 1
-    """The fewest connections that NCCL opens for a flow. It duplicates every ring
-    (graph/connect.cc); the duplicate of a tree is the second tree, whose flows are listed already.
-    Send and receive may get a single channel per peer (graph/paths.cc)."""
+    """The fewest connections that NCCL opens for a flow; ECMP hashes each on its own.
+
+    A flow of a ring has two, because NCCL duplicates every ring (graph/connect.cc). A flow of a
+    tree has one, because the duplicate is the second tree, whose flows are listed separately.
+    Send and receive may get a single connection per peer (graph/paths.cc).
+    """
 
     @functools.cached_property
     def flows(self) -> Flows:

@@ -45,7 +45,8 @@ def link_tails(routes: Routes) -> IntArray:
     fabric = routes.fabric
     has_planes = fabric.port is not None
 
-    # Leaves are numbered first, then spines, then NICs. Each switch has one number per lane.
+    # Leaves are numbered first, then spines, then NICs. Each switch reserves one number per lane,
+    # but uses only the first unless every plane has its own copy of that switch.
     leaf, spine, lane = np.indices(fabric.up.shape)
     leaf_copy = leaf * fabric.lanes + (lane if has_planes else 0)
     spine_copy = (fabric.leaves + spine) * fabric.lanes + (lane if fabric.keeps_lane else 0)

@@ -99,7 +99,7 @@ def _flows_per_pair(fabric: Fabric, traffic: Traffic) -> int | None:
     source, target, _ = traffic.crossing
     leaves = len(_leaves_in_use(traffic))
     counts = np.bincount(source * fabric.leaves + target)
-    counts = counts[counts > 0]
+    counts = counts[counts > 0]  # One entry for each ordered pair of leaves that has flows.
     if not len(counts) or len(counts) != leaves * (leaves - 1):
         return None
     return int(counts[0]) if (counts == counts[0]).all() else None

@@ -55,6 +55,7 @@ def find_unreachable(view: View) -> tuple[int, int] | None:
 
 def _flows_without_path(view: View, step: Step) -> list[int]:
     """Return the flows without a path through a fat-tree or planes, or along their pin."""
+    # `has_route_lengths` holds for a fabric with core switches, planes or pins.
     if view.fabric is not None and view.has_route_lengths:
         return list(Routes(view.fabric, step.flows, keeps_pins=True).cut_off().tolist())
     if view.pins is None:
@@ -170,8 +171,9 @@ def _share_a_spine(fabric: Fabric) -> NDArray[np.bool_]:
     has_downlink = fabric.down_total[targets.first] > 0
 
     common_spines = has_uplink.astype(np.float32) @ has_downlink.T.astype(np.float32)
-    is_connected = common_spines > 0
-    return is_connected.take(targets.of_leaf, axis=1)[sources.of_leaf]
+    is_connected = common_spines > 0  # [source kind, target kind]
+    reaches_leaf = is_connected.take(targets.of_leaf, axis=1)  # [source kind, target leaf]
+    return reaches_leaf[sources.of_leaf]
 
 
 def _first_flow_between(step: Step, source: int, target: int) -> int:
