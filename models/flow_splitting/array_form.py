@@ -155,7 +155,8 @@ class SpineShares(ArrayForm):
         if self.view.splitting == "equal":
             # The batch is checked at once, by treating each (plan, row) as a flow of its own.
             is_unequal = np.zeros(extra_subflows.shape, dtype=bool)
-            batch_flow = np.flatnonzero(is_used) // self.routes.count
+            used_cells = np.flatnonzero(is_used)  # Flat indices into [plan, row, route].
+            batch_flow = used_cells // self.routes.count  # Flat indices into [plan, row].
             unequal = unequal_flows(batch_flow, plans[is_used], is_unequal.size)
             is_unequal.flat[unequal] = True
             yield is_unequal
@@ -191,10 +192,11 @@ class SpineShares(ArrayForm):
         link_count = len(sender)
 
         # Number the distinct hops, each encoded as target * link_count + link.
-        hops, hop = np.unique(target[:, None] * link_count + links, return_inverse=True)
+        hop_code = target[:, None] * link_count + links  # [tier, row, route]
+        hops, hop = np.unique(hop_code, return_inverse=True)
         hop_target, hop_link = np.divmod(hops, link_count)
 
-        # Number the distinct entries.
+        # Number the distinct entries; `entry` gives the entry of each hop.
         entries, entry = np.unique([hop_target, sender[hop_link]], axis=1, return_inverse=True)
         return _incidence(hop, len(hops)), _incidence(entry.reshape(1, -1), entries.shape[1])
 

@@ -35,8 +35,8 @@ def hashed_violations(context: EvaluationContext, plan: ExplicitPlan) -> list[Vi
     violations, rows = rows_by_step(context, plan)
     steps = [Routes(context.fabric, step.flows) for step in context.steps]
 
-    # With any spine in place of the hash, the rows must be a valid plan of unsplit flows. ECMP
-    # avoids failed links, so these matter only to flows that have no path at all.
+    # Check the rows as a plan of unsplit flows, with spine 0 standing in for `HASHED`. ECMP avoids
+    # failed links, so `link-absent` is reported only for flows that have no path at all.
     unsplit = plan.model_copy(update={"spine": np.where(plan.spine == HASHED, 0, plan.spine)})
     for step, routes in enumerate(steps):
         outcome = evaluate_explicit(context, unsplit, step, rows[step], routes.flows)

@@ -92,7 +92,8 @@ def tree_messages(ranks: int) -> tuple[IntArray, IntArray]:
     mirror image of the first or, for an odd number of ranks, the first shifted by one rank.
     """
     # The parent is found by clearing the lowest set bit and setting the next higher one. If that
-    # rank does not exist, the bit is only cleared.
+    # rank does not exist, the bit is only cleared. Rank 5 (binary 101) thus has the parent 6 (110),
+    # or 4 (100) if there are only six ranks.
     child = np.arange(1, ranks)
     lowest_bit = child & -child
     cleared = child ^ lowest_bit

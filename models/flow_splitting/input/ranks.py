@@ -93,8 +93,8 @@ def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Co
     if topology.rails is not None and (len(servers) == 1 or not has_channels):
         return collective
 
-    # A written `stride` asks for a single ring or tree. Stored data omits the default `stride: 1`,
-    # so that request is recorded as `per_nic: false`.
+    # A user who writes `stride` asks for a single ring or tree. A written `stride: 1` would be lost
+    # when the instance is stored, because it is the default. It is kept as `per_nic: false`.
     if has_channels and "stride" in collective.model_fields_set:
         if collective.stride == 1:
             return collective.model_copy(update={"per_nic": False})
@@ -131,7 +131,8 @@ def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterat
     if collective.algorithm != "direct" or isinstance(topology, Graph) or topology.rails:
         return
     leaves = set(host_leaves(topology)[largest])
-    if len(largest) > 1 and len(leaves) == len(largest):
+    has_leaf_per_nic = len(largest) > 1 and len(leaves) == len(largest)
+    if has_leaf_per_nic:
         yield (
             "Messages change rails on the fabric. With NVLink, NCCL's PXN does that within the "
             f"server: set `topology.rails: {{count: {len(largest)}}}`."

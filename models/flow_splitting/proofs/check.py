@@ -87,7 +87,8 @@ def check_certificate(
     if len(step_bounds) < len(view.steps):
         return CheckedBound(bounds={}, violations=tuple(violations))
 
-    # Only the products and the final result of `fsum` are rounded.
+    # Round the total down by the error of two operations: a product, and the exact sum `fsum`,
+    # which rounds only its result.
     terms = [step.repeat * bound for step, bound in zip(view.steps, step_bounds, strict=True)]
     total = lower(math.fsum(terms), 2)
     violations += compare_values(view.objective, certificate.value, total)

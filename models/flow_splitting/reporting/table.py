@@ -61,6 +61,7 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
         return Table("amounts", len(plan.size), _aggregated_rows(instance, plan, labels))
     if isinstance(plan, ExplicitPlan):
         make = _explicit_rows(instance, plan, labels)
+        # A plan with `queue_pairs` leaves flows to ECMP, and has one row for each flow.
         entity = "flows" if plan.queue_pairs else "subflows"
         return Table(entity, len(plan.size), make, _within_racks(instance))
     if isinstance(plan, RulePlan) and view.fabric is not None:
@@ -252,7 +253,8 @@ def _pair_spines(
         return np.asarray(fabric.host_place[traffic.host[rank]] % spines)
 
     # Under `rotation`, flow t of the n from leaf i to leaf j takes the spine
-    # (t + n ((j - i) mod L)) mod s. Here i and j count only the L leaves that have ranks.
+    # (t + n ((j - i) mod L)) mod s, where s is the number of spines. Here i and j count only the L
+    # leaves that have ranks.
     ranks_per_leaf = traffic.ranks_per_leaf(fabric.leaves)
     leaf_index = np.cumsum(ranks_per_leaf > 0) - 1
     i = leaf_index[traffic.leaf[source]]
