@@ -163,7 +163,8 @@ class FlowSplitting(Instance):
         if self.pin or self.limits.parts_per_step or self.limits.parts_per_host:
             return "ECMP is not planned beside `pin`, or `limits` per host or step"
         if self.planes and not (self.chooses_ports or view.is_striped):
-            # These flows should be striped, which `with_stripes` refuses only for this reason.
+            # The flows should be striped but are not. `with_stripes` leaves them unstriped only if
+            # one of them has no path.
             return "a flow has no path"
         if any(len(step.traffic) > LISTABLE for step in view.steps):
             return "there are too many flows to plan with ECMP"

@@ -74,6 +74,7 @@ class Labels:
                 self._leaves_per_plane = len(self.ends)
             copies = leaf_copies(topology)  # The unfolded leaf[plane, leaf].
             names_by_plane = _in_each_plane(self.ends, len(copies))
+            # For each unfolded leaf, its flat index into [plane, leaf].
             unfolded_order = np.argsort(copies, axis=None)
             self.ends = Naming([names_by_plane[index] for index in unfolded_order], "leaf")
             self.hosts = Naming(_in_each_plane(self.hosts, len(copies)), "host")
@@ -129,8 +130,8 @@ class Labels:
         fabric = routes.fabric
         tier = int(np.searchsorted(routes.first, link, side="right")) - 1
 
-        # A link's index in its tier is (host, plane), (leaf, spine, lane) or
-        # (pod, spine, core, plane).
+        # The length of a link's index in its tier tells its kind: (host, plane) for a NIC's port,
+        # (leaf, spine, lane) for a leaf's link, and (pod, spine, core, plane) for a core link.
         index = np.unravel_index(link - routes.first[tier], routes.tiers[tier].shape)
         *position, lane = map(int, index)
         plane = "" if fabric.port is None else f"plane{lane}/"
@@ -148,7 +149,8 @@ class Labels:
             upper = spine_plane + pod_prefix + self.spines[spine]
         else:
             pod, spine, core = position
-            first_leaf = pod * fabric.leaves // len(routes.tiers[tier])
+            pod_count = len(routes.tiers[tier])
+            first_leaf = pod * fabric.leaves // pod_count
             spine_plane += self._plane_above(first_leaf)
             lower = spine_plane + self._pod(pod) + self.spines[spine]
             upper = f"{spine_plane}{self.spines[spine]}/core{core}"

@@ -8,6 +8,10 @@ domains, the `ranks` of a collective, and `gpus_per_nic`. Each NIC (port) of a n
 override `expansion.fields`, whereas `expansion.rewritten` replaces the user's. A fabric is cabled
 if it lists its own hosts, and may then include hosts outside the job. Files with
 `schema_version: 1` get fewer fields, because their stored results depend on the instance's digest.
+
+The scale-up links (NVLink) join the GPUs of a server. Rail k connects the k-th NIC of every server.
+A collective's `per_nic` selects NCCL's traffic: a ring or tree runs once on each NIC of a server,
+and traffic within a server stays off the fabric.
 """
 
 import itertools
@@ -114,6 +118,7 @@ def _add_gpus_per_nic(
         )
         return
 
+    # A rewritten workload replaces the user's, so the value must then be added to that one.
     fields = expansion.rewritten if "workload" in expansion.rewritten else expansion.fields
     fields.setdefault("workload", {}).setdefault("gpus_per_nic", gpus_per_nic)
 
@@ -191,8 +196,8 @@ def _add_ranks(expansion: Expansion, fabric: JobFabric) -> None:
     """List the job's NICs as the `ranks` of the collective, unless the default is equivalent."""
     ranks = fabric.ports
     if not fabric.is_cabled:
-        # The default is all hosts, leaf by leaf. It serves if it meets the nodes in rank order,
-        # which is tested on the first NIC of each node.
+        # By default, the ranks are all hosts, leaf by leaf. No list is needed if that order has the
+        # nodes in the same sequence as `ranks`. Each node is represented by its first NIC.
         nics_per_node = max(map(len, fabric.servers.values()))
         first_nics = ranks[::nics_per_node]
         first_nic_set = set(first_nics)

@@ -66,7 +66,8 @@ def explain(
     reasons = []
     if isinstance(nic, float) and nic > 0 and nic >= theta * (1 - COMBINATORIAL):
         reasons.append(_nic_reason(instance, evaluation.objective.value or nic, theta, nic))
-        # On a graph, methods fill links up to the NICs' time, so a tie shows nothing.
+        # If the links need as long as the NICs, name the busiest link too. Graphs are exempt: their
+        # solvers fill links up to the NICs' time, so a tie there does not indicate a bottleneck.
         if nic <= theta * (1 + COMBINATORIAL) and instance.view.hosts is None:
             reasons += _link_reason(evaluation)
     return [*reasons, *_causes(instance, evaluation, certificate)]
@@ -90,7 +91,8 @@ def _causes(
             continue
 
         # `find_cause` seeks a cut: a set of links whose unavoidable traffic needs the given time.
-        # Hash collisions can make ECMP slower than any cut, so the step's bound is explained then.
+        # With ECMP, hash collisions can make a step slower than any cut accounts for. The cut is
+        # then sought for the step's proven lower bound instead of its actual time.
         time_to_explain = proof.value if view.may_hash and proof else time
         cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:

@@ -78,7 +78,7 @@ def _payload_share(instance: FlowSplitting) -> float | None:
 
     try:
         return payload_share(Cluster.model_validate(written))
-    except (ValueError, ExpansionError):  # A result outlives the names in the catalog.
+    except (ValueError, ExpansionError):  # A stored result may name hardware no longer listed.
         return None
 
 

@@ -138,7 +138,8 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
                 if topology.planes:
                     entry["plane"] = lane
 
-                # Only one of any parallel cables fails. A plane without them needs no count.
+                # `links: 1` fails a single one of the parallel cables, and each cable is yielded on
+                # its own. The count is left out only on planes that have no parallel cables.
                 if parallel_links or not topology.planes:
                     entry["links"] = 1
                 cables = parallel_links[lane][leaf, spine] if parallel_links else 1
