@@ -8,6 +8,10 @@ Link loads are linear in the shares, so one product with a sparse matrix [path, 
 loads of a whole batch. A step lasts as long as its busiest link or NIC needs, and the objective is
 the sum over the steps, weighted by their repeats. Further incidence matrices count the subflows of
 each budget and the next hops of each switch, which decide feasibility.
+
+A tier is one direction of one layer of links, and a path uses at most one link of each. A pin is a
+spine that the user has fixed for a flow. Under `routes: per_target`, all traffic from a switch to
+one target NIC must take the same next hop.
 """
 
 from collections import Counter
@@ -53,6 +57,7 @@ class SpineShares(ArrayForm):
     quantity = "the share of a flow that takes each spine; a flow's shares sum to 1"
 
     def __init__(self, instance: FlowSplitting) -> None:
+        # Shares cannot express hashing, so no target is left to ECMP.
         self.view = view = instance.view.fully_pinned
         if view.fabric is None:
             raise CapabilityError(
@@ -150,19 +155,22 @@ class SpineShares(ArrayForm):
         if self.view.splitting == "equal":
             # The batch is checked at once, by treating each (plan, row) as a flow of its own.
             is_unequal = np.zeros(extra_subflows.shape, dtype=bool)
-            batch_flow = np.flatnonzero(is_used) // self.routes.count
+            used_cells = np.flatnonzero(is_used)  # Flat indices into [plan, row, route].
+            batch_flow = used_cells // self.routes.count  # Flat indices into [plan, row].
             unequal = unequal_flows(batch_flow, plans[is_used], is_unequal.size)
             is_unequal.flat[unequal] = True
             yield is_unequal
 
         for budget in self.budgets:
-            yield extra_subflows[:, budget.in_step] @ budget.row_owners > budget.allowed_extra
+            owner_extra = extra_subflows[:, budget.in_step] @ budget.row_owners  # [plan, owner]
+            yield owner_extra > budget.allowed_extra
 
         # With routes per target, each forwarding table entry has at most one next hop.
         if self.next_hops is not None:
             path_hops, hop_entries = self.next_hops
-            is_hop_used = is_used.reshape(len(plans), -1) @ path_hops > 0
-            hops_per_entry = is_hop_used @ hop_entries
+            is_path_used = is_used.reshape(len(plans), -1)  # [plan, path]
+            is_hop_used = is_path_used @ path_hops > 0  # [plan, hop]
+            hops_per_entry = is_hop_used @ hop_entries  # [plan, entry]
             yield hops_per_entry > 1
 
     def _budgets(self) -> Iterator[_RowBudget]:
@@ -184,10 +192,11 @@ class SpineShares(ArrayForm):
         link_count = len(sender)
 
         # Number the distinct hops, each encoded as target * link_count + link.
-        hops, hop = np.unique(target[:, None] * link_count + links, return_inverse=True)
+        hop_code = target[:, None] * link_count + links  # [tier, row, route]
+        hops, hop = np.unique(hop_code, return_inverse=True)
         hop_target, hop_link = np.divmod(hops, link_count)
 
-        # Number the distinct entries.
+        # Number the distinct entries; `entry` gives the entry of each hop.
         entries, entry = np.unique([hop_target, sender[hop_link]], axis=1, return_inverse=True)
         return _incidence(hop, len(hops)), _incidence(entry.reshape(1, -1), entries.shape[1])
 

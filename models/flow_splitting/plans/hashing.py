@@ -5,6 +5,11 @@ Otherwise it hashes each queue pair uniformly over its working shortest paths. A
 divided equally among its queue pairs, which are its subflows. One sample draws a path for every
 such subflow, and its time is the largest load / rate of a link.
 
+A queue pair is one RDMA connection, and a target is the NIC or leaf at which a flow ends. `Routes`
+numbers the links, and the routes that any flow may take. A path has one link in each tier: the
+leaf's uplink (0), the spine's downlink (1), and with planes the sending and receiving port (2, 3).
+Planes are parallel copies of the fabric. A step is a set of concurrent flows.
+
 The random bits come from a counter-based generator, so any sample can be drawn by itself. Stored
 results are verified with these samples. The generator, the order of its counters and the numbers of
 samples must therefore never change.
@@ -103,13 +108,16 @@ class Forwarding:
         # A link is preferred if it is a pinned next hop for the group's target. Each pair
         # (target, link) is encoded as one integer.
         link_count = len(routes.rate)
-        hop = target[representative, None, None] * link_count + links
-        is_preferred = np.isin(hop, hops.target * link_count + hops.link)
+        group_target = target[representative, None, None]  # [group, 1, 1]
+        hop = group_target * link_count + links  # [tier, group, uplink, downlink]
+        pinned_hops = hops.target * link_count + hops.link
+        is_preferred = np.isin(hop, pinned_hops)
         works = routes.rate[links].min(axis=0) > 0
         self._takes_up, self._takes_down = _ecmp_members(is_preferred, works)
 
     def mean_loads(self) -> FloatArray:
         """Return the expected load[link]."""
+        # A group is spread evenly over its eligible uplinks, and from each over its downlinks.
         up_share = self._takes_up / self._takes_up.sum(axis=-1, keepdims=True)
         down_share = self._takes_down / self._takes_down.sum(axis=-1, keepdims=True)
         group_size = sum_by(self._group, self.routes.flows.size[self.hashed], len(up_share))
@@ -168,7 +176,8 @@ class Forwarding:
         group = self._group.repeat(self.subflows)
 
         # `uplinks` lists the eligible (group, uplink) pairs. A subflow chooses among the `up_count`
-        # entries from `up_start` on.
+        # entries from `up_start` on. If two groups have 3 and 2 eligible uplinks, for example, a
+        # subflow of the second has up_start = 3 and up_count = 2.
         uplinks = np.flatnonzero(self._takes_up)
         uplinks_per_group = self._takes_up.sum(axis=1)
         up_start = (np.cumsum(uplinks_per_group) - uplinks_per_group)[group]
@@ -185,12 +194,18 @@ class Forwarding:
             counter = self._first_counter + start * len(group)
             bits = random_bits(counter, count * len(group)).reshape(count, -1)
 
-            # The high half of the bits chooses the uplink, and the low half the downlink. For such
-            # a half x, the value (x * n) >> HOP_BITS is uniform on 0, ..., n - 1.
-            path = uplinks[up_start + (((bits >> HOP_BITS) * up_count) >> HOP_BITS)]
+            # The high half of the bits chooses the uplink, and the low half the downlink. A half x
+            # stands for the fraction x / 2**HOP_BITS in [0, 1), so (x * n) >> HOP_BITS picks one
+            # of 0, ..., n - 1 uniformly.
+            high_bits = bits >> HOP_BITS
+            up_choice = (high_bits * up_count) >> HOP_BITS
+
+            # With a single downlink, the index of (group, uplink) is already that of the path.
+            path = uplinks[up_start + up_choice]
             if self._downlinks > 1:
                 low_bits = bits & (2**HOP_BITS - 1)
-                path = downlinks[down_start[path] + ((low_bits * down_count[path]) >> HOP_BITS)]
+                down_choice = (low_bits * down_count[path]) >> HOP_BITS
+                path = downlinks[down_start[path] + down_choice]
             yield path
 
 
@@ -199,13 +214,16 @@ def _ecmp_members(is_preferred: BoolArray, works: BoolArray) -> tuple[BoolArray,
 
     `is_preferred[tier, group, uplink, downlink]` marks the pinned next hops on each path, and
     `works[group, uplink, downlink]` the paths without a failed link. A switch hashes over its
-    choices of the highest rank: pinned ranks above unpinned, and a failed path ranks last.
+    choices of the highest rank. A failed path has the rank -1. A working path has the rank 0, plus
+    1 if its uplink is pinned, plus 2 if its sending port is pinned. At the spine, a pinned downlink
+    likewise outranks the other working ones.
     """
     is_pinned_up, is_pinned_down = is_preferred[:2]
     # With planes, the NIC's port (tier 2) is chosen before the leaf's uplink, and so outranks it.
     # Without planes, the slice is empty and its sum is zero.
     port_rank = 2 * is_preferred[2:3].sum(axis=0)
-    up_rank = np.where(works, port_rank + is_pinned_up, -1).max(axis=2)
+    path_rank = np.where(works, port_rank + is_pinned_up, -1)  # [group, uplink, downlink]
+    up_rank = path_rank.max(axis=2)  # An uplink ranks as its best path.
     down_rank = np.where(works, is_pinned_down, -1)
 
     takes_up = up_rank == up_rank.max(axis=1, keepdims=True)
@@ -241,7 +259,8 @@ def sample_count(view: View, plan: ExplicitPlan) -> int:
     connections = [np.max(step.connections) for step in view.steps]
     subflows = plan.queue_pairs * int(hashed_flows @ connections)
     target_count = len(view.fabric.host_leaf) + leaves
-    groups = hashed_flows.clip(max=leaves * target_count).sum()
+    groups_per_step = hashed_flows.clip(max=leaves * target_count)
+    groups = groups_per_step.sum()
     if subflows > MAX_SUBFLOWS or groups * routes.count > MAX_PATHS:
         return 0
 

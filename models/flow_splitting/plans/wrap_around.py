@@ -4,6 +4,9 @@ The flows of a pair are laid end to end as intervals of an axis. The entries of 
 (the pair's spines, and their parallel links or lanes) partition the same axis. A flow is cut
 wherever an entry ends inside it (McNaughton 1959, "Scheduling with deadlines and loss functions").
 Positions are 62-bit fixed-point integers, so that sums over millions of flows do not drift.
+
+For example, three flows of size 2 and two entries of size 3 give one cut, in the middle of the
+second flow. Each of the two spines then carries one flow and a half.
 """
 
 from dataclasses import dataclass
@@ -84,7 +87,9 @@ def with_lanes(fabric: Fabric, entries: Entries) -> Entries:
     """Return the entries subdivided by parallel link.
 
     The uplink lanes take consecutive fractions of an entry in proportion to their rates, and so do
-    the downlink lanes. The entry is divided into pieces wherever either lane changes.
+    the downlink lanes. The entry is divided into pieces wherever either lane changes. For example,
+    uplink rates (1, 1) and downlink rates (1, 3) give pieces that end at 1/4, 1/2 and 1, on the
+    (uplink, downlink) lanes (0, 0), (0, 1) and (1, 1).
     """
     if fabric.lanes == 1 or not len(entries.pair):
         return entries
@@ -131,7 +136,8 @@ def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
     if isinstance(traffic, AllPairs):
         # The flows are equal, so a division finds the flow without listing any.
         ranks = traffic.ranks_per_leaf(leaves)
-        flows = (ranks[pair // leaves] * ranks[pair % leaves]).astype(np.float64)
+        source, target = pair // leaves, pair % leaves
+        flows = (ranks[source] * ranks[target]).astype(np.float64)  # In each candidate's pair.
         flows_before = position / AXIS_LENGTH * flows
         flow = np.floor(flows_before).astype(np.int64)
         share = flows_before - flow
@@ -139,7 +145,8 @@ def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
     else:
         _, intervals = flow_intervals(traffic, leaves)
         index = locate(intervals, pair, position)
-        flow = index - np.searchsorted(intervals.pair, pair)
+        first_of_pair = np.searchsorted(intervals.pair, pair)
+        flow = index - first_of_pair
         length = np.maximum(intervals.end[index] - intervals.start[index], 1).astype(np.float64)
         share = (position - intervals.start[index]) / length
         tolerance = np.maximum(FLOW_TOLERANCE, AXIS_TOLERANCE * AXIS_LENGTH / length)

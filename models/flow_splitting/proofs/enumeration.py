@@ -7,6 +7,10 @@ load[link] of the flows routed so far, and its time is the largest load / rate.
 Each flow extends every state by each of its choices. States that cannot beat the greedy plan are
 then pruned, as are duplicates up to a permutation of identical spines. No better plan is lost. A
 step never ends before its busiest NIC does, so the search stops if the greedy plan is that fast.
+
+A step is a set of concurrent flows. The network is a leaf-spine fabric or a general graph; a tiered
+fabric (one with core switches or planes) is not enumerated. A pin is a spine or path that the user
+has fixed for a flow.
 """
 
 import functools
@@ -33,6 +37,8 @@ MAX_STATE_ENTRIES = 8_000_000
 """Limit on states times links in memory; larger steps are not enumerated."""
 MAX_WORK = 100_000_000
 """Limit on states times links, summed over the flows of a step; a few seconds."""
+ROUNDING_MARGIN = 8
+"""Floating-point operations that a bound allows for, beyond one addition per flow."""
 TIE = 1e-13
 """Relative improvement on the incumbent below which a state is pruned."""
 MAX_FLOWS = 200
@@ -61,9 +67,12 @@ def optimum(instance: FlowSplitting) -> float | None:
     """Return the optimal objective of a small instance, or `None` if it is unknown.
 
     With free splitting it is known only if unsplit flows, or a split in proportion to the rates of
-    the spines, reach the degree bound.
+    the spines, reach the degree bound: the time that the busiest NIC, leaf or pair of leaves needs
+    at the total rate of its links.
     """
     view = instance.view
+
+    # The enumeration models neither subflow budgets (`limits`) nor one next hop per target.
     if view.limits or view.per_target or (view.fabric is not None and view.fabric.is_tiered):
         return None
 
@@ -93,7 +102,7 @@ def step_optimum(view: View, step: Step) -> float | None:
 def step_bound(view: View, step: Step) -> float | None:
     """Return `step_optimum` as a safe lower bound, allowing for `TIE` and rounding errors."""
     time = step_optimum(view, step)
-    return None if time is None else lower(time * (1 - TIE), len(step.traffic) + 8)
+    return None if time is None else lower(time * (1 - TIE), len(step.traffic) + ROUNDING_MARGIN)
 
 
 def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float | None:
@@ -102,7 +111,8 @@ def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float |
     if incumbent <= nic:
         return incumbent
 
-    # Pins tell spines apart, so identical spines are interchangeable only without them.
+    # A pin ties a flow to one spine, so identical spines are interchangeable only without pins.
+    # Otherwise, and on a graph, `np.asarray` leaves the states as they are.
     canonical: Callable[[FloatArray], FloatArray] = np.asarray
     if view.fabric is not None and view.pins is None:
         canonical = _spine_sorter(view.fabric)
@@ -115,6 +125,7 @@ def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float |
         if entries > MAX_STATE_ENTRIES or work > MAX_WORK:
             return None
 
+        # Each pair (state, choice) becomes a new state, which is kept if it beats the incumbent.
         states = (states[:, None, :] + choices).reshape(-1, states.shape[1])
         states = states[_times(states, options) < incumbent * (1 - TIE)]
         states = _distinct(canonical(states))
@@ -154,7 +165,8 @@ def _spine_sorter(fabric: Fabric) -> Callable[[FloatArray], FloatArray]:
         loads = states.reshape(len(states), fabric.spines, links_per_spine)
         ordered = loads.copy()
         for spines in classes:
-            order = np.argsort(loads[:, spines] @ weight, axis=1, kind="stable")
+            sort_key = loads[:, spines] @ weight  # [state, spine of the class]
+            order = np.argsort(sort_key, axis=1, kind="stable")
             ordered[:, spines] = np.take_along_axis(loads[:, spines], order[:, :, None], axis=1)
         return ordered.reshape(states.shape)
 
@@ -252,7 +264,8 @@ def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoi
         return None
 
     flows = step.flows
-    largest_first = flows.crosses[np.argsort(-flows.size[flows.crosses], kind="stable")]
+    routed = flows.crosses  # The indices of the flows between different switches.
+    largest_first = routed[np.argsort(-flows.size[routed], kind="stable")]
     links = _Links(view)
     shares_of_pair: dict[tuple[int, int], FloatArray | None] = {}
     choices: list[FloatArray] = []
@@ -267,6 +280,7 @@ def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoi
         if shares is None:
             return None
 
+        # A pinned flow keeps only the choices that obey its pin.
         if flows.pins is not None and flow in flows.pins.key:
             is_forbidden = _forbidden_links(view, flows.pins, flow, links)
             breaks_pin = shares[:, is_forbidden].any(axis=1)
@@ -303,7 +317,8 @@ def _choices(
         return incidence
 
     # The bits of 1, 2, 3, ... select the non-empty subsets of the paths.
-    chosen = (np.arange(1, count + 1)[:, None] >> np.arange(len(paths))) & 1
+    subset = np.arange(1, count + 1)[:, None]
+    chosen = (subset >> np.arange(len(paths))) & 1  # [choice, path]
     shares: FloatArray = chosen @ incidence / chosen.sum(axis=1, keepdims=True)
     return shares
 

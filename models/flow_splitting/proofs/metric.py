@@ -8,6 +8,12 @@ D_ij dist(i, j), and in time theta the links supply the volume theta sum c_e l_e
 (the metric inequalities of Iri 1971, and Onaga and Kakusho 1971). The distance of a pinned flow is
 that of the shortest path that its pin allows. A flow without any path is left out.
 
+In the code, the numerator is `consumed` and the denominator is `supplied`.
+
+Theta is the largest load / rate of a link, and a pin is a spine or path that the user has fixed for
+a flow. On a leaf-spine fabric, the leaves and the spines are grouped into classes, and all uplinks
+(or downlinks) between two classes share one length.
+
 To stay valid in floating point, each bound is rounded down by `lower(value, n)`. Here n counts the
 terms of all sums behind the value, plus a constant margin for the remaining operations.
 """
@@ -123,10 +129,12 @@ def arc_metric(
     supplied = float((length * network.rate).sum())
 
     sources, row = np.unique(traffic.source, return_inverse=True)
-    distance = distances(network, sources, length)[row, traffic.target]
+    distance_from_source = distances(network, sources, length)  # [distinct source, node]
+    distance = distance_from_source[row, traffic.target]  # [flow]
     if traffic.pins is not None:
-        for flow in traffic.pins.hops:
-            distance[flow] = length[traffic.pins.shortest(flow, length)].sum()
+        for flow in traffic.pins.hops:  # The flows that are pinned to a path.
+            pinned_arcs = traffic.pins.shortest(flow, length)
+            distance[flow] = length[pinned_arcs].sum()
     consumed = float((traffic.size * np.where(np.isinf(distance), 0.0, distance)).sum())
 
     # The sums run over the flows, the arcs, and the nodes of a path.
@@ -165,6 +173,7 @@ def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> 
     if not whole or len(np.unique(size)) != 1:
         return bound
 
+    # Unsplittable flows of one size load every link with a multiple of that size.
     unit = size[0]
     consumed_units = lower(consumed, 2 * terms) / unit
     return _integral_time(bound, consumed_units, rate / unit, length)
@@ -185,7 +194,8 @@ def _common_unit(traffic: Flows) -> float | None:
 def _integral_time(start: float, consumed: float, rate: FloatArray, length: FloatArray) -> float:
     """Return the least T from `start` on with sum of length * floor(T * rate) >= consumed.
 
-    `consumed` and rate[link] are measured in the common unit of the flows' sizes.
+    `consumed` and rate[link] are measured in the common unit of the flows' sizes. The sum only
+    grows when some link fits one more unit, so T jumps from one such time to the next.
     """
     # Links of equal rate are merged by adding their lengths.
     rates, rate_of_link = np.unique(rate[length > 0], return_inverse=True)
@@ -226,7 +236,7 @@ def shortest_arcs(
     pair = network.tail * nodes + network.head
     order = np.lexsort((length, pair))
     pairs, first = np.unique(pair[order], return_index=True)
-    arc = order[first]
+    arc = order[first]  # [distinct pair]; `order` sorts by pair, and within a pair by length.
 
     shape = (nodes, nodes)
     adjacency = csr_array((length[arc], (network.tail[arc], network.head[arc])), shape=shape)
@@ -243,7 +253,9 @@ def shortest_arcs(
 def widest_time(network: ArcNetwork, traffic: Flows) -> float:
     """Return the widest-path bound: the largest size / bottleneck rate of an unsplittable flow.
 
-    If the arcs of at least some rate do not connect a flow's ends, it must use a slower arc.
+    If the arcs of at least some rate do not connect a flow's ends, it must use a slower arc. With
+    the distinct rates in ascending order, a flow that the arcs of rates[level] and above do not
+    connect therefore needs at least the time size / rates[level - 1].
     """
     rates = np.unique(network.rate)
     if len(rates) < 2:
@@ -263,7 +275,9 @@ def widest_time(network: ArcNetwork, traffic: Flows) -> float:
             network.rate[fast],
             network.latency[fast],
         )
-        hops = distances(fast_network, sources, np.ones(int(fast.sum())))[row, target]
+        unit_length = np.ones(int(fast.sum()))
+        hops_from_source = distances(fast_network, sources, unit_length)  # [distinct source, node]
+        hops = hops_from_source[row, target]  # [flow], infinite if its ends are not connected.
         largest_cut_off = float(size[np.isinf(hops)].max(initial=0.0))
         time = max(time, largest_cut_off / float(rates[level - 1]))
     return lower(time, 2)

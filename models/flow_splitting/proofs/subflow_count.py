@@ -10,7 +10,10 @@ components of floor(T sum(c) / w) must therefore be at least n. Dynamic programm
 largest K that allows this; for perfectly balanced equal links it is gcd(n, s). If the sizes differ,
 a weaker argument is used: each flow that cannot fit unsplit adds one subflow.
 
-Subflows beyond one per flow are called extra subflows.
+For example, take three flows of size 2, two links of rate 1, and T = 3. As two components, the
+links carry only one flow each. So K = 1, and 3 + 2 - 1 = 4 subflows are needed.
+
+Subflows beyond one per flow are called extra subflows. A step is a set of concurrent flows.
 """
 
 import itertools
@@ -44,11 +47,13 @@ MAX_EXACT_GROUPS = 64
 def subflow_bound(view: View, at: float) -> int:
     """Return a lower bound on the subflows of any plan whose objective is at most `at`.
 
-    Every flow of every distinct step counts once, including those within a leaf. Each step may use
-    all the time that remains if the other steps meet their degree bounds.
+    The objective is the sum of repeat * time over the steps. No step is faster than its degree
+    bound (traffic / total link rate at the busiest node), so a step can take at most its own bound
+    plus the spare time that all bounds leave. Every flow of every distinct step counts once,
+    including those within a leaf.
     """
     flows = sum(len(step.traffic) for step in view.steps)
-    if view.splitting == "whole":
+    if view.splitting == "whole":  # No flow may be split.
         return flows
 
     step_bounds = [degree_bound(view, step) for step in view.steps]
@@ -95,9 +100,12 @@ def extra_subflows(group: FlowGroup, time: float, *, exact: bool = True) -> int:
 
     rates, links = np.unique(group.rates, return_counts=True)
     capacity = time * rates / group.sizes[0]  # In flows per link, for each distinct rate.
+    # A state of the dynamic program takes between none and all of the links of each rate.
     if exact and math.prod((links + 1).tolist()) <= MAX_STATES:
+        # Of the n + s - K subflows in the module's formula, s - K are extra.
         return int(links.sum()) - _max_components(capacity, links, group.count)
 
+    # Each flow beyond those that fit unsplit has at least one extra subflow.
     unsplit = int((np.floor(capacity * (1 + ROUNDING)) * links).sum())
     return group.count - unsplit
 
@@ -121,10 +129,11 @@ def _max_components(capacity: FloatArray, links: IntArray, flows: int) -> int:
     For each distinct rate, `capacity` is the fractional number of flows that fit on a link, and
     `links` the number of links. A state is a set of links, given by its number of links of each
     rate. The tables have one axis per rate, so their first entry is the empty set, and their last
-    is the set of all links.
+    is the set of all links. With links = [2, 1], for example, the tables have the shape (3, 2),
+    and the state (1, 1) is one link of each rate.
     """
     axes = [np.arange(count + 1) for count in links]
-    states = np.stack(np.meshgrid(*axes, indexing="ij"), axis=-1)
+    states = np.stack(np.meshgrid(*axes, indexing="ij"), axis=-1)  # count[*state, rate]
 
     # carried[state] is the number of flows that these links carry as a single component.
     carried = np.floor((states @ capacity) * (1 + ROUNDING))
@@ -133,8 +142,9 @@ def _max_components(capacity: FloatArray, links: IntArray, flows: int) -> int:
     # best[state] is the most flows that these links carry in exactly `components` components.
     best = carried
     for components in range(1, int(links.sum())):
-        # Add one component: extended[s + c] is the maximum of best[s] + carried[c], and the slices
-        # cover all s for one c.
+        # Add one component. For states a and b, extended[a + b] is the maximum of
+        # best[a] + carried[b]. With b = `component`, the slice `before` selects every a that leaves
+        # enough links for b, and `after` selects the matching states a + b.
         extended = np.full(best.shape, -np.inf)
         for component in itertools.product(*axes):
             before = tuple(
@@ -144,6 +154,7 @@ def _max_components(capacity: FloatArray, links: IntArray, flows: int) -> int:
             after = tuple(slice(taken, None) for taken in component)
             extended[after] = np.maximum(extended[after], best[before] + carried[component])
 
+        # Stop if all links together, divided into one more component, carry too few flows.
         if extended.flat[-1] < flows:
             return components
         best = extended

@@ -66,7 +66,8 @@ def explain(
     reasons = []
     if isinstance(nic, float) and nic > 0 and nic >= theta * (1 - COMBINATORIAL):
         reasons.append(_nic_reason(instance, evaluation.objective.value or nic, theta, nic))
-        # On a graph, methods fill links up to the NICs' time, so a tie shows nothing.
+        # If the links need as long as the NICs, name the busiest link too. Graphs are exempt: their
+        # solvers fill links up to the NICs' time, so a tie there does not indicate a bottleneck.
         if nic <= theta * (1 + COMBINATORIAL) and instance.view.hosts is None:
             reasons += _link_reason(evaluation)
     return [*reasons, *_causes(instance, evaluation, certificate)]
@@ -89,7 +90,9 @@ def _causes(
         if time <= (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL):
             continue
 
-        # A plan with ECMP is slower than any cut requires, so the cut behind its bound is sought.
+        # `find_cause` seeks a cut: a set of links whose unavoidable traffic needs the given time.
+        # With ECMP, hash collisions can make a step slower than any cut accounts for. The cut is
+        # then sought for the step's proven lower bound instead of its actual time.
         time_to_explain = proof.value if view.may_hash and proof else time
         cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:
@@ -218,6 +221,7 @@ def _busiest_hosts(instance: FlowSplitting) -> list[str]:
 
     # With striped planes, the times are [plane, NIC], and a NIC waits for its slowest port.
     names = topology.host_names()
-    times = host_times(step.traffic, rates).reshape(-1, len(names)).max(axis=0)
+    port_times = host_times(step.traffic, rates).reshape(-1, len(names))
+    times = port_times.max(axis=0)
     slowest = np.flatnonzero(times >= times.max() * (1 - COMBINATORIAL))
     return [names[int(host)] for host in slowest]

@@ -61,6 +61,7 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
         return Table("amounts", len(plan.size), _aggregated_rows(instance, plan, labels))
     if isinstance(plan, ExplicitPlan):
         make = _explicit_rows(instance, plan, labels)
+        # A plan with `queue_pairs` leaves flows to ECMP, and has one row for each flow.
         entity = "flows" if plan.queue_pairs else "subflows"
         return Table(entity, len(plan.size), make, _within_racks(instance))
     if isinstance(plan, RulePlan) and view.fabric is not None:
@@ -228,7 +229,8 @@ def _crossing_ranks(traffic: AllPairs, leaves: int, index: IntArray) -> tuple[In
     flows_per_source = len(traffic.host) - traffic.ranks_per_leaf(leaves)[traffic.leaf]
     source_ends = np.cumsum(flows_per_source)
     source = np.searchsorted(source_ends, index, side="right")
-    index_in_source = index - (source_ends - flows_per_source)[source]
+    source_starts = source_ends - flows_per_source
+    index_in_source = index - source_starts[source]
 
     target = np.zeros_like(source)
     for leaf in np.unique(traffic.leaf[source]).tolist():
@@ -251,15 +253,19 @@ def _pair_spines(
         return np.asarray(fabric.host_place[traffic.host[rank]] % spines)
 
     # Under `rotation`, flow t of the n from leaf i to leaf j takes the spine
-    # (t + n ((j - i) mod L)) mod s. Here i and j count only the L leaves that have ranks.
+    # (t + n ((j - i) mod L)) mod s, where s is the number of spines. Here i and j count only the L
+    # leaves that have ranks.
     ranks_per_leaf = traffic.ranks_per_leaf(fabric.leaves)
     leaf_index = np.cumsum(ranks_per_leaf > 0) - 1
     i = leaf_index[traffic.leaf[source]]
     j = leaf_index[traffic.leaf[target]]
     used_leaves = int(np.count_nonzero(ranks_per_leaf))
 
+    # A pair's flows are ordered by source and then by target. All these leaves have equally many
+    # ranks, so n is the square of that number.
     index_in_leaf = rank_by(traffic.leaf)
-    t = index_in_leaf[source] * ranks_per_leaf[traffic.leaf[target]] + index_in_leaf[target]
+    ranks_on_target_leaf = ranks_per_leaf[traffic.leaf[target]]
+    t = index_in_leaf[source] * ranks_on_target_leaf + index_in_leaf[target]
     n = int(ranks_per_leaf.max()) ** 2
     return np.asarray((t + n * ((j - i) % used_leaves)) % spines)
 
