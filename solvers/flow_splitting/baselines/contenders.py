@@ -6,6 +6,13 @@ splittable flows even if the user's transport cannot split them.
 
 `SCHEMES` lists the schemes, `contender` adapts one to an instance, and `compared` selects those
 that `planner compare` shows by default.
+
+A flow is pinned if the plan fixes its path, and hashed if ECMP chooses it. `workload.routes` says
+what a plan may fix: a path for each flow (`per_flow`), one next hop for each switch and target
+(`per_target`), or next hops for only some targets, with ECMP for the rest (`per_target_or_ecmp`).
+
+A fabric may consist of parallel networks (planes), with a port of each NIC in each. Stock NCCL
+stripes a flow equally over these ports, whereas our plans may be allowed to choose among them.
 """
 
 from collections.abc import Mapping
@@ -58,7 +65,7 @@ SCHEMES = (
     ),
     Contender(name="pinned_or_ecmp", meaning="planned BGP routes, and ECMP for the other targets"),
     _SPRAYING,
-    replace(_SPRAYING, name="adaptive"),
+    replace(_SPRAYING, name="adaptive"),  # The same idealised scheme under its other name.
 )
 
 
@@ -75,13 +82,13 @@ def contender(instance: FlowSplitting, scheme: Contender, options: Mapping[str, 
 
     if scheme.is_relaxation and not instance.pin:
         # Spraying keeps NCCL's equal stripes over the planes. A plan that chooses ports can relieve
-        # a weak plane, and so beat it.
-        is_relaxation = instance.under_nccl is instance
+        # a weak plane and so beat it. Spraying is then no lower bound (relaxation) for our plans.
+        is_relaxation = _keeps_nccl_ports(instance)
         return replace(scheme, changes=_unrestricted(instance), is_relaxation=is_relaxation)
 
     if scheme.name == "pinned":
         # Routes per target can be loaded into switches, so they are preferred where they exist.
-        is_loadable = instance.topology.kind == "leaf_spine" and cannot_list(instance) is None
+        is_loadable = instance.topology.kind == "leaf_spine" and _can_list_flows(instance)
         routes = "per_target" if is_loadable else "per_flow"
         changes = FREE | {"workload.splitting": "whole", "workload.routes": routes}
         return replace(
@@ -97,7 +104,11 @@ def contender(instance: FlowSplitting, scheme: Contender, options: Mapping[str, 
 
 
 def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
-    """Return the default rows of `compare`, given the methods that support the instance."""
+    """Return the default rows of `compare`, given the methods that support the instance.
+
+    The rows are the schemes that exist today, then our planned routes, then ideal spraying. A name
+    may occur twice; `compare` shows it once.
+    """
     workload = instance.workload
 
     hashing = ["ecmp"]
@@ -106,16 +117,23 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
     existing_schemes = list(hashing)
     if "ethereal" in methods and not instance.is_infiniband:
         existing_schemes.append("ethereal")
-    our_routes = "pinned" if instance.why_not_hashed(instance.view) else "pinned_or_ecmp"
 
+    # Our routes leave some targets to ECMP where that is possible, and otherwise pin all of them.
+    can_leave_to_ecmp = not instance.why_not_hashed(instance.view)
+    our_routes = "pinned_or_ecmp" if can_leave_to_ecmp else "pinned"
+
+    # Imported forwarding tables and training jobs always get the fully pinned plan as a row.
     if instance.topology.forwarding is not None:
         return ["tables", *hashing, "pinned", our_routes, "adaptive"]
     if workload.training is not None:
         return [*existing_schemes, "pinned", our_routes, "adaptive"]
+
     if workload.routes == "per_target_or_ecmp":
         return [*existing_schemes, our_routes, "spraying"]
+
+    # Collectives and routes per target on a fabric are compared by scheme and by method.
     if instance.view.fabric and (workload.collective or workload.routes == "per_target"):
-        if our_routes == "pinned":
+        if not can_leave_to_ecmp:
             return [*existing_schemes, "spraying", *methods]
         return [*existing_schemes, our_routes, "spraying", *methods]
 
@@ -127,20 +145,24 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
 
 
 def _ecmp(instance: FlowSplitting, scheme: Contender, user_options: Mapping[str, Any]) -> Contender:
-    """Return the scheme `ecmp` or `ecmp_tuned` for an instance."""
+    """Return the scheme `ecmp` or `ecmp_tuned` for an instance.
+
+    The method `ecmp` has two forms of result. Where `ecmp.as_plan` allows, it is a plan that only
+    says that all flows are hashed, which is valid for the instance as it is. Otherwise it is the
+    explicit paths of one random hash. These may violate the instance's restrictions on splitting
+    and routes, so the scheme lifts them.
+    """
     routes = instance.workload.routes
     options: dict[str, Any] = {}
     meaning = scheme.meaning
     if scheme.name == "ecmp_tuned" and not is_infeasible(instance):
         options, meaning = _tuned_options(instance, user_options)
-    elif routes == "per_flow" and instance.under_nccl is instance:
+    elif routes == "per_flow" and _keeps_nccl_ports(instance):
         return scheme
     elif routes == "per_target_or_ecmp":
         options = {"queue_pairs": user_options.get("queue_pairs", 1)}
         meaning = "each of NCCL's connections is hashed onto a shortest path"
 
-    # A plan that leaves all flows to ECMP is valid for the instance as it is. A sample of explicit
-    # paths may violate its restrictions, which are then lifted.
     is_plan = ecmp.as_plan(instance, {**user_options, **options}) is not None
     changes = {} if is_plan else _unrestricted(instance)
     return replace(scheme, changes=changes, options=options, meaning=meaning)
@@ -161,13 +183,27 @@ def _tuned_options(
     if tuning.is_weighted:
         options["weighted"] = True
     if ecmp.as_plan(instance, {**user_options, **options}) is None:
+        # The method will sample explicit paths. It draws as many random hashes as the tuning did.
         options["draws"] = tuning.times[tuning.count].draws
 
     meaning = f"{tuning.scheme} with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
-    if instance.workload.routes != "per_target_or_ecmp":  # There, the row `ecmp` has this time.
+
+    # Mention the time with NCCL's default of one queue pair per connection. Under
+    # `per_target_or_ecmp`, the row `ecmp` of the comparison shows that time already.
+    if instance.workload.routes != "per_target_or_ecmp":
         default_time = tuning.plain.times[1].mean
         meaning += f"; the default needs {format_time(instance, default_time)} of transfer"
     return options, meaning
+
+
+def _keeps_nccl_ports(instance: FlowSplitting) -> bool:
+    """Return whether our plans use the ports of a NIC as stock NCCL does, without choosing."""
+    return instance.under_nccl is instance
+
+
+def _can_list_flows(instance: FlowSplitting) -> bool:
+    """Return whether the topology is a fabric, with few enough flows to list them one by one."""
+    return cannot_list(instance) is None
 
 
 def _unrestricted(instance: FlowSplitting) -> dict[str, Any]:

@@ -93,7 +93,9 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     The seed is fixed and the work is bounded. On InfiniBand the count changes no static route.
     """
     # Even if our plans may choose the ports of a NIC, ECMP uses them as stock NCCL does.
-    if instance.under_nccl is not instance:
+    # `under_nccl` is the instance without that choice.
+    plans_choose_ports = instance.under_nccl is not instance
+    if plans_choose_ports:
         return tune_queue_pairs(instance.under_nccl)
 
     view = instance.view
@@ -142,27 +144,33 @@ def _tune(instance: FlowSplitting, *, is_weighted: bool) -> Tuning | None:
 def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[int, Spread], str]:
     """Return the completion time by count of queue pairs, and why no larger ones were tried.
 
-    There are two estimates. Evaluating the plan that leaves all flows to ECMP gives the very time
-    that the method `ecmp` reports, but is slow on many flows. The samplers are quicker.
+    Each time is a mean over random hashes (draws), from one of two sources:
+
+    - The evaluator, given the plan that leaves all flows to ECMP, yields the very time that the
+      method `ecmp` reports. It takes as many draws as its budget `SAMPLING_WORK` pays for, but at
+      least `MIN_SAMPLES`, so it is slow on many flows.
+    - The samplers are quicker, and take as many draws as `_affordable_draws` allows.
     """
     view = instance.view
     samplers = [ecmp.Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
     steps = list(zip(samplers, ecmp.nccl_connections(instance), strict=True))
     counts, limit = usable_counts(instance)
-    has_few_flows = sum(len(step.traffic) for step in view.steps) <= SAMPLING_WORK // MIN_SAMPLES
+
+    # With more flows than this, even the evaluator's fewest draws would exceed its budget.
+    max_evaluated_flows = SAMPLING_WORK // MIN_SAMPLES
+    has_few_flows = sum(len(step.traffic) for step in view.steps) <= max_evaluated_flows
 
     run = Run()
     times: dict[int, Spread] = {}
     total_work = 0
     for count in counts:
         work_per_draw = sum(sampler.work(count * connections) for sampler, connections in steps)
-        min_draws = max(min(FEW_SAMPLES, EXTENDED_WORK // work_per_draw), 1)
-        draws = min(max(min_draws, USUAL_WORK // work_per_draw), ecmp.DRAWS)
+        draws = _affordable_draws(work_per_draw)
         total_work += draws * work_per_draw
         if total_work > MAX_WORK:
             return times, "there are too many flows to sample more"
 
-        # Evaluate the plan if it is so small that the evaluator takes more than its fewest samples.
+        # Use the evaluator where it is cheap: its budget pays for more than its minimum of draws.
         options = {"queue_pairs": count, "weighted": is_weighted}
         plan = ecmp.as_plan(instance, options) if has_few_flows else None
         if plan is not None and sample_count(view, plan) > MIN_SAMPLES:
@@ -173,11 +181,21 @@ def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[in
         by_step = [sampler.times(count * connections, draws, rng) for sampler, connections in steps]
         times[count] = statistics(instance, np.transpose(by_step), run.seed)["completion_time"]
 
-        # Evaluate it after all if the mean is noisy, and the evaluator takes more samples.
+        # A noisy mean of fewer draws than the evaluator's minimum is replaced by the evaluator's.
         is_noisy = times[count].stderr > MAX_ERROR * times[count].mean
         if plan is not None and is_noisy and draws < MIN_SAMPLES:
             times[count] = hashed_answer(instance, plan).statistics["completion_time"]
     return times, limit
+
+
+def _affordable_draws(work_per_draw: int) -> int:
+    """Return the number of random hashes that the samplers draw for one count of queue pairs."""
+    usual_draws = USUAL_WORK // work_per_draw
+
+    # Where draws are costly, extra work is spent to get up to `FEW_SAMPLES`, and at least one.
+    extended_draws = min(FEW_SAMPLES, EXTENDED_WORK // work_per_draw)
+    min_draws = max(extended_draws, 1)
+    return min(max(min_draws, usual_draws), ecmp.DRAWS)
 
 
 def _tune_for_jobs(
@@ -222,7 +240,8 @@ def format_time(instance: FlowSplitting, time: float) -> str:
 
 
 def _can_sample(view: View) -> bool:
-    """Return whether the samplers are quick to build; on two tiers they list no flows."""
+    """Return whether the samplers are quick to build."""
+    # On a plain leaf-spine fabric, a sampler is built without routing each flow.
     if view.fabric is not None and not view.fabric.is_tiered:
         return True
 

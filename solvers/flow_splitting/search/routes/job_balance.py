@@ -10,7 +10,8 @@ every flow have passed. With s as the size of a job's largest flow, the job's sl
 
 The cost is the sum of slowdown ** POWER - 1 over all links and the jobs that they slow. A group is
 the traffic from one leaf to one target, which takes one route. A move gives a group on a costly
-link its cheapest route. Groups that are left to ECMP have the route `HASHED`, and are ignored.
+link its cheapest route. Only pinned groups, whose route the plan fixes, take part. Groups that are
+left to ECMP have the route `HASHED`.
 """
 
 from dataclasses import replace
@@ -104,7 +105,7 @@ class _JobBalance:
 
         self.ideal_time = np.array(ideal_times)
         """Time[job] without collisions."""
-        self.group_load = np.transpose(loads_by_job)
+        self.group_load = np.transpose(loads_by_job)  # Reverses the axes [job, quantity, group].
         """Load[group, quantity, job] that a group brings to its links."""
         self.link_load = np.zeros((len(search.rate), *self.group_load.shape[1:]))
         """Load[link, quantity, job] of all pinned groups."""

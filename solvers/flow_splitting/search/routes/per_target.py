@@ -7,7 +7,9 @@ all steps are searched together.
 A group is the traffic of all steps from one leaf (with planes: from one NIC) to one target. It
 takes one route, which is a spine with a lane (one of the parallel links) up and a lane down. Groups
 with the same target that meet at a switch must leave it on the same link. A route has one link in
-each tier: the uplinks, the downlinks and, with planes, the ports of the NICs.
+each tier: the uplinks, the downlinks and, with planes, the ports of the NICs. Planes are parallel
+networks, in each of which a NIC has a port. `NO_LINK` and `NO_PATH` are the two lowest link numbers;
+they are placeholders, and all real links come after them.
 
 The search proceeds for as long as the time exceeds its lower bound:
 
@@ -136,8 +138,8 @@ class DestinationRoutingSearch:
         self.switch_of_link = link_tails(routes)
         self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
 
-        # A flow from a whole leaf has no NIC whose route would fix its plane, so it is a group of
-        # its own.
+        # With planes, the route of the sending NIC fixes a flow's plane. A flow that names only its
+        # leaf (host -1) has no such NIC, so it is a group of its own.
         target_of_flow = targets(routes)
         is_own_group = view.fabric.is_tiered & (flows.source_host < 0)
         group_key = np.where(is_own_group, np.arange(len(flows)), target_of_flow)
@@ -145,6 +147,7 @@ class DestinationRoutingSearch:
         self.group_count = len(self.first_flow)
         self.target = target_of_flow[self.first_flow]
 
+        # `cell` is the flat index of [group, step] for each flow that needs a route.
         cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.routed]
         self.size = sum_by(cell, flows.size[routes.routed], self.group_count, step_count)
         self._nonzero_sizes = np.nonzero(self.size)
@@ -212,7 +215,8 @@ class DestinationRoutingSearch:
         peers = np.flatnonzero(np.isin(self.target, self.target[groups]) & (route != HASHED))
         has_same_target = self.target[groups[:, None]] == self.target[peers]
         position, peer = np.nonzero(has_same_target & (groups[:, None] != peers))
-        links = self.routes.links(self.first_flow[peers], route[peers])[:, peer]
+        peer_links = self.routes.links(self.first_flow[peers], route[peers])  # By [tier, peer].
+        links = peer_links[:, peer]
 
         # The last column is for the placeholder links, whose switch is -1.
         next_hop = np.full((len(groups), self.switch_of_link.max() + 2), NO_LINK)
@@ -233,6 +237,7 @@ class DestinationRoutingSearch:
         leaf_shift = (host_index.max() + 1) * (flows.source + flows.target)
         slot = host_index[flows.target_host] + leaf_shift
 
+        # Consecutive values of `slot` take the spines in turn, and each full turn the next lane.
         plane_offset = host_index[flows.source_host] if fabric.is_tiered else 0
         lane = (slot // fabric.spines + plane_offset) % fabric.lanes
         spine = np.where(flows.source != flows.target, (slot + lane) % fabric.spines, 0)
@@ -258,9 +263,9 @@ class DestinationRoutingSearch:
         subflows = Routed(self.first_flow, route_of_flow[self.first_flow], self.size.sum(axis=1))
         route = rehash_broken(self.routes, subflows, self.rng).route
 
-        # Among the groups with one target at one switch, the first leads and the others follow. At
-        # a leaf they copy its whole route. At a spine they copy its lane down, which is the route
-        # number modulo the number of such lanes.
+        # Groups with one target at one switch must agree, so all copy the first of them (the
+        # leader). At a leaf (tier 0) they copy its whole route. At a spine (tier 1) they copy only
+        # its lane down. In both cases, the copied part is the route number modulo `modulus`.
         _, _, _, down_lanes = self.routes.shape
         for tier, modulus in enumerate((self.routes.count, down_lanes)):
             link = self.routes.links(self.first_flow, route)[tier]
@@ -268,7 +273,8 @@ class DestinationRoutingSearch:
             # A group without a link in this tier gets a unique negative key, and leads itself.
             key = np.where(link > NO_PATH, target_and_switch, -1 - self.first_flow)
             _, leader_of_key, key_index = np.unique(key, return_index=True, return_inverse=True)
-            route += route[leader_of_key[key_index]] % modulus - route % modulus
+            leader_route = route[leader_of_key[key_index]]
+            route += leader_route % modulus - route % modulus
 
         self._submit(route)
 
@@ -276,8 +282,9 @@ class DestinationRoutingSearch:
         """Keep route[group] if faster; return busy time[step, link] and link[tier, group]."""
         links = self.routes.links(self.first_flow, route)
 
+        # An entry is a group with a step in which it sends. It loads one link in every tier.
         group, step = self._nonzero_sizes
-        cell = step * len(self.rate) + links[:, group]
+        cell = step * len(self.rate) + links[:, group]  # Flat [step, link], by [tier, entry].
         size_per_tier = np.tile(self.size[group, step], len(links))
         link_time = sum_by(cell.ravel(), size_per_tier, len(self.bound), len(self.rate)) / self.rate
 
@@ -379,9 +386,10 @@ class DestinationRoutingSearch:
         current_links = all_links[:, candidate, route[group], None]
 
         own_time = self.size[group, step, None] / self.rate[links]
-        without_group = excess[step[:, None], links] - np.where(
-            links == current_links, own_time, 0.0
-        )
+
+        # Take the group off its current links, and then add it to the links of each route.
+        time_removed = np.where(links == current_links, own_time, 0.0)
+        without_group = excess[step[:, None], links] - time_removed
         added_square = _squared_excess(without_group + own_time) - _squared_excess(without_group)
         entry_cost = (weight[step[:, None], links] * added_square).sum(axis=0)
 
