@@ -31,7 +31,8 @@ def split_overflow(routes: Routes, unsplit: Routed, time: float, run: Run) -> It
     placements = 0
     for subflows_per_flow in range(2, routes.count + 1):
         placements += subflows_per_flow * len(overflow.flow)
-        if not 0 < placements <= MAX_PLACEMENTS or run.stopping() is not None:
+        has_overflow = placements > 0
+        if not has_overflow or placements > MAX_PLACEMENTS or run.stopping() is not None:
             return
         yield _place_overflow(routes, fitting, overflow, time, subflows_per_flow)
 

@@ -10,6 +10,8 @@ The delay is the relative excess of a link e over T. `generate_columns` solves t
 to count subflows or to keep flows unsplit.
 
 Lists of paths have the type `Routed`, which holds a flow, a route number and a size for each entry.
+A path has one link in each tier, which is a layer of links in one direction. `routes.times(x)` is
+x / rate for each link. A flow's splitting is `free` (any shares), `equal`, or `whole` (one path).
 """
 
 from collections.abc import Iterator
@@ -85,7 +87,8 @@ class _SparseProgram:
             entries = np.broadcast_arrays(row + len(self.row_upper), column, coefficient)
             self.entries.append(tuple(array.ravel() for array in entries))
 
-        self.row_lower = np.append(self.row_lower, upper if equal else upper - np.inf)
+        lower = upper if equal else upper - np.inf  # Minus infinity, in the shape of `upper`.
+        self.row_lower = np.append(self.row_lower, lower)
         self.row_upper = np.append(self.row_upper, upper)
 
     def solve(
@@ -152,20 +155,23 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
                 amounts = closest.amounts
             break
 
-        # The length of a link is dual / rate. An overloaded link without a row has the dual 1.
+        # The length of a link is dual / rate. A link that is not yet in the LP has no dual. If it
+        # is overloaded, the guess is 1, which is the cost of a unit of delay.
         guessed_dual = np.where(utilisation > FIT_FACTOR, 1.0, 0.0)
         length = routes.times(np.where(has_row, dual, guessed_dual))
         if not length.any():
             break
         length /= length.max()
 
-        real_link_length = length[routes.first[0] :]
+        # If these lengths prove that the target is out of reach, their bound is the new target.
+        real_link_length = length[routes.first[0] :]  # Placeholders precede the first real link.
         bound = route_metric(routes, real_link_length)
         has_new_target = bound > time * (1 + 1e-11)
         if has_new_target:
             time = bound
             yield LpResult(subflows=None, length=real_link_length)
 
+        # Pricing: a random sample of the commodities that have a shorter path enters the LP.
         improvable = _improvable_commodities(routes, commodities, amounts, demand, length)
         entering = rng.permutation(improvable)[: MAX_NEW_PATHS // MIN_NEW_PATHS_PER_COMMODITY]
         old_lp_size = len(known_paths.flow), is_active.sum()
@@ -250,7 +256,8 @@ def _solve_master(
     distinct_count = len(paths.flow)
     if minimise_moves:
         # Each initial path gets a second column without cost, limited to its initial amount.
-        paths = paths.take(np.append(np.arange(distinct_count), np.flatnonzero(paths.size)))
+        initial_paths = np.flatnonzero(paths.size)
+        paths = paths.take(np.append(np.arange(distinct_count), initial_paths))
     path_count = len(paths.flow)
 
     links, loads = _capacity_entries(routes, paths._replace(size=demand[paths.flow]), time)
@@ -264,7 +271,9 @@ def _solve_master(
     cost = np.append(np.zeros(path_count), np.ones(len(links)))
     column_upper = np.full(path_count + len(links), np.inf)
     if minimise_moves:
-        cost[:distinct_count] = MOVE_COST * loads.coefficient[:, :distinct_count].max(axis=0)
+        # A move costs in proportion to the utilisation that it adds on its path's slowest link.
+        bottleneck_utilisation = loads.coefficient[:, :distinct_count].max(axis=0)
+        cost[:distinct_count] = MOVE_COST * bottleneck_utilisation
         initial_share = paths.size / demand[paths.flow]
         column_upper[distinct_count:path_count] = initial_share[distinct_count:]
 
@@ -381,7 +390,8 @@ def solve_path_milp(
     free_flows = np.setdiff1d(routes.routed, fixed.flow)
 
     # The candidates are a new subflow on every working path, followed by the usable old subflows.
-    position, route = np.nonzero(routes.rate[routes.every(free_flows)].min(axis=0))
+    slowest_rate = routes.rate[routes.every(free_flows)].min(axis=0)  # By [free flow, route].
+    position, route = np.nonzero(slowest_rate)
     paths = Routed(free_flows[position], route, size[free_flows[position]])
     new_count = len(paths.flow)
     if old is not None:
@@ -389,7 +399,8 @@ def solve_path_milp(
         paths = Routed._make(map(np.append, paths, old.take(np.flatnonzero(is_usable))))
     path_count = len(paths.flow)
 
-    # Columns: x per path, the delay, a binary y per path, and each flow's share per equal subflow.
+    # The columns are, in order: the share x of each path, the delay, a binary y for each path that
+    # says whether it is used, and for each flow the share s of one subflow in an equal split.
     x_column = np.arange(path_count)
     delay_column = path_count
     y_column = x_column + path_count + 1
@@ -404,7 +415,8 @@ def solve_path_milp(
     max_share = paths.size / size[paths.flow]
     has_fixed_size = (row >= new_count) | (view.splitting == "whole")
     program.add(zeros, x, _Entries(row, y_column, -max_share))
-    program.row_lower[-path_count:][has_fixed_size] = 0.0
+    lower_of_added_rows = program.row_lower[-path_count:]  # A view into the program.
+    lower_of_added_rows[has_fixed_size] = 0.0
 
     if old is not None:
         # Without a delay, a share is also limited by the slowest link of its path.
@@ -426,7 +438,8 @@ def solve_path_milp(
             _Entries(row, y_column, 1.0),
         )
 
-    # The owner of a budget (a flow, a host or the step) has one subflow per flow, plus `spare`.
+    # A budget limits the subflows of each owner, which is a flow, a host or the whole step. An
+    # owner may have one subflow for each of its flows, plus spare[owner]. Fixed subflows count too.
     for _, owner, spare in budgets(view.limits, routes.flows):
         flow_count = np.bincount(owner[routes.routed], minlength=len(spare))
         fixed_count = np.bincount(owner[fixed.flow], minlength=len(spare))

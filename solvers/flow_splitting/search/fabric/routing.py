@@ -12,6 +12,11 @@ state. A step is closed once its time is within the allowed gap of its bound.
 `view.splitting` says how a flow may be split: `free`, `equal`, or not at all (`whole`). Budgets
 (`view.limits`) cap the number of subflows. Heuristics may ignore them, since the state rejects any
 solution that exceeds them. Routes per target couple the steps, and have their own search.
+
+`state.time` is the time of the best subflows. `routes.routed` lists the flows that need a path, and
+`routes.count` is the number of paths per flow. Pins are paths that the user has prescribed.
+`view.has_route_lengths` is set where there are pins, or more tiers than leaves and spines. The
+constructions and proofs that work on a table of links by [leaf, spine] do not apply there.
 """
 
 from dataclasses import replace
@@ -193,7 +198,8 @@ def route_unsplit(state: RoutingState) -> None:
         routing = min(routing, longest_first(state.fabric, state.flows), key=routes.time)
 
     if routes.time(routing) > target * FIT_FACTOR:
-        # Pins often put this target out of reach, so the slower swaps wait for the bound of the LP.
+        # Swapping flows is slower than only moving them. Pins often put this target out of reach,
+        # so with pins the swaps are left to `minimise_unsplit_time`, which runs after the LP.
         uses_swaps = view.splitting != "free" and view.pins is None
         routing = tabu_search(routes, routing, target, state.run, unsplittable=uses_swaps)
 
@@ -283,7 +289,8 @@ def solve_milp_if_small(state: RoutingState) -> None:
     if is_plain_two_tier:
         bound_by_enumeration(state)
 
-    # The method `exact` solves this case better, and `auto` continues with it.
+    # Unsplittable flows on two tiers are better solved by CP-SAT, in the method `exact`. The
+    # method `auto` runs that one next.
     suits_cpsat = view.splitting == "whole" and is_plain_two_tier
     if state.is_closed or suits_cpsat:
         return
@@ -293,6 +300,7 @@ def solve_milp_if_small(state: RoutingState) -> None:
     )
     state.submit_subflows(subflows)
 
+    # The MILP minimises the delay d for which all links finish within `state.bound` * (1 + d).
     min_relative_delay = outcome.bound or 0.0
     state.submit_milp_bound(state.bound * (1 + min_relative_delay))
     state.is_deterministic &= outcome.stopped_by != "time"
@@ -433,14 +441,16 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
     for count in sorted({2, 3, 4, *divisors}):
         subflow_count = _counts_within_budgets(state, selected, min(count, routes.count))
         total = subflow_count.sum()
-        if state.is_closed or not previous_total < total <= MAX_EQUAL_SUBFLOWS or run.stopping():
+        is_finer_within_limit = previous_total < total <= MAX_EQUAL_SUBFLOWS
+        if state.is_closed or not is_finer_within_limit or run.stopping():
             return
         previous_total = total
 
         # Subflows that land on one path are merged, so the sizes are made equal again.
         coloured = rehash_broken(routes, colour_routes(routes, subflow_count), state.rng)
         flow, route, _ = merge_subflows(coloured)
-        subflows = Routed(flow, route, state.flows.size[flow] / np.bincount(flow)[flow])
+        paths_of_flow = np.bincount(flow)
+        subflows = Routed(flow, route, state.flows.size[flow] / paths_of_flow[flow])
 
         tabu_run = run.part(TABU_TIME_SHARE)
         subflows = tabu_search(routes, subflows, state.bound, tabu_run, distinct_paths=True)
@@ -462,7 +472,8 @@ def _counts_within_budgets(state: RoutingState, selected: IntArray, count: int) 
     # selected flows, and gives the remainder to the largest.
     for _, owner_of_flow, spare in budgets(state.view.limits, flows):
         owner = owner_of_flow[largest_first]
-        extra, remainder = np.divmod(spare[owner], np.bincount(owner)[owner])
+        selected_per_owner = np.bincount(owner)
+        extra, remainder = np.divmod(spare[owner], selected_per_owner[owner])
         extra[rank_by(owner) < remainder] += 1
         subflow_count[largest_first] = np.minimum(subflow_count[largest_first], 1 + extra)
     return subflow_count

@@ -58,9 +58,11 @@ def minimise_time(
     """
     best_time = routes.time(subflows)
 
-    # A move takes a flow's size off a link, and a swap the difference of two sizes.
+    # A move takes a flow's size off a link, and a swap the difference of two sizes. The smallest
+    # such shift, on the fastest link, is the least time that a single move or swap can gain.
     min_shift = np.diff(np.unique(subflows.size), prepend=0.0).min(initial=np.inf)
-    min_gain = min_shift / max(tier.max() for tier in routes.tiers)
+    max_rate = max(tier.max() for tier in routes.tiers)
+    min_gain = min_shift / max_rate
 
     for gap_share in GAP_SHARES:
         while best_time > lower_bound * FIT_FACTOR and run.stopping() is None:
@@ -320,7 +322,8 @@ class _Placement:
             other_link = rng.choice(emptier_links)
         partners = neighbours[neighbour_links == other_link][:MAX_PARTNERS]
 
-        # Judged one at a time, a swap must not raise the cost in any other tier.
+        # Only swaps that, taken alone, raise the cost in no other tier are considered. Swap i
+        # exchanges the routes of subflows[row[i]] and partners[column[i]].
         change = self.swap_costs(subflows, partners)
         is_harmless = (np.delete(change, tier, axis=0) <= 0).all(axis=0)
         row, column = np.nonzero(is_harmless & np.isfinite(change[tier]))
@@ -335,13 +338,13 @@ class _Placement:
         # Pair each swap with the smallest second swap that brings their total up to that amount.
         order = np.argsort(shift)
         position = np.searchsorted(shift[order], balancing_shift - shift)
-        second = order[position.clip(max=len(order) - 1)]
+        second = order[position.clip(max=len(order) - 1)]  # The second swap, by first swap.
         imbalance = np.abs(shift + shift[second] - balancing_shift)
         shares_a_subflow = (row == row[second]) | (column == column[second])
         imbalance[shares_a_subflow] = np.inf
 
         first = int(imbalance.argmin())
-        if imbalance[first] >= balancing_shift:
+        if imbalance[first] >= balancing_shift:  # No closer to balance than without any swap.
             return False
         for swap in (first, second[first]):
             self.swap(subflows[row[swap]], partners[column[swap]])

@@ -112,7 +112,8 @@ def insert_batch(
     is_placed = np.zeros(len(flow), dtype=bool)
     placed = []
     while may_fit.any():
-        # Try the smallest untried number of subflows, on all flows for which it may work.
+        # may_fit[flow, k - 1] marks the numbers of subflows k that are still to be tried. Try the
+        # smallest, on all flows for which it may work.
         count = int(may_fit.any(axis=0).argmax()) + 1
         trying = np.flatnonzero(may_fit[:, count - 1])
         may_fit[trying, count - 1] = False
@@ -122,14 +123,16 @@ def insert_batch(
         has_enough_paths = is_usable.sum(axis=(1, 2, 3)) >= count
         fitting = trying[has_enough_paths]
 
-        # Each flow that fits takes its `count` usable paths with the lowest score.
+        # Each flow that fits takes its `count` usable paths with the lowest score. Scores have the
+        # axes of `width`: best fit scores the free capacity of both links together.
         if best_fit:
             score = up[fitting][:, :, :, None] + down[fitting][:, :, None, :]
         else:
             score = -width[fitting]
         score = np.where(is_usable[has_enough_paths], score, np.inf)
         ranked = np.argpartition(score.reshape(len(fitting), path_count), count - 1, axis=1)
-        spine, up_lane, down_lane = np.unravel_index(ranked[:, :count].ravel(), width.shape[1:])
+        chosen_paths = ranked[:, :count].ravel()  # Flat indices of [spine, up lane, down lane].
+        spine, up_lane, down_lane = np.unravel_index(chosen_paths, width.shape[1:])
 
         owner = np.repeat(flow[fitting], count)
         subflow_size = np.repeat(size[has_enough_paths], count)
@@ -174,7 +177,8 @@ def _compatible_paths(up: FloatArray, down: FloatArray, size: FloatArray) -> NDA
     down_slots = np.floor(down / size[:, None, None])
     is_chosen = np.zeros((*up.shape, down.shape[2]), dtype=bool)
     for lane in range(up.shape[2]):
-        down_rank = np.argsort(np.argsort(-down_slots, axis=2, kind="stable"), axis=2)
+        emptiest_first = np.argsort(-down_slots, axis=2, kind="stable")
+        down_rank = np.argsort(emptiest_first, axis=2)  # Each downlink's place in that order.
         is_matched = (down_slots >= 1) & (down_rank < up_slots[:, :, lane, None])
         is_chosen[:, :, lane] = is_matched
         down_slots = np.where(is_matched, down_slots - 1, down_slots)
