@@ -6,7 +6,9 @@ its switch, and a trunk arc joins two switches. `as_clos` works in three steps:
 1. Hosts are contracted into their switches, so that flows run between pairs of switches.
 2. All minimum-hop paths of these pairs are enumerated, one hop at a time.
 3. The most loaded cut around a switch or a pod is found. It gives a lower bound, which routing on
-   those paths usually meets.
+   those paths usually meets. A pod is a group of leaves with the switches directly above them.
+
+`flows.crosses` lists the flows whose two ends differ, and `flows.crossing` their ends and sizes.
 """
 
 from dataclasses import dataclass, replace
@@ -94,7 +96,8 @@ def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
     is_host = _hosts(network)
     source_arc = _access_arcs(flows, flows.source, tail, is_host)
     target_arc = _access_arcs(flows, flows.target, head, is_host)
-    has_hosts = 2 * ((source_arc >= 0) | (target_arc >= 0)).sum() > len(flows.crosses)
+    flows_at_hosts = ((source_arc >= 0) | (target_arc >= 0)).sum()
+    has_hosts = 2 * flows_at_hosts > len(flows.crosses)
     switch_flows = replace(
         flows,
         source=np.where(source_arc >= 0, head[source_arc], flows.source),
@@ -126,7 +129,8 @@ def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
     if paths is None:
         return None
     start, table = paths
-    if not has_hosts and len(table) < 2 * len(pair_keys):
+    has_few_paths = len(table) < 2 * len(pair_keys)  # Fewer than two per pair, on average.
+    if not has_hosts and has_few_paths:
         return None
 
     cut = _busiest_cut(network, switch_flows, is_host)
@@ -151,7 +155,11 @@ def _hosts(network: ArcNetwork) -> NDArray[np.bool_]:
 def _access_arcs(
     flows: Flows, flow_end: IntArray, arc_end: IntArray, is_host: NDArray[np.bool_]
 ) -> IntArray:
-    """Return each flow's access arc at one end, or -1: pass sources and tails, or the opposite."""
+    """Return each flow's access arc at one of its ends, or -1 if that end is no host.
+
+    For the sending end, `flow_end` is source[flow] and `arc_end` is tail[arc]. For the receiving
+    end, they are target[flow] and head[arc].
+    """
     access_arcs = np.flatnonzero(is_host[arc_end])
     arc_of_node = np.full(len(is_host), -1)
     arc_of_node[arc_end[access_arcs]] = access_arcs
@@ -174,6 +182,8 @@ def _shortest_paths(
         Every arc that leads closer to a target, with that target's position. They are sorted by
         target, and then by the arc's tail.
     """
+    # Arcs and partial paths are matched by the key (target, node). The arcs with a path's key are
+    # consecutive, and are its possible next hops (branches).
     arc_key = arc_target * network.nodes + network.tail[arc]
 
     # Each pair starts with an empty path. Every pass branches all partial paths by one hop.

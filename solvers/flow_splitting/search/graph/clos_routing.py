@@ -8,6 +8,9 @@ shortest path. No LP is solved:
 2. Items leave overloaded arcs and may displace others in turn, which pushes an overload along an
    alternating path, as in bipartite edge colouring.
 3. If overloads remain, `split` divides the flows that cause them.
+
+With three tiers, a pod is a group of leaves and the middle switches above them. A path within a pod
+has two hops, via a middle switch. A path between pods goes on upwards from the middle switch.
 """
 
 from collections import defaultdict, deque
@@ -83,7 +86,8 @@ class ClosRouting:
         `is_equal` asks for subflows of equal size. Returns `None` if the flows do not fit, or if
         an item comprises several flows.
         """
-        if len(self._size) < len(self._item_of_flow):
+        has_merged_flows = len(self._size) < len(self._item_of_flow)
+        if has_merged_flows:
             return None
 
         # If free splitting fails, the LP takes over. Equal splitting retries other placements.
@@ -103,8 +107,9 @@ class ClosRouting:
     def _fix_items_within_pods(self) -> None:
         """Fix items that stay in their pod on the middle switches that have lost uplinks.
 
-        Traffic between pods cannot fill the links into such a switch, so at full load these items
-        have to. Single moves do not find that arrangement.
+        Such a switch cannot pass on enough traffic between pods to fill its links from the leaves.
+        At full load, the items within the pod must therefore fill those links. Single moves do not
+        find that arrangement.
         """
         table = self._clos.table
         network = self._clos.network
@@ -123,10 +128,11 @@ class ClosRouting:
             size = self._size[item]
             middle_switch = network.head[candidates[:, 0]]
             fits = (self._load[candidates] + size <= self._capacity[candidates]).all(axis=1)
-            deficit = np.where(
-                fits, throughput[middle_switch].max() - throughput[middle_switch], 0.0
-            )
 
+            # A switch's deficit is how far its throughput is below the best among the candidates.
+            # The item is fixed on the largest deficit, if that brings it closer to zero.
+            candidate_throughput = throughput[middle_switch]
+            deficit = np.where(fits, candidate_throughput.max() - candidate_throughput, 0.0)
             if deficit.max() > size / 2:
                 best = int(deficit.argmax())
                 self._fixed_items.add(item)
@@ -142,9 +148,8 @@ class ClosRouting:
 
             if self._run.stopping() is None:
                 candidates = self._candidates(item)
-                utilisation = (self._load[candidates] + self._size[item]) / self._capacity[
-                    candidates
-                ]
+                new_load = self._load[candidates] + self._size[item]  # By [candidate, hop].
+                utilisation = new_load / self._capacity[candidates]
                 # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
                 best = np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
                 self._path[item] += best
@@ -266,8 +271,9 @@ class ClosRouting:
         table = self._clos.table
 
         # Items that cross the most overloads leave first, and among these the smallest.
-        overloaded_arcs = (load > self._capacity)[table[self._path]].sum(axis=1)
-        order = np.lexsort((self._size, -overloaded_arcs))[: np.count_nonzero(overloaded_arcs)]
+        is_overloaded = load > self._capacity
+        overloads_of_item = is_overloaded[table[self._path]].sum(axis=1)
+        order = np.lexsort((self._size, -overloads_of_item))[: np.count_nonzero(overloads_of_item)]
 
         removed_items = []
         for item in order.tolist():

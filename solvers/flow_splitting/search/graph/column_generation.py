@@ -12,6 +12,9 @@ A commodity that is never rerouted thus needs neither a row nor a column. `PathM
 and `PathGeneration` alternates between solving it and pricing. Pricing finds shortest paths with
 the duals of the arcs as lengths. Those lengths also prove the lower bound
 u >= sum(amount * distance) / sum(length * rate).
+
+A Clos network is a graph of tiers of switches, whose minimum-hop paths are listed in advance in
+`commodities.clos`. Its commodities run between switches, without the links of the hosts.
 """
 
 from collections.abc import Iterator, Mapping
@@ -107,20 +110,25 @@ class PathGeneration:
         if not length.any():  # The LP has reached the bound, so all duals are zero.
             return False
 
-        # Dijkstra's algorithm runs on slightly raised lengths, so the distances are summed again.
+        # Dijkstra's algorithm raises lengths of zero slightly. The distances along its trees are
+        # therefore summed again, with the true lengths.
         raised_distance, trees = commodities.demand.trees(length)
         distance = trees.lengths(length)
         bound = commodities.demand.bound(distance.reshape(raised_distance.shape), length)
         self.update_bound(bound, length)
 
-        # `gain` is the negated reduced cost of each commodity's shortest path.
+        # The column of a path improves the LP if its reduced cost is negative, that is, if
+        #     length of the first path - length of this path > dual of the commodity's row.
+        # `gain` is the negated reduced cost of each commodity's shortest path. `distance` is a
+        # flattened [source, target] table, in which `cell` is the entry of each commodity.
         saving = commodities.first_paths.lengths(length) - distance[commodities.cell]
         gain = commodities.amount * (saving - master.commodity_dual)
         improvable = np.flatnonzero(gain > _MIN_GAIN * master.value)
         if self._add_clos_paths(improvable):
             return True
 
-        keys = _path_keys(improvable, trees.lengths(self._arc_hash)[commodities.cell[improvable]])
+        hash_by_cell = trees.lengths(self._arc_hash)
+        keys = _path_keys(improvable, hash_by_cell[commodities.cell[improvable]])
         is_new = ~np.isin(keys, self._known_keys)
         entering, keys = improvable[is_new], keys[is_new]
         if not len(entering):
@@ -144,18 +152,19 @@ class PathGeneration:
         if clos is None:
             return False
 
-        if not len(master.commodity):
+        has_added_paths = len(master.commodity) > 0
+        if not has_added_paths:
             # There are no true duals yet, so take the commodities that cross an overloaded arc.
             is_overloaded = master.first_load > self.bound * (1 + CLOSED_GAP) * clos.network.rate
-            improvable = np.flatnonzero(
-                commodities.first_paths.lengths(is_overloaded.astype(float))
-            )
+            overloaded_arc_count = commodities.first_paths.lengths(is_overloaded.astype(float))
+            improvable = np.flatnonzero(overloaded_arc_count)
 
         # List each commodity with every path of its pair of switches.
         pair_of_commodity = np.zeros(len(commodities.amount), np.int64)
         pair_of_commodity[commodities.of_flow] = clos.pair
         pair = pair_of_commodity[improvable]
-        position, path = spans(clos.start[pair], np.diff(clos.start)[pair])
+        paths_per_pair = np.diff(clos.start)  # A pair's paths are consecutive, from its `start` on.
+        position, path = spans(clos.start[pair], paths_per_pair[pair])
         commodity = improvable[position]
 
         keys = _path_keys(commodity, clos.paths(path).lengths(self._arc_hash))
@@ -347,8 +356,10 @@ class PathMaster:
         entries = np.concatenate(values), (np.concatenate(rows), np.concatenate(columns))
         matrix = csc_array(entries, shape=(row_count, path_count + 1))
 
-        # Fast arcs beside slow ones bring entries too small for the tolerances of a solver. So the
-        # row of an arc keeps only u if no shares can raise its utilisation to the lower bound.
+        # If rates differ widely, the rows of fast arcs have entries too small for the tolerances of
+        # a solver. An arc cannot be the bottleneck if it stays below the lower bound even when all
+        # paths through it have x = 1. The entries of x are removed from the rows of such arcs.
+        # `matrix.indices` is the row of each stored entry.
         max_utilisation = sum_by(matrix.indices, np.maximum(matrix.data, 0.0), row_count)
         max_utilisation[:arc_count] += self._first_utilisation()
         max_utilisation[arc_count:] = np.inf

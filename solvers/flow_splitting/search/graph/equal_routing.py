@@ -133,10 +133,12 @@ class EqualSplitRouting:
 
         # Judge each path by its bottleneck with one subflow added, and pick the k best paths.
         arc_utilisation = (load + subflow_size) / incidence.rate  # By [k - 1, arc].
-        path_utilisation = (arc_utilisation[:, None, :] * incidence.matrix).max(axis=2)
+        on_paths = arc_utilisation[:, None, :] * incidence.matrix  # By [k - 1, path, arc].
+        path_utilisation = on_paths.max(axis=2)
         best_first = np.argsort(path_utilisation, axis=1, kind="stable")
         is_picked = np.empty(best_first.shape, dtype=bool)
-        np.put_along_axis(is_picked, best_first, k[None, :] <= k[:, None], axis=1)
+        is_among_first_k = k[None, :] <= k[:, None]  # By [k - 1, position in `best_first`].
+        np.put_along_axis(is_picked, best_first, is_among_first_k, axis=1)
 
         # The picked paths may share arcs, which then carry several subflows.
         subflows_on_arc = is_picked.astype(float) @ incidence.matrix

@@ -74,11 +74,13 @@ class MinCostMaster(PathMaster):
         from planner.solvers.engines.highs import solve_lp
 
         # The rows are the arcs, in units of their greatest allowed load, and then the commodities.
+        # `_reference` is the fixed utilisation. `free_share` is what the first paths leave free.
         max_load = self._reference * self.demand.network.rate
         free_share = costs.capacity / max_load - self._first_utilisation()
         row_upper = np.concatenate([free_share, np.ones(self._commodity_row_count)])
 
-        # The columns are the share of each added path, and then the excess of each arc.
+        # The columns are the share of each added path, and then the excess of each arc. Moving
+        # traffic costs the detour: the cost of its new path less that of the first path.
         amount = self.commodities.amount
         detour = self.paths.lengths(costs.unit) - self._replaced_paths.lengths(costs.unit)
         path_columns = self._matrix(0.0)[:, 1:]  # Without the column of the utilisation.
@@ -121,7 +123,10 @@ def cheaper_flows(
         _, trees = demand.trees(length)
         distance = trees.lengths(length)[commodities.cell]
 
-        # The Lagrangian relaxation of the capacities bounds the cost from below.
+        # Relaxing load <= capacity + excess with the multipliers `dual` bounds the cost from below:
+        #     cost >= sum(amount * distance) - sum(dual * capacity)
+        #             - sum(max(dual - EXCESS_COST, 0) * max_excess).
+        # The last term arises as an arc then takes its full excess if its dual exceeds that cost.
         capacity_value = dual @ costs.capacity + (dual - EXCESS_COST).clip(0) @ costs.max_excess
         bound = max(bound, float(commodities.amount @ distance - capacity_value))
 
