@@ -94,13 +94,16 @@ def named_link_rows(
                 key = (number, *key)
             rows[key] = row
 
-            # The row is: scaled load - time_coefficient * model.time <= 0.
+            # The row is: scaled load - time_coefficient * model.time <= 0. Solving it for
+            # `model.time` gives the link's time in multiples of the step's lower bound.
             time_coefficient = -row[model.time]
             scaled_load = row.expr + time_coefficient * model.time
             link_time = scaled_load * (lower_bounds[number] / time_coefficient)
 
-            # Users may put the link's time into their own rows. A marker variable, fixed at zero,
-            # goes with it, and its reduced cost tells what those rows add to the link's price.
+            # Users may put the link's time into their own rows, which then depend on its rate too.
+            # A marker variable, fixed at zero, is added to that time and so enters the same rows.
+            # Its reduced cost is the change of the objective per unit of link time in those rows.
+            # As time = load / rate, more rate changes the time by -time / rate per unit.
             marker = model.problem.add_variable(f"link_marker_{len(markers)}", 0, 0)
             marker.varValue = 0.0
             link_times[key] = link_time + marker

@@ -34,10 +34,13 @@ def halve(left: IntArray, right: IntArray) -> NDArray[np.bool_]:
     left_mate = _pair_edges(left, dummy_edges)
     right_mate = _pair_edges(right, dummy_edges)
 
-    # Stepping two edges at a time divides each cycle into its even and its odd edges. Of these two
-    # sets, the one with the smallest edge number is taken.
-    cycle = _cycle_minima(right_mate[left_mate])
-    return np.asarray((cycle < cycle[left_mate])[:edges])
+    # Stepping two edges at a time divides each cycle into its even and its odd edges. Each of these
+    # two sets is labelled by its smallest edge number. An edge's mate is in the other set, so
+    # comparing their labels selects exactly one of the sets.
+    two_edges_on = right_mate[left_mate]
+    label = _cycle_minima(two_edges_on)
+    is_in_half = label < label[left_mate]
+    return np.asarray(is_in_half[:edges])
 
 
 def _pair_edges(vertex: IntArray, dummy_edges: int) -> IntArray:
@@ -134,6 +137,7 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
     entry, left_block = entry[piece], left_block[piece]
     real_pieces = len(left_block)
 
+    # Filler edges bring every block up to `size` edges. They are dropped from the result.
     left_block, right_block, edges = _make_regular(left_block, right_block, edges, size)
     blocks = int(left_block.max()) + 1
 
@@ -145,7 +149,8 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
     right_block = np.concatenate([right_block, np.arange(blocks)])
     edges = np.concatenate([alpha * edges, np.full(blocks, beta)])
 
-    # Each round at least halves the dummy edges, so none is left in the end.
+    # Each round halves the degree of every block exactly, which ends at `part`. It also keeps at
+    # most half of the dummy edges. There are fewer than 2^rounds of them, so none is left.
     for _ in range(rounds):
         edges = _half_with_fewer_dummies(left_block, right_block, edges, first_dummy)
     return np.bincount(entry, edges[:real_pieces], len(left)).astype(np.int64)

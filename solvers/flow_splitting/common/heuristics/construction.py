@@ -47,14 +47,16 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     one prime factor of n at a time: for 6 spines, first among 2 halves, then among 3 spines of the
     half. Each of these decisions is one edge colouring (see `_colour_subflows`).
     """
-    # Sorting by size puts subflows of similar size into the same block.
+    # Colouring spreads small blocks of consecutive subflows evenly over the options. Sorting by
+    # size makes the subflows of a block similar in size.
     flow = np.repeat(routes.routed, pieces[routes.routed])
     size = routes.flows.size[flow] / pieces[flow]
     largest_first = np.argsort(-size, kind="stable")
     flow = flow[largest_first]
     size = size[largest_first]
 
-    # The upward tiers whose links depend on each choice, from the hosts towards the core.
+    # The upward tiers whose links depend on each choice, from the hosts towards the core. The ports
+    # of the NICs, if there are any, are the last two tiers of `routes.ends`.
     core_tiers = [] if routes.fabric.core is None else [_POD_TIER]
     spine_tiers = [_LEAF_TIER, *core_tiers]
     port_tiers = [] if routes.fabric.port is None else [len(routes.ends) - 2]
@@ -92,6 +94,7 @@ def _colour_subflows(
     active = np.flatnonzero(uses_tier[flow])
     active_flow = flow[active]
 
+    # A key is the flow, or the node in one tier. Adding 1 gives the key 0 where a tier is skipped.
     has_split_flows = len(flow) > len(routes.routed)
     flow_keys = [active_flow] if has_split_flows else []
     sender_keys = [routes.ends[tier][active_flow] + 1 for tier in tiers]
@@ -118,6 +121,9 @@ def _blocks(group: IntArray, keys: list[IntArray], size: int) -> IntArray:
 
     Subflows that fill no block under one key are grouped again under the next. A switch's key is 0
     if the subflow skips its tier. A block is numbered by its first subflow.
+
+    Say `size` is 2, the keys are host and then leaf, and two hosts of a leaf send 3 subflows each.
+    Each host fills one block, and the two subflows that are left over form a block of the leaf.
     """
     block = np.empty_like(group)
     leftover = np.arange(len(group))
@@ -134,8 +140,10 @@ def _blocks(group: IntArray, keys: list[IntArray], size: int) -> IntArray:
         bucket_size = np.diff(bucket_start, append=len(leftover))
         position = np.arange(len(leftover))
         rank_in_bucket = position - np.repeat(bucket_start, bucket_size)
-        block[leftover] = leftover[position - rank_in_bucket % size]
+        first_of_block = position - rank_in_bucket % size
+        block[leftover] = leftover[first_of_block]
 
+        # The last block of a bucket may be incomplete. Its subflows go on to the next key.
         in_full_blocks = bucket_size - bucket_size % size
         leftover = leftover[rank_in_bucket >= np.repeat(in_full_blocks, bucket_size)]
     return block

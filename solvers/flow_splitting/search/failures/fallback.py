@@ -10,6 +10,8 @@ Two reactions are modelled:
 
 `failover` serves studies of failures. `running_plan` and `renumbered` adapt an earlier plan to a
 changed instance. A row of a plan is one subflow, and a lane is one of several parallel links.
+`view.may_hash` says that the instance lets plans leave flows to ECMP, and `listed` converts a plan
+to the form with one row per subflow.
 """
 
 import functools
@@ -158,8 +160,8 @@ def _table_keys(view: View, plan: ExplicitPlan) -> IntArray:
 def _with_busiest_lanes_failed(intact: View, failed: View, plan: ExplicitPlan) -> ExplicitPlan:
     """Renumber the lanes between a leaf and a spine so that the busiest are the ones that fail.
 
-    A failure always removes the last lanes. Without this, a study would miss the failure of a busy
-    link beside an idle one.
+    A failure always removes the lanes with the highest numbers. If the plan uses lane 0 and leaves
+    lane 1 idle, losing one link would thus never hurt it. Renumbering gives the worst case.
     """
     assert intact.fabric is not None
     assert failed.fabric is not None
@@ -177,9 +179,12 @@ def _with_busiest_lanes_failed(intact: View, failed: View, plan: ExplicitPlan) -
     np.add.at(load, uplink, traffic)
     np.add.at(load, downlink, traffic)
 
-    # A lane's new number is its rank by load. Where nothing failed, equal loads keep the numbers.
-    load[failed.fabric.up_total == intact.fabric.up_total] = 0.0
-    new_lane = np.argsort(np.argsort(load, kind="stable"))
+    # A lane's new number is its rank by load. Between a leaf and a spine that lost no lane, all
+    # loads are made equal, so that the stable sort keeps the numbers.
+    has_lost_no_lane = failed.fabric.up_total == intact.fabric.up_total  # By [leaf, spine].
+    load[has_lost_no_lane] = 0.0
+    emptiest_first = np.argsort(load, kind="stable")
+    new_lane = np.argsort(emptiest_first)  # By [leaf, spine, old lane].
     return plan.model_copy(update={"up_lane": new_lane[uplink], "down_lane": new_lane[downlink]})
 
 
@@ -207,7 +212,8 @@ def _rescale_over_surviving_paths(
     stranded = np.setdiff1d(flows.crosses, flow)
     sources, tree = np.unique(flows.source[stranded], return_inverse=True)
     _, trees = shortest_trees(network, sources, 1 / network.rate)
-    shortest_paths = trees.paths(tree * network.nodes + flows.target[stranded])
+    path_end = tree * network.nodes + flows.target[stranded]  # Flat index of [tree, node].
+    shortest_paths = trees.paths(path_end)
 
     all_paths = concatenate_paths([paths.take(surviving), shortest_paths])
     return failed, all_paths.plan(np.append(flow, stranded), np.append(size, flows.size[stranded]))

@@ -9,6 +9,10 @@ reconfigured; it counts as one change. Each step of the workload is treated sepa
 3. A MILP improves the best solution.
 
 A counting argument bounds the number of changes from below, and the search ends where it is met.
+
+A path has one link in each tier, which is a layer of links in one direction, such as all uplinks of
+the leaves. `routes.routed` lists the flows that need a path. The width of a path is the rate of its
+slowest link, and is zero if a link is down.
 """
 
 from collections.abc import Callable, Iterator
@@ -69,7 +73,8 @@ def solve(
     view = instance.view
     slack = 1 + run.budget.gap * GAP_SHARE if run.budget.gap > CONTINUOUS else 1.0
 
-    # A run keeps the fastest plan reported to it, but within a wider gap a slower one may win.
+    # A run keeps the fastest plan reported to it. With slack, our answer may be slower than the
+    # plan from scratch, so that plan is then not reported, lest it displace the answer.
     scratch_run = run.part(SCRATCH_TIME_SHARE)
     scratch_run.listener = run.relay if slack == 1 else None
     fresh = solve_from_scratch(instance, scratch_run)
@@ -101,9 +106,8 @@ def solve(
     plan = explicit_plan(view.fabric, [repair.best for repair in repairs])
     objective = completion_time(view, [repair.routes.time(repair.best) for repair in repairs])
     answer = answer_for(instance, plan, proofs, objective=objective)
-    is_minimal = sum(repair.changes for repair in repairs) <= sum(
-        repair.solver_bound for repair in repairs
-    )
+    changes = sum(repair.changes for repair in repairs)
+    is_minimal = changes <= sum(repair.solver_bound for repair in repairs)
     return replace(
         fresh,
         plan=answer.plan,
@@ -144,12 +148,15 @@ def least_changes(routes: Routes, old: Routed, time: float) -> int:
 
     # Traffic without a path needs new subflows, none larger than its widest path can carry.
     lost = size - sum_by(surviving.flow, surviving.size, len(size))
-    affected = routes.routed[(lost > SIZE_TOLERANCE * size)[routes.routed]]
+    has_lost_traffic = lost > SIZE_TOLERANCE * size
+    affected = routes.routed[has_lost_traffic[routes.routed]]
+    # Each block of flows has link[tier, flow, route]: take the slowest link of the best route.
     widest_rate = [routes.rate[links].min(axis=0).max(axis=1) for links in routes.blocks(affected)]
     lower_bound = np.ceil(lost[affected] / (np.concatenate(widest_rate) * time)).sum()
 
-    # Every link whose load grows has a new subflow. These counts add up within a tier (a layer of
-    # links in one direction), and over both directions of one node. Tiers alternate in direction.
+    # Every link whose load grows has a new subflow. A subflow uses only one link of a tier, so the
+    # counts of all nodes in a tier add up. No subflow both leaves and enters one node, so a node's
+    # upward and downward counts add up as well. The list alternates upward and downward tiers.
     growing_links = _count_growing_links(routes, surviving, time)
     for up, down in zip(growing_links[::2], growing_links[1::2], strict=True):
         lower_bound = max(lower_bound, up.sum(), down.sum(), (up + down).max())
@@ -176,7 +183,8 @@ def _count_growing_links(routes: Routes, surviving: Routed, time: float) -> list
         unplaced = traffic / TARGET_FACTOR - staying.sum(axis=1)
 
         # With the emptiest links first, a link is needed if those before it do not suffice.
-        free_capacity = -np.sort(staying - rate.reshape(staying.shape) * time)
+        capacity = rate.reshape(staying.shape) * time  # By [node, link of the node].
+        free_capacity = -np.sort(staying - capacity)  # In descending order for each node.
         capacity_before = free_capacity.cumsum(axis=1) - free_capacity
         counts.append((capacity_before < unplaced[:, None]).sum(axis=1))
     return counts
