@@ -11,7 +11,8 @@ busiest link, load over rate, in each step of the workload. `solve` answers in o
 
 `Sampler` draws the samples of one step on any topology. Most of this file is its fast case, a
 two-tier fabric (`LeafSpineHash`), where many equal subflows are counted per link instead of drawn
-one by one. A lane is one of the parallel links between a leaf and a spine.
+one by one. A lane is one of the parallel links between a leaf and a spine. A tiered fabric is a
+fat-tree, or has several parallel networks (planes).
 """
 
 import functools
@@ -125,7 +126,8 @@ class LeafSpineHash:
     def is_dense(self) -> bool:
         """Whether subflows are counted per leaf and direction instead of per pair of leaves.
 
-        That must be both accurate and cheaper: it needs two counts for each leaf and kind.
+        That is accurate if a leaf sends to `DENSE_TARGETS` leaves on average. It is also cheaper if
+        its distributions, 2 * kinds for each leaf, are no more than the pairs of leaves.
         """
         kinds = len(self.uplinks.link)
         return len(self.pairs) >= max(DENSE_TARGETS, 2 * kinds) * self.fabric.leaves
@@ -214,8 +216,10 @@ def draw_plan(hashed: LeafSpineHash, rng: np.random.Generator, *, merge: bool = 
 
 def draw_times(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:
     """Return the highest load over rate of any fabric link in each of `draws` draws."""
-    # The work is below the number of subflows only if they are equal, and counting them is cheaper.
-    if hashed.work < hashed.pairs.count.sum() * np.min(hashed.subflows):
+    # `work` is below the number of subflows only if they all have one size, and drawing their
+    # counts per link takes fewer random numbers than drawing a path for each.
+    is_counting_cheaper = hashed.work < hashed.pairs.count.sum() * np.min(hashed.subflows)
+    if is_counting_cheaper:
         return _draw_counts(hashed, draws, rng)
     return _draw_subflows(hashed, draws, rng)
 
@@ -237,7 +241,8 @@ def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) ->
         for count, leaf in directions:
             subflows = np.zeros((fabric.leaves, kinds), dtype=np.int64)
             np.add.at(subflows, (leaf, kind), subflows_of_pair)
-            count += rng.multinomial(subflows, probability, (draws, *subflows.shape)).sum(axis=2)
+            by_kind = rng.multinomial(subflows, probability, (draws, *subflows.shape))
+            count += by_kind.sum(axis=2)  # `by_kind` is by [draw, leaf, kind, uplink].
     else:
         # Draw count[draw, pair, uplink], and add it to both leaves of each pair.
         by_pair = rng.multinomial(subflows_of_pair, probability[kind], size=(draws, len(pairs)))

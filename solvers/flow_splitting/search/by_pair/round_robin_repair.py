@@ -4,6 +4,9 @@ This is the method `pouring`, for hundreds of thousands of splittable flows on t
 many, round-robin is nearly balanced. Only flows on overloaded links or at nearly saturated leaves
 are considered for moving or splitting. The target is the degree bound, the time of the busiest
 leaf; if repair misses it, the flow LP takes over.
+
+Only flows between different leaves need a spine. `flows.crosses` lists their numbers, and
+`flows.crossing` their source leaves, target leaves and sizes.
 """
 
 from typing import NamedTuple
@@ -131,11 +134,12 @@ def _assign_round_robin(view: View) -> _Assignment | None:
     flows = view.steps[0].flows
     source, target, size = flows.crossing
 
-    # The proof is rounded down, by more the more flows there are. This margin makes up for that.
+    # The proven bound is rounded down by an amount that grows with the number of flows. The margin
+    # makes up for that, with about one machine epsilon (2.2e-16) per flow.
     target_time = simple_proofs(view)[0].value * (1 + 1e-12 + 2.3e-16 * len(flows))
 
-    # The spine is the sum of a flow's ends, modulo the spines. The flows of one sender to
-    # consecutive receivers so take the spines in turn, and vice versa.
+    # A flow's spine is the sum of the numbers of its leaves and hosts, modulo the spines. Thus the
+    # flows of one sender to consecutive receivers take the spines in turn, and vice versa.
     turn = source + target
     if len(fabric.host_leaf):
         turn += (flows.source_host + flows.target_host)[flows.crosses]

@@ -85,7 +85,9 @@ def divide_pairs(
     if is_without_lp and not integral:
         return divide_proportionally(pairs, first.width, second.width)
 
-    # Each pair goes as far to one group as its paths allow, in proportion to the groups' capacity.
+    # Each pair starts at one of its two limits, so that it is split only if its paths force that.
+    # Euler splits choose the pairs that start at `max_taken`, such that at every leaf the first
+    # group gets about its `share` of the traffic that is free to go either way.
     min_taken, max_taken = _pair_limits(pairs.size, first.width, second.width, integral=integral)
     first_capacity = float(first.up.sum() + first.down.sum())
     second_capacity = float(second.up.sum() + second.down.sum())
@@ -105,6 +107,7 @@ def divide_pairs(
         integral=integral,
     )
 
+    # The LP may move each pair towards its other limit, `opposite`.
     ends = np.stack([pairs.source, pairs.target + leaves])
     opposite = np.where(is_first, min_taken, max_taken)
     taken = _correct_imbalance(ends, taken, opposite, limits, run)
@@ -168,7 +171,8 @@ def _node_limits(
     soft_max = proportional + (hard_max - proportional) * USABLE_SLACK
 
     if integral:
-        # Hard limits are rounded inwards, except where they coincide and would then cross.
+        # Hard limits are rounded inwards. At an overloaded node they are equal, and are rounded
+        # outwards instead, since the minimum would otherwise exceed the maximum.
         hard_min = np.where(is_overloaded, np.floor(hard_min), np.ceil(hard_min))
         hard_max = np.where(is_overloaded, np.ceil(hard_max), np.floor(hard_max))
         soft_min = np.clip(np.floor(soft_min), hard_min, hard_max)

@@ -71,7 +71,8 @@ def minimise_latency(state: GraphState) -> None:
             _replace_plan(state, master_plan(master), master.value)
             state.backends |= master.backends
 
-    if state.best is plan:  # The LP does not apply, or has given no plan.
+    is_unchanged = state.best is plan  # The LP does not apply, or has given no plan.
+    if is_unchanged:
         ideal_paths = commodities.first_paths.take(commodity_of_subflow)
         improved_plan = _LocalSearch(state, plan, costs).improve(ideal_paths)
         _replace_plan(state, improved_plan, state.objective)
@@ -165,7 +166,8 @@ class _LocalSearch:
         """Return a subflow and, per full arc of a path, the smallest subflow that can make way."""
         size = self._plan.size
 
-        # An arc that is not overloaded counts as full at its rate.
+        # `_free_capacity` includes the excess that an arc may carry above its rate. An arc that has
+        # no excess yet should get none, so only the capacity below its rate is available.
         below_rate = self._free_capacity - self._max_excess
         available = np.where(self._excess() > 0, self._free_capacity, below_rate)
 

@@ -137,7 +137,8 @@ class SinglePathRouting:
         """Put flows without a path on shortest paths under the lengths 1 / rate, all at once."""
         sources, tree = np.unique(self._flows.source[flows], return_inverse=True)
         _, trees = shortest_trees(self._network, sources, 1 / self._rate)
-        paths = trees.paths(tree * self._network.nodes + self._flows.target[flows])
+        path_end = tree * self._network.nodes + self._flows.target[flows]  # Flat [tree, node].
+        paths = trees.paths(path_end)
 
         size = self._flows.size[flows][paths.owner]
         self._load += sum_by(paths.arcs, size, len(self._rate))
