@@ -7,6 +7,10 @@ therefore advised only if it gains 5 %, for the whole workload or for one job.
 Each function here returns a changed copy of the answer's `Headline`, called `summary`: its
 decision, its remark below the table, or the exports that deploy it. The export `frr-policy` holds
 the routes for the switches, and `nccl-env` the number of queue pairs.
+
+A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins.
+A gain is the time of ECMP over that of the plan, and `NEGLIGIBLE_RATIO` is the threshold of 5 %.
+Times are compared with their start-up time, which no routing changes.
 """
 
 from dataclasses import replace
@@ -197,7 +201,7 @@ def _advising_ecmp(
     """Advise tuned ECMP instead of the plan."""
     decision = f"{_ecmp_instruction(tuning)} instead of pinning {counted_flows(instance)}"
     exports = ["nccl-env"]
-    if uses_ecmp(plan):  # That export would set the plan's queue pairs.
+    if uses_ecmp(plan):  # `nccl-env` would set the plan's queue pairs, not those of tuned ECMP.
         decision = _ecmp_instruction(tuning)
         exports = []
 
@@ -241,9 +245,10 @@ def _with_deployment(
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return summary
 
-    # Routes would have to pin every flow here. They are not worth suggesting if tuned ECMP is
-    # within 5 % of the bound on unsplit flows.
-    if instance.why_not_hashed(instance.view):
+    # If no target can be left to ECMP, loadable routes would keep every flow unsplit. They are not
+    # worth suggesting if tuned ECMP is within 5 % of the lower bound for unsplit flows.
+    must_pin_all_targets = bool(instance.why_not_hashed(instance.view))
+    if must_pin_all_targets:
         unsplit = replace(instance.view, splitting="whole")
         bound = sum(step.repeat * counting_bound(unsplit, step) for step in unsplit.steps)
         if tuning.time < NEGLIGIBLE_RATIO * bound:

@@ -122,12 +122,12 @@ class LinkPacking:
         tie_break = np.where(is_new, search.rng.random(len(is_new)), 0.0)
         route = int(np.argmax(fitting_links + tie_break))
 
+        # The link in `free_tier` fits, so at most one link is full and one group is ejected.
         ejected = None
         for full_link in links[~fits[:, route], route].tolist():
             others = np.fromiter(self._groups_on[full_link], dtype=np.int64)
-            frees_enough = (self._free_capacity[full_link] + size[others] >= size[group]).all(
-                axis=1
-            )
+            free_if_ejected = self._free_capacity[full_link] + size[others]  # By [other, step].
+            frees_enough = (free_if_ejected >= size[group]).all(axis=1)
             ejectable = others[frees_enough & (self._total_size[others] <= self._total_size[group])]
             if not len(ejectable):
                 return group

@@ -2,8 +2,9 @@
 
 If all but r flows fit unsplit on s paths, each of those r is split into p equal subflows, which are
 assigned round-robin. Perfect balance needs p = s / gcd(r, s) (Addanki et al., arXiv 2407.00550).
-With slack, the least p with ceil(r p / s) / p <= residual capacity suffices. Capacities are counted
-in flows, and a path is a slot: a spine with one of its parallel links.
+With slack, the least p with ceil(r p / s) / p <= residual capacity suffices, since the fullest
+path gets ceil(r p / s) subflows of size 1 / p. For example, 2 flows on 6 paths need p = 3.
+Capacities are counted in flows, and a path is a slot: a spine with one of its parallel links.
 
 There are two cases:
 
@@ -140,11 +141,14 @@ def _route_matchings(
     unsplit_size = np.full(len(matchings.unsplit), size)
     unsplit = on_slots(fabric, flow[matchings.unsplit], slots[matchings.slot], unsplit_size)
 
+    # `matchings.colours` is the number r of matchings to split, and `matchings.colour` gives the
+    # matching of each split flow. All slots have the same residual capacity.
     p = 1
     if matchings.colours:
         p = min_subflows_per_flow(matchings.colours, len(slots), float(matchings.capacity[0]))
 
     # The p subflows of a matching take consecutive slots, so no flow uses a path twice.
+    # `position` is by [split flow, subflow].
     position = (matchings.colour[:, None] * p + np.arange(p)) % len(slots)
     split_flow = np.repeat(flow[matchings.split], p)
     split = on_slots(fabric, split_flow, slots[position.ravel()], np.full(position.size, size / p))
@@ -159,6 +163,8 @@ def _route_disjoint_pairs(
     path_count = (rates > 0).sum(axis=1)
     path_rate = rates.max(axis=1)
     size = flows.size[flow[pairs.first]]
+
+    # The optimal time is that of the slowest pair, when its traffic is spread over all its paths.
     time = max(min_time, float((pairs.count * size / (path_rate * path_count)).max()))
 
     # Find r and p for each pair.

@@ -104,7 +104,9 @@ def minimise_time_by_cpsat(state: FabricState) -> None:
         return
 
     def on_bound(bound: float) -> None:
-        # If subflows may differ in size, a plan outside this model may be faster.
+        # The bound holds only if equal splits are required; otherwise unequal ones may be faster.
+        # `unit` converts it to a time, `shrink` allows for rates that were rounded to integers, and
+        # `lower` rounds down by the error of 4 floating-point operations.
         if state.view.splitting == "equal":
             time = lower(bound * built.scale.unit * built.scale.shrink, 4)
             state.submit_solver_bound(time, "CP-SAT")

@@ -96,7 +96,8 @@ def solve_by_cpsat(state: FabricState) -> None:
         state.submit_subflows(read_subflows(built, state.fabric, values))
 
     def on_bound(bound: float) -> None:
-        # `shrink` and `lower` keep the bound valid despite rounded rates and arithmetic.
+        # Rates that were rounded down to integers make the model slower than the fabric, which the
+        # factor `shrink` undoes. `lower` rounds down by the error of 4 floating-point operations.
         state.submit_solver_bound(lower(bound * built.scale.shrink, 4), "CP-SAT")
 
     outcome = solve_cpsat(
