@@ -155,8 +155,9 @@ def least_changes(routes: Routes, old: Routed, time: float) -> int:
     lower_bound = np.ceil(lost[affected] / (np.concatenate(widest_rate) * time)).sum()
 
     # Every link whose load grows has a new subflow. A subflow uses only one link of a tier, so the
-    # counts of all nodes in a tier add up. No subflow both leaves and enters one node, so a node's
-    # upward and downward counts add up as well. The list alternates upward and downward tiers.
+    # counts of all nodes in a tier add up. The flows that leave a node are distinct from those
+    # that enter it, so its upward and downward counts add up as well. The list alternates upward
+    # and downward tiers.
     growing_links = _count_growing_links(routes, surviving, time)
     for up, down in zip(growing_links[::2], growing_links[1::2], strict=True):
         lower_bound = max(lower_bound, up.sum(), down.sum(), (up + down).max())

@@ -131,8 +131,9 @@ class ClosRouting:
 
             # A switch's deficit is how far its throughput is below the best among the candidates.
             # The item is fixed on the largest deficit, if that brings it closer to zero.
-            candidate_throughput = throughput[middle_switch]
-            deficit = np.where(fits, candidate_throughput.max() - candidate_throughput, 0.0)
+            deficit = np.where(
+                fits, throughput[middle_switch].max() - throughput[middle_switch], 0.0
+            )
             if deficit.max() > size / 2:
                 best = int(deficit.argmax())
                 self._fixed_items.add(item)
@@ -148,8 +149,10 @@ class ClosRouting:
 
             if self._run.stopping() is None:
                 candidates = self._candidates(item)
-                new_load = self._load[candidates] + self._size[item]  # By [candidate, hop].
-                utilisation = new_load / self._capacity[candidates]
+                # Utilisation[candidate, hop] with the item added.
+                utilisation = (self._load[candidates] + self._size[item]) / self._capacity[
+                    candidates
+                ]
                 # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
                 best = np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
                 self._path[item] += best

@@ -126,8 +126,10 @@ class LinkPacking:
         ejected = None
         for full_link in links[~fits[:, route], route].tolist():
             others = np.fromiter(self._groups_on[full_link], dtype=np.int64)
-            free_if_ejected = self._free_capacity[full_link] + size[others]  # By [other, step].
-            frees_enough = (free_if_ejected >= size[group]).all(axis=1)
+            # Ejecting one of the others must free enough capacity in every step (axis 1).
+            frees_enough = (self._free_capacity[full_link] + size[others] >= size[group]).all(
+                axis=1
+            )
             ejectable = others[frees_enough & (self._total_size[others] <= self._total_size[group])]
             if not len(ejectable):
                 return group

@@ -8,8 +8,8 @@ A group is the traffic of all steps from one leaf (with planes: from one NIC) to
 takes one route, which is a spine with a lane (one of the parallel links) up and a lane down. Groups
 with the same target that meet at a switch must leave it on the same link. A route has one link in
 each tier: the uplinks, the downlinks and, with planes, the ports of the NICs. Planes are parallel
-networks, in each of which a NIC has a port. `NO_LINK` and `NO_PATH` are placeholder links for a tier
-that a path skips, and for a route that a flow cannot take. All real links have higher numbers.
+networks, in each of which a NIC has a port. `NO_LINK` and `NO_PATH` are placeholder links, for a
+tier that a path skips and for a route that a flow cannot take. All real links have higher numbers.
 
 The search proceeds for as long as the time exceeds its lower bound:
 

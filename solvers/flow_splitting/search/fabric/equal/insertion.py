@@ -131,8 +131,8 @@ def insert_batch(
             score = -width[fitting]
         score = np.where(is_usable[has_enough_paths], score, np.inf)
         ranked = np.argpartition(score.reshape(len(fitting), path_count), count - 1, axis=1)
-        chosen_paths = ranked[:, :count].ravel()  # Flat indices of [spine, up lane, down lane].
-        spine, up_lane, down_lane = np.unravel_index(chosen_paths, width.shape[1:])
+        # The first `count` columns of `ranked` are flat indices of [spine, up lane, down lane].
+        spine, up_lane, down_lane = np.unravel_index(ranked[:, :count].ravel(), width.shape[1:])
 
         owner = np.repeat(flow[fitting], count)
         subflow_size = np.repeat(size[has_enough_paths], count)
@@ -177,8 +177,8 @@ def _compatible_paths(up: FloatArray, down: FloatArray, size: FloatArray) -> NDA
     down_slots = np.floor(down / size[:, None, None])
     is_chosen = np.zeros((*up.shape, down.shape[2]), dtype=bool)
     for lane in range(up.shape[2]):
-        emptiest_first = np.argsort(-down_slots, axis=2, kind="stable")
-        down_rank = np.argsort(emptiest_first, axis=2)  # Each downlink's place in that order.
+        # Sorting twice gives each downlink its rank, which is 0 for the one that can hold most.
+        down_rank = np.argsort(np.argsort(-down_slots, axis=2, kind="stable"), axis=2)
         is_matched = (down_slots >= 1) & (down_rank < up_slots[:, :, lane, None])
         is_chosen[:, :, lane] = is_matched
         down_slots = np.where(is_matched, down_slots - 1, down_slots)
