@@ -12,7 +12,8 @@ is the target for rounding:
 - `solve` calls HiGHS.
 
 Dual values become link lengths. Their metric bound, the sum of demand times distance over the sum
-of rate times length, can be verified without a solver.
+of rate times length, can be verified without a solver. The closed-form bound needs no LP. It is the
+larger of the best simple proof and the NIC time, which the hosts' own links need for their traffic.
 """
 
 import functools
@@ -198,6 +199,8 @@ class FlowLP:
             if metric is not None and metric.value > proof.value:
                 proof = metric
 
+        # The target is the solution's own time, but never below what is proven. A time within the
+        # tolerance of the closed-form bound is replaced by the proven time.
         proven_time = max(self.lower_bound, proof.value)
         time = max(solution.value, proven_time)
         if aim_at_bound or time <= self.lower_bound * (1 + LP_TOLERANCE):

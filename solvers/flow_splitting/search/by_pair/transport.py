@@ -159,14 +159,16 @@ def _node_limits(
     capacity = first + second
     proportional = np.divide(load * first, capacity, out=np.zeros_like(load), where=capacity > 0)
 
-    # The first group must take what exceeds the second, and can take at most its own capacity. A
-    # node with more load than both can carry overloads them by the same factor.
+    # The first group must take the load that exceeds the second group's capacity, and can take at
+    # most its own capacity. If a node has more load than both can carry, both limits are the share
+    # in proportion to capacity, which overloads the two groups by the same factor.
     at_least = np.minimum(np.maximum(load - second, 0.0), proportional)
     at_most = np.maximum(np.minimum(load, first), proportional)
     is_overloaded = load > capacity
     hard_min = np.where(is_overloaded, proportional, at_least)
     hard_max = np.where(is_overloaded, proportional, at_most)
 
+    # The soft limits lie part of the way from the proportional share to the hard limits.
     soft_min = proportional + (hard_min - proportional) * USABLE_SLACK
     soft_max = proportional + (hard_max - proportional) * USABLE_SLACK
 
@@ -243,7 +245,8 @@ def _solve_transportation(
     unbounded = np.full(nodes, np.inf)
     upper = np.concatenate([reach, reserve_above, unbounded, reserve_below, unbounded]) / unit
 
-    # A violation costs more at a node with less capacity.
+    # A violation costs more at a node with less capacity. The weights are at most 1, so any excess
+    # costs far more than any use of the reserve.
     weight = np.divide(unit, limits.capacity, out=np.ones(nodes), where=limits.capacity > 0)
     weight /= weight.max()
     reserve_cost = _RESERVE_COST * weight
@@ -309,7 +312,8 @@ def _take_shares(pairs: Items, share: FloatArray) -> NDArray[np.bool_]:
     numerator = np.rint(share * denominator).astype(np.int64)
     is_first = np.asarray(numerator == denominator)
 
-    # The numerators that occur, except those for none and for all.
+    # Pairs with the numerator 0 or `denominator` are decided already. Visit the other numerators
+    # that occur.
     for value in np.flatnonzero(np.bincount(numerator)[1:denominator]) + 1:
         members: IntArray = np.flatnonzero(numerator == value)
         selected = take_fraction(

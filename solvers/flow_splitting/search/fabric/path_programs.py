@@ -11,7 +11,9 @@ to count subflows or to keep flows unsplit.
 
 Lists of paths have the type `Routed`, which holds a flow, a route number and a size for each entry.
 A path has one link in each tier, which is a layer of links in one direction. `routes.times(x)` is
-x / rate for each link. A flow's splitting is `free` (any shares), `equal`, or `whole` (one path).
+x / rate for each link, and `routes.width` is the rate of a path's slowest link. A flow's splitting
+is `free` (any shares), `equal`, or `whole` (one path). Link numbers begin with placeholders, which
+stand for a tier that a path skips and for a path that does not exist.
 """
 
 from collections.abc import Iterator
@@ -134,7 +136,8 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
 
     Yields the link lengths of each better bound, and at last the subflows of the solution.
     """
-    # A commodity goes by the number of one of its flows.
+    # A commodity is identified by the number of one of its flows. So in `amounts` (the current
+    # traffic) and `known_paths` (the LP's columns), the field `flow` holds a commodity.
     commodities, index_of_flow = routes.commodities()
     commodity_of_flow = commodities[index_of_flow]
     amounts = merge_subflows(subflows._replace(flow=commodity_of_flow[subflows.flow]))
@@ -200,7 +203,8 @@ def _improvable_commodities(
     path_length = length[routes.links(amounts.flow, amounts.route)].sum(axis=0)
     total_length = sum_by(amounts.flow, path_length * amounts.size, len(demand))
 
-    # Where the mean length is zero, no path can be shorter.
+    # The saving is the mean length of the used paths, weighted by traffic, less the length of the
+    # shortest path. Where the mean is zero no path can be shorter, so none is looked up.
     saving = total_length[commodities] / demand[commodities]
     has_length = saving > 0
     saving[has_length] -= routes.distances(commodities[has_length], length)
@@ -255,7 +259,8 @@ def _solve_master(
     demand = sum_by(paths.flow, paths.size, len(is_active))
     distinct_count = len(paths.flow)
     if minimise_moves:
-        # Each initial path gets a second column without cost, limited to its initial amount.
+        # Each initial path gets a second column, for the traffic that stays on it. That column has
+        # no cost, and is limited to the initial amount. Traffic in any other column has moved.
         initial_paths = np.flatnonzero(paths.size)
         paths = paths.take(np.append(np.arange(distinct_count), initial_paths))
     path_count = len(paths.flow)
@@ -293,6 +298,7 @@ def _subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> R
     A flow of a few bytes beside gigabytes is below the solver's tolerance and may get no share at
     all. It then stays unsplit on the one of its `paths` that has the largest size.
     """
+    # Give the share 1 to the largest path of each flow that the solver omitted.
     has_share = sum_by(paths.flow, np.where(share > MIN_SHARE, share, 0.0), len(size)) > 0
     omitted = np.flatnonzero(~has_share[paths.flow])
     omitted = omitted[np.argsort(-paths.size[omitted], kind="stable")]
@@ -300,8 +306,10 @@ def _subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> R
     share = share.copy()
     share[omitted[first_of_flow]] = 1.0
 
+    # Drop the negligible shares, and scale the rest so that they carry the entire flow.
     flow, route, share = paths._replace(size=share).take(np.flatnonzero(share > MIN_SHARE))
-    return Routed(flow, route, share / sum_by(flow, share, len(size))[flow] * size[flow])
+    total_share = sum_by(flow, share, len(size))
+    return Routed(flow, route, share / total_share[flow] * size[flow])
 
 
 def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts: Routed) -> Routed:
@@ -310,7 +318,8 @@ def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts
     Initial `subflows` keep their paths as far as they fit into the amounts, the smallest first. The
     other subflows fill the remaining amounts by McNaughton's wrap-around rule.
     """
-    # Give every initial path an entry in `amounts`, and look up that entry for each subflow.
+    # Give every initial path an entry in `amounts`, which is sorted by commodity and route. Sort
+    # the subflows likewise, and then by size. `path` is the entry in `amounts` of each subflow.
     initial_paths = Routed(commodity[subflows.flow], subflows.route, np.zeros_like(subflows.size))
     amounts = merge_subflows(amounts, initial_paths)
     path_key = commodity[subflows.flow] * routes.count + subflows.route
@@ -324,6 +333,7 @@ def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts
     load = running_sum - (running_sum - subflows.size)[first_on_path]
     stays = load <= amounts.size[path] * FIT_FACTOR
 
+    # The paths with room left are the bins into which the other subflows are packed.
     unfilled = amounts.size - sum_by(path[stays], subflows.size[stays], len(amounts.size))
     bins = amounts._replace(size=unfilled).take(np.flatnonzero(unfilled > 1e-12 * amounts.size))
     # A tiny subflow can vanish in the rounding error of its commodity; it then keeps its path.
@@ -411,7 +421,9 @@ def solve_path_milp(
     zeros = np.zeros(path_count)
     x = _Entries(row, x_column, 1.0)
 
-    # x <= max_share * y, with equality for unsplittable flows and for old subflows.
+    # x <= max_share * y, where max_share is 1 for a new subflow, and the present share for an old
+    # one. Unsplittable flows and old subflows have a fixed size, so their rows become equations:
+    # the lower limit of x - max_share * y is raised to 0.
     max_share = paths.size / size[paths.flow]
     has_fixed_size = (row >= new_count) | (view.splitting == "whole")
     program.add(zeros, x, _Entries(row, y_column, -max_share))
@@ -423,7 +435,8 @@ def solve_path_milp(
         capacity = routes.width(paths.flow, paths.route) * time * FIT_FACTOR / size[paths.flow]
         program.add(zeros, x, _Entries(row, y_column, -np.minimum(capacity, 1.0)))
 
-        # A path holds either its old subflow or a new one.
+        # A path holds either its old subflow or a new one. Every working path has exactly one new
+        # candidate, so there are `new_count` such rows.
         _, distinct_path = np.unique(paths.flow * routes.count + paths.route, return_inverse=True)
         program.add(np.ones(new_count), _Entries(distinct_path, y_column, 1.0))
 
@@ -454,7 +467,8 @@ def solve_path_milp(
     if outcome.values is None:
         return None, outcome
 
-    # Unless flows split freely, the chosen paths of a flow get equal shares.
+    # Unless flows split freely, y serves as the share: scaling the shares of a flow to a sum of 1
+    # then gives its chosen paths equal parts.
     share = outcome.values[y_column].round()
     if view.splitting == "free":
         share = np.where(has_fixed_size, max_share, outcome.values[x_column]) * share

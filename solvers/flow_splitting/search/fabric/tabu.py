@@ -9,6 +9,7 @@ while the link stays overloaded.
 A route is the number of a path, and has one link in each tier. A tier is one layer of links in one
 direction, such as all uplinks of the leaves. The neighbours of a link's subflows are the subflows
 on the other links of the same leaf, pod or host in that tier; they are the partners for swaps.
+`FIT_FACTOR` is just above 1, and allows for rounding errors in comparisons.
 """
 
 from collections.abc import Iterator
@@ -136,6 +137,7 @@ def tabu_search(
         cost = float(_squared_overload(utilisation[overloaded]).sum())
         peak = round(float(utilisation.max()), 10)  # Rounding errors must not decide a tie.
 
+        # The best routing has the lowest peak utilisation, and among those the lowest cost.
         if (peak, cost * FIT_FACTOR) < best_peak_and_cost:
             best_peak_and_cost = (peak, cost)
             best_route = placement.route.copy()
@@ -249,7 +251,8 @@ class _Placement:
         new_links = self._routes.links(self._flow[subflow], self.route[partner])
         new_partner_links = self._routes.links(self._flow[partner], self.route[subflow])
 
-        # Where the two trade links, only the difference of their sizes moves.
+        # In a tier where the subflow takes over its partner's link, the two trade links. That
+        # counts as one shift, by the difference of their sizes. Elsewhere each shifts its own size.
         is_traded = new_links == self._links[:, partner]
         shift = np.where(is_traded, size - partner_size, size)
         partner_shift = np.where(is_traded, 0.0, partner_size)
@@ -281,7 +284,8 @@ class _Placement:
         swap_change[size[subflows, None] <= size[partners]] = np.inf
         swap_change[is_too_slow[:, self.route[partners]]] = np.inf
 
-        # In a tie, a swap ranks like a move to a route whose links are all full.
+        # `move_costs` breaks ties by the sum of the utilisations along the new route. A swap gets
+        # the sum of a route whose links are all full, which is the number of tiers.
         swap_change += tie_weight * (len(self._routes.tiers) + rng.random(swap_change.shape))
         return np.hstack([move_change, swap_change]), partners
 

@@ -110,8 +110,8 @@ class PathGeneration:
         if not length.any():  # The LP has reached the bound, so all duals are zero.
             return False
 
-        # Dijkstra's algorithm raises lengths of zero slightly. The distances along its trees are
-        # therefore summed again, with the true lengths.
+        # `demand.trees` finds the shortest-path trees with lengths of zero raised slightly. Its
+        # distances would overstate the bound, so they are summed again with the true lengths.
         raised_distance, trees = commodities.demand.trees(length)
         distance = trees.lengths(length)
         bound = commodities.demand.bound(distance.reshape(raised_distance.shape), length)
@@ -127,6 +127,7 @@ class PathGeneration:
         if self._add_clos_paths(improvable):
             return True
 
+        # Of the shortest paths that the master lacks, add those with the highest gain.
         hash_by_cell = trees.lengths(self._arc_hash)
         keys = _path_keys(improvable, hash_by_cell[commodities.cell[improvable]])
         is_new = ~np.isin(keys, self._known_keys)
@@ -159,7 +160,8 @@ class PathGeneration:
             overloaded_arc_count = commodities.first_paths.lengths(is_overloaded.astype(float))
             improvable = np.flatnonzero(overloaded_arc_count)
 
-        # List each commodity with every path of its pair of switches.
+        # List each commodity with every path of its pair of switches. `spans` enumerates these
+        # ranges of paths, and gives for each path the position of its commodity in `improvable`.
         pair_of_commodity = np.zeros(len(commodities.amount), np.int64)
         pair_of_commodity[commodities.of_flow] = clos.pair
         pair = pair_of_commodity[improvable]
@@ -215,6 +217,8 @@ class PathMaster:
         """The position of each commodity's row after those of the arcs; -1 if it has none."""
         self._commodity_row_count = 0
 
+        # The guess grows exponentially with utilisation, so that pricing avoids the busiest arcs.
+        # It is scaled to sum(length * rate) = 1, which is the dual constraint of the variable u.
         self.length = np.exp(_SHARPNESS * (self._first_utilisation() - 1)) / rate
         """Dual length[arc] per unit of traffic: a guess until the LP is solved."""
         self.length /= self.length @ rate
@@ -275,9 +279,12 @@ class PathMaster:
         cost[0] = 1.0
         column_lower = np.zeros(column_count)
         if self.commodities.clos is not None:
-            # The links of hosts are not in the LP; going below their time only splits more flows.
+            # `lower_bound` may come from the links of hosts, which are not in the LP. A smaller u
+            # would then split more flows without making the plan faster.
             column_lower[0] = lower_bound / self._reference
 
+        # With the constants on the right, the row of an arc reads
+        #     change of utilisation by all x - u <= -utilisation by the first paths.
         row_upper = np.concatenate([-self._first_utilisation(), np.ones(self._commodity_row_count)])
         outcome = solve_lp(
             cost,
@@ -398,6 +405,8 @@ class PathMaster:
         rate = self.demand.network.rate
         self.length = duals[: len(rate)] / rate
 
+        # The rows of arcs are divided by `_reference`, but their lengths above are not. The duals
+        # of the commodities are multiplied by it, so that pricing can compare the two.
         with_row = np.flatnonzero(self._commodity_row >= 0)
         row_dual = duals[len(rate) :][self._commodity_row[with_row]] * self._reference
         self.commodity_dual[with_row] = row_dual / self.commodities.amount[with_row]

@@ -10,6 +10,7 @@ with the same target that meet at a switch must leave it on the same link. A rou
 each tier: the uplinks, the downlinks and, with planes, the ports of the NICs. Planes are parallel
 networks, in each of which a NIC has a port. `NO_LINK` and `NO_PATH` are placeholder links, for a
 tier that a path skips and for a route that a flow cannot take. All real links have higher numbers.
+Times that differ by less than `FIT_FACTOR`, which is just above 1, count as equal.
 
 The search proceeds for as long as the time exceeds its lower bound:
 
@@ -211,7 +212,9 @@ class DestinationRoutingSearch:
         """Return the next hops that other groups with the same target fix, under route[group].
 
         The result is link[position in `groups`, switch], or `NO_LINK` where no next hop is fixed.
+        A group whose route is `HASHED` is left to ECMP, and fixes none.
         """
+        # List every pair of groups[position] and another group peers[peer] with the same target.
         peers = np.flatnonzero(np.isin(self.target, self.target[groups]) & (route != HASHED))
         has_same_target = self.target[groups[:, None]] == self.target[peers]
         position, peer = np.nonzero(has_same_target & (groups[:, None] != peers))
@@ -232,12 +235,14 @@ class DestinationRoutingSearch:
         fabric = self.routes.fabric
         flows = self.routes.flows
 
+        # A flow's slot is the index of its target host, plus a shift for its two leaves.
         # The index of each host on its leaf; the appended 0 serves ends without a host (-1).
         host_index = np.append(fabric.host_place, 0)
         leaf_shift = (host_index.max() + 1) * (flows.source + flows.target)
         slot = host_index[flows.target_host] + leaf_shift
 
-        # Consecutive values of `slot` take the spines in turn, and each full turn the next lane.
+        # Consecutive values of `slot` take the spines in turn, and each full turn takes the next
+        # lane. With planes, the sender's index on its leaf shifts the lane too.
         plane_offset = host_index[flows.source_host] if fabric.is_tiered else 0
         lane = (slot // fabric.spines + plane_offset) % fabric.lanes
         spine = np.where(flows.source != flows.target, (slot + lane) % fabric.spines, 0)
@@ -249,7 +254,8 @@ class DestinationRoutingSearch:
         heaviest_step = (self.size * self.repeat).argmax(axis=1)
 
         for step in np.unique(heaviest_step):
-            # The first flow of each of the step's groups is one edge, and other flows are left out.
+            # edges[flow] is 1 for the first flow of each group that sends most in this step, and 0
+            # for all other flows. Each of these groups is thus one edge to colour.
             edges = np.bincount(
                 self.first_flow[heaviest_step == step], minlength=len(route_of_flow)
             )
@@ -265,7 +271,8 @@ class DestinationRoutingSearch:
 
         # Groups with one target at one switch must agree, so all copy the first of them (the
         # leader). At a leaf (tier 0) they copy its whole route. At a spine (tier 1) they copy only
-        # its lane down. In both cases, the copied part is the route number modulo `modulus`.
+        # its lane down, which is the last digit of a route number, in base `down_lanes`. In both
+        # cases, the copied part is thus the route number modulo `modulus`.
         _, _, _, down_lanes = self.routes.shape
         for tier, modulus in enumerate((self.routes.count, down_lanes)):
             link = self.routes.links(self.first_flow, route)[tier]
@@ -336,6 +343,7 @@ class DestinationRoutingSearch:
 
             # Move a sample of the groups that send over an overloaded link.
             link_weight[is_overloaded] += PENALTY
+            # By entry, which is a group with a step in which it sends.
             meets_overload = is_overloaded[step, links[:, group]].any(axis=0)
             candidates = self.rng.permutation(group[meets_overload])[:CANDIDATES]
             self._move(route, candidates, excess, step_weight * link_weight)
@@ -361,10 +369,11 @@ class DestinationRoutingSearch:
         is_down = self.routes.rate[all_links] == 0
         cost[(is_down | has_conflict).any(axis=0)] = np.inf
 
-        # Of the improving moves, keep the best per sending leaf and then per receiving leaf, so
-        # that they share no link.
+        # Sort the improving moves, the best first. Keep the first (rank 0) of each sending leaf and
+        # then of each receiving leaf, so that the moves share no link.
         change = cost.min(axis=1) - cost[candidate, route[groups]]
-        chosen = np.argsort(change)[: (change < 0).sum()]
+        improving_count = (change < 0).sum()
+        chosen = np.argsort(change)[:improving_count]
         for leaf_of_flow in (self.routes.flows.source, self.routes.flows.target):
             leaf = leaf_of_flow[self.first_flow[groups[chosen]]]
             chosen = chosen[rank_by(leaf) == 0]
