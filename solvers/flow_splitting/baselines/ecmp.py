@@ -97,7 +97,8 @@ class LeafSpineHash:
     @functools.cached_property
     def probability(self) -> FloatArray:
         """The probability[kind of pair, uplink] that a subflow takes an uplink."""
-        # Each row of the table lists the usable uplinks first. Give these the weight 1.
+        # The table has a row for each kind, which lists its usable uplinks first; `choices[kind]`
+        # is their number. Give these uplinks the weight 1, and the others 0.
         table = self.uplinks.link
         is_usable = np.arange(table.shape[1]) < self.uplinks.choices[:, None]
         weight = np.zeros(table.shape)
@@ -126,8 +127,9 @@ class LeafSpineHash:
     def is_dense(self) -> bool:
         """Whether subflows are counted per leaf and direction instead of per pair of leaves.
 
-        That is accurate if a leaf sends to `DENSE_TARGETS` leaves on average. It is also cheaper if
-        its distributions, 2 * kinds for each leaf, are no more than the pairs of leaves.
+        That is accurate if a leaf sends to `DENSE_TARGETS` leaves on average. It takes one
+        multinomial draw per leaf, direction and kind, instead of one per pair. So it is no dearer
+        if there are at least 2 * kinds * leaves pairs. Both conditions must hold.
         """
         kinds = len(self.uplinks.link)
         return len(self.pairs) >= max(DENSE_TARGETS, 2 * kinds) * self.fabric.leaves
@@ -168,7 +170,8 @@ class LeafSpineHash:
             return spine, up_lane, up_lane
 
         # The spine hashes again, over its working lanes to the target. These are numbered first.
-        working_lanes = (self.fabric.down > 0).sum(axis=2)[self.pairs.target[pair], spine]
+        lane_count = (self.fabric.down > 0).sum(axis=2)  # Working lanes by [leaf, spine].
+        working_lanes = lane_count[self.pairs.target[pair], spine]
         down_lane = (rng.random(len(pair)) * working_lanes).astype(np.int64)
         return spine, up_lane, down_lane
 
@@ -505,8 +508,9 @@ def sample_plan(
     view = instance.view
     workload = instance.workload
 
-    # Subflows of one flow on one path are merged, with two exceptions. They would differ in size,
-    # which `equal` forbids, and a simulation of fair sharing would give them a single share.
+    # Subflows of one flow on one path are usually merged. Under `splitting: equal` they are not,
+    # since merging makes their sizes unequal. Nor are they where fair sharing among connections is
+    # simulated, since a merged subflow would get the share of a single connection.
     is_simulated = workload.counts_connections and (workload.jobs or workload.fluid)
     merge = view.splitting != "equal" and not is_simulated
 

@@ -17,6 +17,8 @@ solution that exceeds them. Routes per target couple the steps, and have their o
 `routes.count` is the number of paths per flow. Pins are paths that the user has prescribed.
 `view.has_route_lengths` is set where there are pins, or more tiers than leaves and spines. The
 constructions and proofs that work on a table of links by [leaf, spine] do not apply there.
+
+Greedy repair (`repair_overloads`) splits the flows on links that miss a target time.
 """
 
 from dataclasses import replace
@@ -403,12 +405,14 @@ def _metric_proof(state: RoutingState, length: FloatArray) -> StepProof:
     if view.has_route_lengths:
         return ArcMetricProof(value=arc_metric_bound(view, state.step, length), length=length)
 
-    # On two tiers, parallel links share one length in the proof: their mean, weighted by rate.
+    # On two tiers, the parallel links between a leaf and a spine (a bundle) share one length in the
+    # proof: their mean, weighted by rate.
     rate = np.stack([fabric.up, fabric.down])  # Rate[direction, leaf, spine, parallel link].
     bundle_rate = rate.sum(axis=3)
     weighted_length = (length.reshape(rate.shape) * rate).sum(axis=3)
     up, down = weighted_length / np.where(bundle_rate > 0, bundle_rate, 1.0)
 
+    # The proof has lengths by class of leaves and of spines. Here each is a class of its own.
     leaf = np.arange(fabric.leaves)
     spine = np.arange(fabric.spines)
     value = metric_bound(view, state.step, up, down, leaf, spine)
@@ -420,7 +424,8 @@ def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
     routes = state.routes
     is_overloaded = routes.times(routes.loads(state.coloured)) > state.bound * TARGET_FACTOR
 
-    # Each tier (a layer of links in one direction) numbers its links node by node.
+    # Each tier (a layer of links in one direction) numbers its links node by node, starting from
+    # `first_link`. `node_of_flow` is the host, leaf or pod at which each flow uses that tier.
     is_affected = np.zeros(len(state.flows), dtype=bool)
     for first_link, node_of_flow, tier in zip(
         routes.first, routes.ends, routes.tiers, strict=False
@@ -435,6 +440,8 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
     """Split the selected flows into ever more subflows; if sizes are free, an LP then sets them."""
     routes = state.routes
     run = state.run
+
+    # Try 2, 3 and 4 subflows per flow, and every count that divides the number of paths.
     divisors = (count for count in range(2, routes.count + 1) if routes.count % count == 0)
 
     previous_total = 0
@@ -446,7 +453,8 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
             return
         previous_total = total
 
-        # Subflows that land on one path are merged, so the sizes are made equal again.
+        # Subflows that land on one path are merged, which makes their sizes unequal. So each flow
+        # is divided anew, equally over the distinct paths that it got.
         coloured = rehash_broken(routes, colour_routes(routes, subflow_count), state.rng)
         flow, route, _ = merge_subflows(coloured)
         paths_of_flow = np.bincount(flow)
@@ -469,7 +477,8 @@ def _counts_within_budgets(state: RoutingState, selected: IntArray, count: int) 
     subflow_count[largest_first] = count
 
     # The owner of a budget (a flow, a host or the step) divides its spare subflows evenly among its
-    # selected flows, and gives the remainder to the largest.
+    # selected flows. The remainder goes to its largest flows, one each: 5 spare subflows among 3
+    # flows are 2, 2 and 1 more than the one that every flow has.
     for _, owner_of_flow, spare in budgets(state.view.limits, flows):
         owner = owner_of_flow[largest_first]
         selected_per_owner = np.bincount(owner)

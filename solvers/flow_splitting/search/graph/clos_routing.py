@@ -25,7 +25,7 @@ from planner.solvers.flow_splitting.common.heuristics.mcnaughton import NEGLIGIB
 from planner.solvers.flow_splitting.search.graph.clos import Clos
 
 SLACK = 1e-11
-"""Relative excess over the time that counts as none: bounds are rounded down."""
+"""Relative excess over the time that counts as none: the time may be a rounded-down bound."""
 _OVERLOAD_TOLERANCE = 1e-9
 """Relative difference of two sums of overloads that is rounding error."""
 
@@ -130,7 +130,8 @@ class ClosRouting:
             fits = (self._load[candidates] + size <= self._capacity[candidates]).all(axis=1)
 
             # A switch's deficit is how far its throughput is below the best among the candidates.
-            # The item is fixed on the largest deficit, if that brings it closer to zero.
+            # An item lowers the deficit of its switch by its size. It is fixed on the switch with
+            # the largest deficit if that ends closer to zero, which needs deficit > size / 2.
             deficit = np.where(
                 fits, throughput[middle_switch].max() - throughput[middle_switch], 0.0
             )
@@ -149,10 +150,9 @@ class ClosRouting:
 
             if self._run.stopping() is None:
                 candidates = self._candidates(item)
-                # Utilisation[candidate, hop] with the item added.
-                utilisation = (self._load[candidates] + self._size[item]) / self._capacity[
-                    candidates
-                ]
+                load_with_item = self._load[candidates] + self._size[item]  # By [candidate, hop].
+                utilisation = load_with_item / self._capacity[candidates]
+
                 # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
                 best = np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
                 self._path[item] += best
@@ -230,9 +230,8 @@ class ClosRouting:
         load[self._clos.table[self._path[item]]] -= size
 
         # Overloads are rounded up to multiples of the item's size, so that costs are integers.
-        excess = np.ceil(
-            np.maximum(load[candidates] + size - self._capacity[candidates], 0.0) / size
-        )
+        overload = np.maximum(load[candidates] + size - self._capacity[candidates], 0.0)
+        excess = np.ceil(overload / size)
         cost = (weight[candidates] * excess).sum(axis=1)
 
         # A fraction below one breaks ties: in favour of leaving the arc, and then at random.
@@ -276,7 +275,8 @@ class ClosRouting:
         # Items that cross the most overloads leave first, and among these the smallest.
         is_overloaded = load > self._capacity
         overloads_of_item = is_overloaded[table[self._path]].sum(axis=1)
-        order = np.lexsort((self._size, -overloads_of_item))[: np.count_nonzero(overloads_of_item)]
+        ranking = np.lexsort((self._size, -overloads_of_item))
+        order = ranking[: np.count_nonzero(overloads_of_item)]  # Only the items with an overload.
 
         removed_items = []
         for item in order.tolist():
@@ -316,9 +316,8 @@ class ClosRouting:
             # Each subflow takes the least utilised path that the item does not use yet.
             chosen: list[int] = []
             while len(chosen) < count:
-                utilisation = ((trial_load[candidates] + size) / self._capacity[candidates]).max(
-                    axis=1
-                )
+                load_with_subflow = trial_load[candidates] + size  # By [candidate, hop].
+                utilisation = (load_with_subflow / self._capacity[candidates]).max(axis=1)
                 utilisation[chosen] = np.inf
                 if utilisation.min() > 1:
                     break

@@ -235,7 +235,8 @@ def _add_splitting(model: "CpModel", options: SplitOptions) -> tuple[list[Any], 
         flows.append(n)
         on_path.append(x)
 
-        # The sum implies x <= n for k = 1. If k is the number of paths, every path has x = n.
+        # x <= n keeps the subflows of a flow on different paths. For k = 1 the sum implies it. If k
+        # is the number of paths, every flow uses every path, so x = n.
         model.add(sum(x) == k * n)
         if 1 < k < len(x):
             for variable in x:
@@ -244,6 +245,7 @@ def _add_splitting(model: "CpModel", options: SplitOptions) -> tuple[list[Any], 
             for variable in x:
                 model.add(variable == n)
 
+    # Every flow of a class takes one of the class's options, which are consecutive.
     first_option = np.searchsorted(options.flow_class, np.arange(len(options.classes) + 1)).tolist()
     for flow_class, count in enumerate(options.classes.count.tolist()):
         model.add(sum(flows[first_option[flow_class] : first_option[flow_class + 1]]) == count)
@@ -266,7 +268,8 @@ def _add_capacities(built: EqualSplitModel) -> None:
             uplink_loads[source, path.spine, path.up_lane].append(size * variable)
             downlink_loads[target, path.spine, path.down_lane].append(size * variable)
 
-    # `scale.multiple` is a common multiple of the rates, which makes every time an integer.
+    # The row of a link is load / rate <= time. `scale.multiple` is a common multiple of the rates,
+    # and the time variable counts in units of its inverse, so all coefficients are integers.
     for loads, rate in ((uplink_loads, scale.up), (downlink_loads, scale.down)):
         for link, terms in loads.items():
             built.model.add(sum(terms) * (scale.multiple // int(rate[link])) <= built.time)
