@@ -6,9 +6,10 @@ solutions split fewer pairs than there are leaves on both sides (Dantzig 1951). 
 leaves add at most (s - 1)(2 L - 1) subflows, like a vertex of the flow LP, and integer data give
 integer amounts.
 
-A division respects the total capacity of every leaf, but looks only one level ahead for paths with
-both links up. With many failures some links therefore end up overloaded; `rebalance_spine_pairs`
-repairs most of them.
+A division respects the total capacity of every leaf in each half of the spines, and the capacity of
+each pair's paths there. It does not see that, after failures, several pairs may depend on the same
+spine within a half. With many failures some links therefore end up overloaded;
+`rebalance_spine_pairs` repairs most of them.
 """
 
 from typing import NamedTuple
@@ -53,7 +54,7 @@ def route_by_bisection(
     ----------
     pairs
         Traffic of each pair of leaves; no pair twice, and each has a spine with both links up.
-        There may be none, and no capacity then.
+        If there are no pairs, `capacity` is not used.
     capacity
         The capacity of each link; zero if it is down.
     integral

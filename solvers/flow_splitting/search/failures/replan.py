@@ -59,7 +59,7 @@ SCRATCH_TIME_SHARE, STAGE_TIME_SHARE = 0.5, 0.8
 GAP_SHARE = 0.999
 """Share of a requested gap that is used, so that the result stays inside it."""
 CHANGED_PRIORITY = 10
-"""Ranks changed flows above all others, which score one per end shared with a changed flow."""
+"""Priority of a changed flow for the MILP. A flow gains 1 per node shared with a changed flow."""
 
 
 def solve(
@@ -73,8 +73,8 @@ def solve(
     view = instance.view
     slack = 1 + run.budget.gap * GAP_SHARE if run.budget.gap > CONTINUOUS else 1.0
 
-    # A run keeps the fastest plan reported to it. With slack, our answer may be slower than the
-    # plan from scratch, so that plan is then not reported, lest it displace the answer.
+    # A run keeps the fastest plan reported to it. With slack, the answer may be slower than the
+    # plan from scratch, which would then displace it. So that plan is reported only without slack.
     scratch_run = run.part(SCRATCH_TIME_SHARE)
     scratch_run.listener = run.relay if slack == 1 else None
     fresh = solve_from_scratch(instance, scratch_run)
@@ -154,10 +154,10 @@ def least_changes(routes: Routes, old: Routed, time: float) -> int:
     widest_rate = [routes.rate[links].min(axis=0).max(axis=1) for links in routes.blocks(affected)]
     lower_bound = np.ceil(lost[affected] / (np.concatenate(widest_rate) * time)).sum()
 
-    # Every link whose load grows has a new subflow. A subflow uses only one link of a tier, so the
-    # counts of all nodes in a tier add up. The flows that leave a node are distinct from those
-    # that enter it, so its upward and downward counts add up as well. The list alternates upward
-    # and downward tiers.
+    # Every link whose load must grow carries a new subflow. `growing_links` counts these links by
+    # node (a leaf, pod or host), for an upward and a downward tier in turn. That gives two bounds:
+    # - the sum over the nodes of one tier, since a subflow uses only one link of a tier;
+    # - up + down at one node, since no flow both leaves and enters it.
     growing_links = _count_growing_links(routes, surviving, time)
     for up, down in zip(growing_links[::2], growing_links[1::2], strict=True):
         lower_bound = max(lower_bound, up.sum(), down.sum(), (up + down).max())
@@ -167,8 +167,9 @@ def least_changes(routes: Routes, old: Routed, time: float) -> int:
 def _count_growing_links(routes: Routes, surviving: Routed, time: float) -> list[IntArray]:
     """Return, for each tier of links, how many links of each node must take additional traffic.
 
-    A node is a leaf, a pod or a host. Its traffic that cannot stay where it is needs the fewest
-    links if it fills the emptiest ones.
+    A node is a leaf, a pod or a host. Surviving subflows stay on their links as far as they fit in
+    `time`. The node's other traffic is unplaced, and needs the fewest links if it fills the
+    emptiest ones first.
     """
     staying_load = np.minimum(routes.loads(surviving), routes.rate * time)
 
@@ -183,7 +184,8 @@ def _count_growing_links(routes: Routes, surviving: Routed, time: float) -> list
         traffic = sum_by(node_of_flow + 1, routes.flows.size, node_count + 1)[1:]
         unplaced = traffic / TARGET_FACTOR - staying.sum(axis=1)
 
-        # With the emptiest links first, a link is needed if those before it do not suffice.
+        # With the emptiest links first, a link is needed if those before it do not suffice. For
+        # example, 6 unplaced bytes need two links if the free capacities are 5, 3 and 1.
         capacity = rate.reshape(staying.shape) * time  # By [node, link of the node].
         free_capacity = -np.sort(staying - capacity)  # In descending order for each node.
         capacity_before = free_capacity.cumsum(axis=1) - free_capacity
@@ -259,8 +261,10 @@ class _StepRepair:
     def _split_over_all_paths(self, subflows: Routed, flows: IntArray) -> Routed:
         """Return the subflows, with the given flows split equally over all their working paths."""
         routes = self.routes
-        position, route = np.nonzero(routes.rate[routes.every(flows)].min(axis=0))
-        subflow_size = routes.flows.size[flows] / np.bincount(position)
+        width = routes.rate[routes.every(flows)].min(axis=0)  # By [position in `flows`, route].
+        position, route = np.nonzero(width)
+        working_paths = np.bincount(position)
+        subflow_size = routes.flows.size[flows] / working_paths
 
         unchanged = subflows.take(np.flatnonzero(~np.isin(subflows.flow, flows)))
         return merge_subflows(unchanged, Routed(flows[position], route, subflow_size[position]))

@@ -10,7 +10,8 @@ The stages below run on each step of the workload until it meets its lower bound
    solves small steps exactly.
 
 The best routing is kept in `state.single_paths`. A graph that is a Clos network is first routed on
-its shortest paths only, which is faster.
+its shortest paths only, which is faster. Such a network is dense if it has many flows per pair of
+switches, and the LP then comes before any moves of single flows. `state.master` is the solved LP.
 """
 
 import math

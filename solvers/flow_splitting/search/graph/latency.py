@@ -90,7 +90,11 @@ def _is_overloaded(state: GraphState) -> bool:
 
 
 def _arc_costs(state: GraphState) -> ArcCosts:
-    """Return the latencies, or else hop counts, and the loads that keep the utilisation."""
+    """Return each arc's cost per unit of traffic, its capacity, and the excess allowed above that.
+
+    The cost is the latency, or else 1 per hop. Capacity and excess add up to the load at the best
+    utilisation. An excess is allowed only in an overloaded WAN, where the capacity is the rate.
+    """
     network = state.network
     unit_cost = np.ones(len(network.rate))
     if state.view.has_latency:
@@ -163,7 +167,11 @@ class _LocalSearch:
         return has_moved
 
     def _with_blockers(self, subflow: int, path: Iterable[int]) -> list[int]:
-        """Return a subflow and, per full arc of a path, the smallest subflow that can make way."""
+        """Return a subflow, followed by the subflows that keep it from taking `path`.
+
+        On each arc that lacks room, the blocker is the smallest subflow whose removal makes enough.
+        An arc needs no blocker of its own if a subflow that is removed already uses it.
+        """
         size = self._plan.size
 
         # `_free_capacity` includes the excess that an arc may carry above its rate. An arc that has
@@ -208,7 +216,10 @@ class _LocalSearch:
         return False
 
     def _cheapest_path(self, subflow: int) -> list[int] | None:
-        """Return a removed subflow's cheapest path; `None` if none fits or its flow uses it."""
+        """Return the cheapest path for a removed subflow.
+
+        Returns `None` if no path has room, or if another subflow of its flow takes that path.
+        """
         self._search_count += 1
         flows = self._state.flows
         flow = int(self._plan.flow[subflow])
@@ -232,6 +243,7 @@ class _LocalSearch:
 
     def _excess(self, added: float = 0.0) -> FloatArray:
         """Return the excess traffic[arc], if each arc also carried `added`."""
+        # An arc at its capacity has just `_max_excess` free. Any of that which is used is excess.
         return (self._max_excess - self._free_capacity + added).clip(0)
 
     def _put(self, subflow: int, path: list[int]) -> None:

@@ -9,9 +9,9 @@ a plan with hashed flows is a mean over sampled hashes. `solve` keeps the fastes
 - one plan for each of a few levels, where the level is the time for which pinned flows may occupy
   a link.
 
-For equal flows, the level of the bound for splittable flows pins those that divide evenly, as
-Ethereal does (arXiv 2407.00550). The samples only choose among a few plans, so no plan is fitted to
-them.
+One level is the lower bound on the time for splittable flows. With equal flows, it pins as many as
+divide evenly among the spines (seven of the eight above), as Ethereal does (arXiv 2407.00550). The
+sampled hashes serve only to choose among these few plans, so no plan is fitted to the samples.
 """
 
 import math
@@ -48,7 +48,7 @@ LEAST_GAIN = 1.005
 LEVELS = (1.0, 0.9, 0.75, 0.5)
 """The levels, as shares of the bound for splittable flows."""
 BELOW_PINNED = 0.95
-"""A further level for where that bound is weak, as a share of the fully pinned time."""
+"""A further level, as a share of the fully pinned time. It helps if the bound is far below that."""
 WARNED_GAIN = 1.02
 """Gain from hashing, as a ratio of times, above which a fully pinned plan gets a warning."""
 PINNING_SHARE = 0.5
@@ -104,8 +104,8 @@ def with_balanced_jobs(
 def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, run: Run) -> bool:
     """Return whether the simulated jobs gain in the geometric mean, and the last is no later.
 
-    The search sees one link at a time, so the simulation that the answer reports decides. The
-    result is `False` if the flows are too many to simulate, or the time runs out.
+    Balancing judges each link by itself, so its result is checked by the simulation whose job times
+    the answer reports. Returns `False` if the flows are too many to simulate, or the time runs out.
     """
     deadline = run.part()
     if len(instance.view.steps[0].traffic) > fluid.MAX_SIMULATED_FLOWS or deadline.is_late():
@@ -259,7 +259,8 @@ def _plans_by_level(
         if is_hashed.all() or not is_hashed.any():
             continue
 
-        # Hashed flows are decoded as route 0, and then marked again.
+        # `HASHED` is negative and so no route number. Hashed flows are decoded as if they took
+        # route 0, and their spine is then set to `HASHED`.
         up_lane, spine, _, down_lane = routes.choices(route.clip(0))
         columns = {"spine": np.where(is_hashed, HASHED, spine)}
         if routes.fabric.lanes > 1:

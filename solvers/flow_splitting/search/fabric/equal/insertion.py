@@ -171,8 +171,9 @@ def _compatible_paths(up: FloatArray, down: FloatArray, size: FloatArray) -> NDA
         is_wide: NDArray[np.bool_] = width >= size[:, None, None, None]
         return is_wide
 
-    # Count the subflows that each link can hold. Each uplink in turn is then matched with the
-    # downlinks that can hold the most, as in the proof of the Gale-Ryser theorem.
+    # A link's slots are the number of subflows that it can hold. At every spine, each uplink in
+    # turn spends its slots on different downlinks, those with the most slots left. This greedy rule
+    # (from the proof of the Gale-Ryser theorem) marks as many paths as possible.
     up_slots = np.floor(up / size[:, None, None])
     down_slots = np.floor(down / size[:, None, None])
     is_chosen = np.zeros((*up.shape, down.shape[2]), dtype=bool)
@@ -192,6 +193,7 @@ def reserve(flows: Flows, subflows: Routed, residual: ResidualCapacity) -> None:
         (residual.up, flows.source, uplink),
         (residual.down, flows.target, downlink),
     ):
+        # Among the links of one leaf, a link has the number spine * lanes + lane.
         spine, lane = np.divmod(link, residual.fabric.lanes)
         np.subtract.at(free_capacity, (leaf[subflows.flow], spine, lane), subflows.size)
 

@@ -135,7 +135,8 @@ def build_model(classes: FlowClasses, fabric: Fabric, lower_bound: float) -> Ass
     choices = spine_choices(classes, fabric)
     counts = add_assignment(model, classes, choices)
 
-    # No link is slower than one of rate 1 with all flows. The margins absorb rounding errors.
+    # The time is at most that of all flows on one link of the least integer rate, 1. The margins
+    # keep a bound that is a whole number of units from being truncated to the number below.
     max_time = int(classes.count @ scale.size) * scale.multiple
     min_time = min(int(lower_bound / scale.unit * (1 + 1e-12) + 1e-9), max_time)
     time = model.new_int_var(min_time, max_time, "time")
@@ -271,6 +272,7 @@ def read_subflows(built: AssignmentModel, fabric: Fabric, values: FloatArray) ->
         (built.classes.source, fabric.up, built.up_lanes),
         (built.classes.target, fabric.down, built.down_lanes),
     ):
+        # Flows take the first working lane of their choice, unless the choice has lane variables.
         first_lane = _working_lanes(built.choices, leaf, rate).argmax(axis=1)
         lane_of_flow = np.repeat(first_lane, counts)
         for choice, variable_by_lane in lanes.items():
