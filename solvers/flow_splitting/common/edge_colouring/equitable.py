@@ -91,8 +91,8 @@ def _split_recursively(graph: Multigraph, subgraphs: _Subgraphs, colours: int) -
     """Split subgraphs with `colours` colours each until every one has a single colour.
 
     An even number of colours is halved by an Euler split. From an odd number, `take_share` splits
-    off the largest power of two, which then needs only halving. Nested floors and ceilings compose,
-    so each split keeps the colouring equitable.
+    off the largest power of two, which then needs only halving. If a vertex has between q and q + 1
+    edges per colour before a split, it has so in both parts. The colouring thus ends up equitable.
     """
     if colours == 1 or len(subgraphs.entry) == 0:
         return [subgraphs]
@@ -153,7 +153,8 @@ def take_remainder(graph: Multigraph, degree: int, max_taken: int) -> IntArray:
     taken = np.zeros(len(graph), dtype=np.int64)
 
     # As in a binary search, divide the undecided edges into two parts of known degree. One part is
-    # taken or kept as a whole, and the other stays undecided.
+    # taken or kept as a whole, and the other stays undecided. `missing_degree` is how much of
+    # `max_taken` is still to be taken.
     undecided = graph.count
     undecided_degree = degree
     missing_degree = max_taken
@@ -173,6 +174,7 @@ def take_remainder(graph: Multigraph, degree: int, max_taken: int) -> IntArray:
             undecided = part
             undecided_degree = part_degree
 
+    # If any degree is still missing, it is that of all undecided edges.
     if missing_degree:
         taken += undecided
     return _release_surplus(graph, taken, degree - max_taken)

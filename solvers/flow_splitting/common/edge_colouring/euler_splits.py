@@ -49,7 +49,8 @@ def _pair_edges(vertex: IntArray, dummy_edges: int) -> IntArray:
     # Numbers of few bits are sorted by radix, several times as fast.
     order = np.argsort(vertex.astype(np.min_scalar_type(vertex.max(initial=0))), kind="stable")
 
-    # The last edge of a vertex of odd degree finds no mate at that vertex.
+    # The last edge of a vertex of odd degree finds no mate at that vertex. `first` and `leftover`
+    # are positions in `order`: of each vertex's first edge, and of these last edges.
     first = np.flatnonzero(np.diff(vertex[order], prepend=-1))
     degree = np.diff(first, append=edges)
     leftover = (first + degree - 1)[degree % 2 == 1]
@@ -142,7 +143,8 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
     blocks = int(left_block.max()) + 1
 
     # Repeat every edge alpha times, and join left block i to right block i by beta dummy edges.
-    # Every block then has the degree part * 2^rounds.
+    # Every block then has the degree alpha * size + beta = part * 2^rounds. Unlike the filler
+    # edges, the dummy edges must all be gone after the halving.
     alpha, beta, rounds = _repetition(size, part, blocks)
     first_dummy = len(edges)
     left_block = np.concatenate([left_block, np.arange(blocks)])
@@ -197,7 +199,8 @@ def _cut_blocks(
     first_entry = np.flatnonzero(np.diff(vertex[order], prepend=-1))
     entries_per_vertex = np.diff(first_entry, append=len(vertex))
 
-    # Number the edges of each vertex from 0. An entry has those from `begin` up to `end`.
+    # Number the edges of each vertex from 0. An entry has those from `begin` up to, but excluding,
+    # `end`. With size 4, the edges 3 to 5 form a piece of 1 in block 0 and a piece of 2 in block 1.
     end = np.cumsum(count[order])
     begin = end - count[order]
     earlier_edges = np.repeat(begin[first_entry], entries_per_vertex)

@@ -63,13 +63,15 @@ def wrap_around(
     group_start = np.flatnonzero(np.diff(group, prepend=-1))
     length[group_start] = end[group_start]
 
-    # A piece belongs to the item and the bin that end next, so count the earlier ends of each kind.
+    # A piece belongs to the item and the bin that end next. The number of its item is therefore the
+    # count of item ends before the piece's own end, and likewise for its bin.
     is_item_end = order < len(item_end)
     is_bin_end = ~is_item_end
     item: IntArray = np.minimum(np.cumsum(is_item_end) - is_item_end, len(item_end) - 1)
     bin_: IntArray = np.minimum(np.cumsum(is_bin_end) - is_bin_end, len(bin_end) - 1)
 
-    # Drop negligible pieces. A tiny item may so lose all; it goes into the bin where it ends.
+    # Drop negligible pieces. If that leaves a tiny item without any, the whole item goes into the
+    # bin in which it ends.
     is_kept = length > NEGLIGIBLE * item_size[item]
     has_no_piece = np.bincount(item[is_kept], minlength=len(item_size)) == 0
     restored = np.flatnonzero(is_item_end)[has_no_piece]
@@ -100,9 +102,9 @@ def _last_of_groups(group: IntArray) -> IntArray:
 def integer_and_residual_capacity(flows: int, capacity: FloatArray) -> tuple[IntArray, FloatArray]:
     """Return the unsplit flows that fit on each link, and the capacity that they leave.
 
-    `capacity` is in flows, and sums to at least `flows` up to rounding. Without slack it is
-    rescaled in rational arithmetic, so that a remainder of one flow in a million is not lost to
-    rounding.
+    `capacity` is in flows, and sums to at least `flows` up to rounding. If the flows need all
+    of it, it is rescaled to sum to exactly `flows`. That is done in rational arithmetic, since a
+    residual is a small difference of large numbers when a link carries very many flows.
     """
     distinct, kind = np.unique(capacity, return_inverse=True)
     exact = [Fraction(float(value)) for value in distinct]
@@ -223,7 +225,8 @@ def _add_group(max_flows: IntArray, fitting: IntArray) -> tuple[IntArray, NDArra
         if index == 0:  # The empty group.
             continue
 
-        # All subsets that contain the group, and the same subsets with the group removed.
+        # A subset is indexed by its count of bins of each kind. So slices select all subsets S that
+        # contain the group G and, in the same order, the subsets S - G.
         with_group = tuple(slice(count, None) for count in group)
         without_group = tuple(
             slice(None, size - count) for size, count in zip(shape, group, strict=True)

@@ -92,7 +92,7 @@ def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
     """
     tail, head, nodes = network.tail, network.head, network.nodes
 
-    # Contract the hosts. They count as typical if most flows start or end at one.
+    # Contract the hosts. The graph counts as having hosts if most flows start or end at one.
     is_host = _hosts(network)
     source_arc = _access_arcs(flows, flows.source, tail, is_host)
     target_arc = _access_arcs(flows, flows.target, head, is_host)
@@ -116,14 +116,15 @@ def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
     # Hops[target, node] are the distances from the targets in the reversed graph.
     trunk = trunk[np.argsort(tail[trunk], kind="stable")]
     hops = distances(replace(network, tail=head, head=tail), targets, np.ones(len(tail)))
-    tail_hops, head_hops = hops[:, tail[trunk]], hops[:, head[trunk]]
+    tail_hops, head_hops = hops[:, tail[trunk]], hops[:, head[trunk]]  # By [target, trunk arc].
 
     # In a network of tiers, no arc joins two switches at the same distance from a target.
     has_tiers = not ((tail_hops == head_hops) & np.isfinite(tail_hops)).any()
     if not (has_hosts or has_tiers) or hops[target_of_pair, pair_source].max() > MAX_HOPS:
         return None
 
-    # Shortest paths consist of the arcs that lead one hop closer to their target.
+    # Shortest paths consist of the arcs that lead one hop closer to their target. List each such
+    # arc, as a position in `trunk`, with that target.
     arc_target, position = np.nonzero((tail_hops == head_hops + 1) & np.isfinite(tail_hops))
     paths = _shortest_paths(network, pair_source, target_of_pair, trunk[position], arc_target)
     if paths is None:

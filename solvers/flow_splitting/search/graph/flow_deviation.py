@@ -65,7 +65,8 @@ class FlowDeviation:
                 return
             gaps.append(gap)
 
-            # Smoothing misses the maximum by up to log(arcs) / sharpness, which is set to the gap.
+            # Smoothing misses the maximum by a relative error of up to log(arcs) / sharpness. The
+            # sharpness is chosen, within its limits, so that this error equals the current gap.
             sharpness = min(max(math.log(len(self._rate)) / gap, _MIN_SHARPNESS), _MAX_SHARPNESS)
             for group in self._groups:
                 self._shift(group, sharpness)

@@ -126,11 +126,13 @@ def cheaper_flows(
         # Relaxing load <= capacity + excess with the multipliers `dual` bounds the cost from below:
         #     cost >= sum(amount * distance) - sum(dual * capacity)
         #             - sum(max(dual - EXCESS_COST, 0) * max_excess).
-        # The last term arises as an arc then takes its full excess if its dual exceeds that cost.
+        # In the relaxation a unit of excess costs EXCESS_COST - dual. Where that is negative, the
+        # arc takes its full excess, which gives the last term.
         capacity_value = dual @ costs.capacity + (dual - EXCESS_COST).clip(0) @ costs.max_excess
         bound = max(bound, float(commodities.amount @ distance - capacity_value))
 
-        # Without latencies, path costs only break ties, so the gap refers to the excess.
+        # The allowed gap is a share of the path cost. Without latencies that cost only breaks ties,
+        # so the gap is then a share of the penalty for excess.
         load = sum_by(known.paths.arcs, known.size[known.paths.owner], len(length))
         path_cost = float(load @ costs.unit)
         penalty = costs.penalty(load)
@@ -169,8 +171,8 @@ def _sift(
     improvable = np.flatnonzero(shortest_known > distance * (1 + 1e-9))
     entering = improvable[np.argsort(-gain[improvable], kind="stable")[:NEW_PATHS]]
 
-    # All paths with traffic stay. Among the idle paths, a nearly equal alternative of a large
-    # commodity is the cheapest way to free capacity.
+    # All paths with traffic stay. Of the idle paths, keep those with the least detour relative to
+    # their commodity's amount: they can take much traffic off other paths at little cost.
     detour_per_amount = (path_length - shortest_known[known.commodity]) / amount[known.commodity]
     idle = np.flatnonzero(known.size <= 0)
     best_idle = idle[np.argsort(detour_per_amount[idle], kind="stable")[:IDLE_PATHS]]

@@ -184,7 +184,8 @@ def _route_disjoint_pairs(
     is_unsplit = rank_in_pair < unsplit_count
     subflow_count = np.where(is_unsplit, 1, p[pair_of_flow])
 
-    # Number the subflows within each pair; `owner` is a subflow's position in `flow`.
+    # Number the subflows within each pair: one number for each unsplit flow, and then p for each
+    # split flow. `spans` lists these ranges; `owner` is the position in `flow` of a subflow's flow.
     first_if_split = unsplit_count + (rank_in_pair - unsplit_count) * p[pair_of_flow]
     first_number = np.where(is_unsplit, rank_in_pair, first_if_split)
     owner, number = spans(first_number, subflow_count)

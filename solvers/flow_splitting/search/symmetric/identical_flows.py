@@ -147,14 +147,16 @@ def decompose(flows: IdenticalFlows, time: float) -> MatchingDecomposition:
     fitting, residual = integer_and_residual_capacity(flows.degree, flows.capacity(time))
     r = max(0, flows.degree - int(fitting.sum()))
 
-    # Set aside up to r flows at each leaf, so that at most B remain. They are each pair's last.
+    # Set aside up to r flows at each leaf, so that at most B remain. Within each pair of leaves,
+    # the last flows are the ones set aside.
     split_count = take_remainder(graph, flows.degree, r)
     unsplit_count = graph.count - split_count
     rank_in_pair = np.arange(int(graph.count.sum())) - np.repeat(flows.pairs.first, graph.count)
     is_unsplit = rank_in_pair < np.repeat(unsplit_count, graph.count)
 
-    # An equitable colouring spreads each leaf's unsplit flows evenly over the colours. So equal
-    # slots need one colour each, and unequal slots one for every flow that they can carry.
+    # An equitable colouring spreads each leaf's unsplit flows evenly over the colours. So equally
+    # fast slots need one colour each. Otherwise a slot gets one colour for every flow that it can
+    # carry. There are then B colours, so a leaf has at most one flow of each.
     slot_of_colour = np.arange(len(fitting))
     if not flows.uniform.has_one_speed:
         slot_of_colour = np.repeat(slot_of_colour, fitting)
