@@ -3,7 +3,8 @@
 The LP is convex and invariant under swapping two such leaves or spines, so the average of an
 optimum over all swaps is optimal. One variable per orbit of (leaf, leaf, spine) is thus enough, and
 the members of a class share their dual values. Spines with equal rates always merge. Classes of
-leaves are refined until the demand between any two classes is constant.
+leaves are refined until the demand between any two classes is constant. An orbit is a set of
+variables that such swaps turn into one another, and so is a triple of classes.
 """
 
 from dataclasses import dataclass
@@ -70,7 +71,9 @@ def find_classes(demand: FloatArray, up: FloatArray, down: FloatArray) -> Symmet
         elif is_constant.all():
             return SymmetryClasses(leaf=leaf_class, spine=spine_class)
         else:
-            # Equal ranges but unequal demands (a ring, say): each such leaf becomes a class alone.
+            # Ranges separate no more leaves, yet some demands still vary within a range. In a ring,
+            # say, every leaf sends to just one of the others. Each leaf of such a class is made a
+            # class of its own.
             singleton = leaf_class.max() + 1 + np.arange(len(leaf_class))
             leaf_class = _row_classes(np.where(is_constant[leaf_class], leaf_class, singleton))
 
@@ -127,7 +130,8 @@ def _demand_ranges(
     is_constant
         By class: whether the least equals the greatest in all ranges of all its leaves.
     """
-    # With the columns sorted by class, `reduceat` gives the extreme of each class.
+    # With the columns sorted by class, `reduceat` gives the extreme of each class. The diagonal is
+    # set to a neutral value, which is never the extreme unless there is no other entry.
     by_class = np.argsort(leaf_class, kind="stable")
     class_start = np.flatnonzero(np.diff(leaf_class[by_class], prepend=-1))
 

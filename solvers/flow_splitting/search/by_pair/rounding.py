@@ -4,7 +4,7 @@ The flows between each pair of leaves are first added up. These totals are divid
 in one of two ways:
 
 - Recursive bisection of the spines needs only a target time, and splits few pairs.
-- Copying the shares of a fractional LP solution is sure to be as fast as that, but splits more.
+- Copying the shares of a fractional LP solution is sure to meet its time, but splits more pairs.
 
 `disaggregate` then divides the amounts of a pair among its flows, and `assign_lanes` chooses among
 parallel links (lanes).
@@ -115,11 +115,14 @@ class FlowRounder:
             return None
 
         amounts = route_by_bisection(counts, capacity, run, integral=True, skip_lp=skip_lp)
+
+        # An aggregated flow is a whole pair, so each amount becomes one subflow of its pair.
         if self._is_aggregated:
             pair = np.searchsorted(pairs.pairs(fabric.leaves), amounts.pairs(fabric.leaves))
             return self._on_lanes(Routed(pair, amounts.spine, amounts.size * self.flow_size))
 
-        # The amounts are sorted by pair, so flows in the same order line up with their spines.
+        # An amount of n flows repeats its spine n times. The amounts are sorted by pair, so flows
+        # that are sorted in the same way line up with these spines.
         flow = np.argsort(self.items.pairs(fabric.leaves), kind="stable")
         spine = np.repeat(amounts.spine, amounts.size.astype(np.int64))
         return self._on_lanes(Routed(flow, spine, self.items.size[flow]))
@@ -150,6 +153,7 @@ class FlowRounder:
     def _on_lanes(self, subflows: Routed, time: float | None = None) -> Routed:
         """Turn subflows of `items` on spines into subflows of `flows` on routes.
 
+        The field `route` of the given subflows holds a spine.
         Parallel links cause further splits only if a target `time` is given.
         """
         flow = self.flows.crosses[subflows.flow]

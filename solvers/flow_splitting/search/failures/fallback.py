@@ -52,7 +52,8 @@ def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
     if uses_ecmp(plan):
         if (plan.spine == HASHED).any():
             return plan
-        # This plan hashed only flows on failed links, and those may have been repaired since.
+        # This plan pins every flow, and has queue pairs only for the flows on failed links. Those
+        # links may have been repaired since, so the plan is judged anew without queue pairs.
         plan = plan.model_copy(update={"queue_pairs": 0})
 
     # Falling back helps only if failed links are the plan's sole defect.
@@ -173,7 +174,8 @@ def _with_busiest_lanes_failed(intact: View, failed: View, plan: ExplicitPlan) -
     uplink = source, plan.spine, plan.up_lane
     downlink = target, plan.spine, plan.down_lane
 
-    # Load[leaf, spine, lane] in both directions. Lanes that were absent before must stay last.
+    # Load[leaf, spine, lane] in both directions. Lanes that were absent before get an infinite
+    # load, so that they keep the highest numbers.
     traffic = plan.size * np.array([step.repeat for step in intact.steps])[plan.step]
     load = np.where(intact.fabric.up > 0, 0.0, np.inf)
     np.add.at(load, uplink, traffic)

@@ -78,6 +78,7 @@ class EqualSplitMilp:
         )
         row_upper = np.concatenate([class_size, np.zeros(option_count + inequalities)])
 
+        # Both n and x are integers up to the size of their class. Only u is continuous.
         max_n = class_size[self._option_class]
         column_upper = np.concatenate([[np.inf], max_n, max_n[option_of_x]])
         is_u = np.arange(self.columns) == 0
@@ -138,7 +139,8 @@ class EqualSplitMilp:
         first_capacity_row = len(self._classes) + option_count + x_count
         capacity_row = first_capacity_row + np.arange(arc_count)
 
-        # Each block lists rows, columns and coefficients.
+        # Each block lists rows, columns and coefficients. The class rows take one block, and the
+        # subflow, distinct and capacity rows two each: their left side, then minus their right.
         arc, x, utilisation = self._arc_utilisations(option_of_x)
         blocks = [
             (self._option_class, n_column, np.ones(option_count)),
@@ -176,7 +178,7 @@ class EqualSplitMilp:
             class_of_flow.tolist(), self._classes.flow.tolist(), strict=True
         ):
             chosen = self._routing.chosen[flow]
-            option = int(first_option[flow_class]) + len(chosen) - 1
+            option = int(first_option[flow_class]) + len(chosen) - 1  # That with k = len(chosen).
             n_values[option] += 1
             x_values[option][list(chosen)] += 1
 

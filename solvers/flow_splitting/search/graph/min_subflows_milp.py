@@ -55,6 +55,8 @@ def with_fewer_subflows(
         return plan
 
     program = _FixedChargeMilp(network, flows, choices, utilisation(network, plan))
+
+    # Only solutions with fewer subflows than `plan` are allowed.
     is_chosen = program.choose_paths(min_subflows, len(plan.flow) - 1, run)
     if is_chosen is None:
         return plan
@@ -135,7 +137,8 @@ class _FixedChargeMilp:
 
         # A flow below the solver's tolerance may get no share; it still takes its chosen paths.
         share = np.where(share > NEGLIGIBLE, share, 0.0)
-        share[np.bincount(flow, share, len(self.flows))[flow] == 0] = 1.0
+        share_of_flow = np.bincount(flow, share, len(self.flows))
+        share[share_of_flow[flow] == 0] = 1.0
         share /= np.bincount(flow, share, len(self.flows))[flow]
 
         is_used = share > 0

@@ -62,7 +62,8 @@ def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> Explic
     balance = _JobBalance(search, job_of_flow, pinned.routed(routes))
     balance.descend()
 
-    # Hashed flows are decoded as route 0, and then marked again.
+    # `HASHED` is negative and so no route number. Hashed flows are decoded as if they took route 0,
+    # and their spine is then set to `HASHED`.
     route = balance.route[search.group_of_flow[plan.flow]]
     up_lane, spine, _, down_lane = routes.choices(route.clip(0))
     columns = {"spine": np.where(is_pinned, spine, HASHED)}
@@ -148,7 +149,8 @@ class _JobBalance:
         load_after = load_before + self.group_load[group]
         added_cost = (self._cost(load_after, rate) - self._cost(load_before, rate)).sum(axis=0)
 
-        # The job with the largest flow clips nothing, so the maximum over jobs is the whole load.
+        # For the job with the largest flow of all, min(s, size) is every flow's full size. The
+        # maximum over the jobs is therefore the link's whole load.
         total_bytes = load_after[..., CLIPPED_BYTES, :].max(axis=-1)
         is_too_slow = total_bytes / rate > self.max_link_time * FIT_FACTOR
         is_down = search.routes.rate[links] == 0

@@ -69,8 +69,9 @@ class LinkPacking:
         attempts_left = MAX_ATTEMPTS
         failed_phases = 0
 
-        # Phases look for free downlinks and for free uplinks in turn. If both kinds of free
-        # capacity moved at once, they could circle without ever meeting at one spine.
+        # A group is pinned without an ejection only at a spine with a free uplink and a free
+        # downlink. One phase requires free downlinks, and the next free uplinks. If ejections moved
+        # both kinds of free capacity at once, the two could circle without meeting at one spine.
         tiers = itertools.cycle((DOWNLINK, UPLINK))
         while failed_phases < PATIENCE:
             free_tier = next(tiers)
@@ -126,10 +127,9 @@ class LinkPacking:
         ejected = None
         for full_link in links[~fits[:, route], route].tolist():
             others = np.fromiter(self._groups_on[full_link], dtype=np.int64)
-            # Ejecting one of the others must free enough capacity in every step (axis 1).
-            frees_enough = (self._free_capacity[full_link] + size[others] >= size[group]).all(
-                axis=1
-            )
+            # Ejecting one of the others must free enough capacity in every step.
+            free_if_ejected = self._free_capacity[full_link] + size[others]  # By [other, step].
+            frees_enough = (free_if_ejected >= size[group]).all(axis=1)
             ejectable = others[frees_enough & (self._total_size[others] <= self._total_size[group])]
             if not len(ejectable):
                 return group
