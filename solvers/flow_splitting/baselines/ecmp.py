@@ -11,7 +11,8 @@ busiest link, load over rate, in each step of the workload. `solve` answers in o
 
 `Sampler` draws the samples of one step on any topology. Most of this file is its fast case, a
 two-tier fabric (`LeafSpineHash`), where many equal subflows are counted per link instead of drawn
-one by one. A lane is one of the parallel links between a leaf and a spine.
+one by one. A lane is one of the parallel links between a leaf and a spine. A tiered fabric is a
+fat-tree, or has several parallel networks (planes).
 """
 
 import functools
@@ -96,7 +97,8 @@ class LeafSpineHash:
     @functools.cached_property
     def probability(self) -> FloatArray:
         """The probability[kind of pair, uplink] that a subflow takes an uplink."""
-        # Each row of the table lists the usable uplinks first. Give these the weight 1.
+        # The table has a row for each kind, which lists its usable uplinks first; `choices[kind]`
+        # is their number. Give these uplinks the weight 1, and the others 0.
         table = self.uplinks.link
         is_usable = np.arange(table.shape[1]) < self.uplinks.choices[:, None]
         weight = np.zeros(table.shape)
@@ -125,7 +127,9 @@ class LeafSpineHash:
     def is_dense(self) -> bool:
         """Whether subflows are counted per leaf and direction instead of per pair of leaves.
 
-        That must be both accurate and cheaper: it needs two counts for each leaf and kind.
+        That is accurate if a leaf sends to `DENSE_TARGETS` leaves on average. It takes one
+        multinomial draw per leaf, direction and kind, instead of one per pair. So it is no dearer
+        if there are at least 2 * kinds * leaves pairs. Both conditions must hold.
         """
         kinds = len(self.uplinks.link)
         return len(self.pairs) >= max(DENSE_TARGETS, 2 * kinds) * self.fabric.leaves
@@ -166,7 +170,8 @@ class LeafSpineHash:
             return spine, up_lane, up_lane
 
         # The spine hashes again, over its working lanes to the target. These are numbered first.
-        working_lanes = (self.fabric.down > 0).sum(axis=2)[self.pairs.target[pair], spine]
+        lane_count = (self.fabric.down > 0).sum(axis=2)  # Working lanes by [leaf, spine].
+        working_lanes = lane_count[self.pairs.target[pair], spine]
         down_lane = (rng.random(len(pair)) * working_lanes).astype(np.int64)
         return spine, up_lane, down_lane
 
@@ -214,8 +219,10 @@ def draw_plan(hashed: LeafSpineHash, rng: np.random.Generator, *, merge: bool = 
 
 def draw_times(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:
     """Return the highest load over rate of any fabric link in each of `draws` draws."""
-    # The work is below the number of subflows only if they are equal, and counting them is cheaper.
-    if hashed.work < hashed.pairs.count.sum() * np.min(hashed.subflows):
+    # `work` is below the number of subflows only if they all have one size, and drawing their
+    # counts per link takes fewer random numbers than drawing a path for each.
+    is_counting_cheaper = hashed.work < hashed.pairs.count.sum() * np.min(hashed.subflows)
+    if is_counting_cheaper:
         return _draw_counts(hashed, draws, rng)
     return _draw_subflows(hashed, draws, rng)
 
@@ -237,7 +244,8 @@ def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) ->
         for count, leaf in directions:
             subflows = np.zeros((fabric.leaves, kinds), dtype=np.int64)
             np.add.at(subflows, (leaf, kind), subflows_of_pair)
-            count += rng.multinomial(subflows, probability, (draws, *subflows.shape)).sum(axis=2)
+            by_kind = rng.multinomial(subflows, probability, (draws, *subflows.shape))
+            count += by_kind.sum(axis=2)  # `by_kind` is by [draw, leaf, kind, uplink].
     else:
         # Draw count[draw, pair, uplink], and add it to both leaves of each pair.
         by_pair = rng.multinomial(subflows_of_pair, probability[kind], size=(draws, len(pairs)))
@@ -500,8 +508,9 @@ def sample_plan(
     view = instance.view
     workload = instance.workload
 
-    # Subflows of one flow on one path are merged, with two exceptions. They would differ in size,
-    # which `equal` forbids, and a simulation of fair sharing would give them a single share.
+    # Subflows of one flow on one path are usually merged. Under `splitting: equal` they are not,
+    # since merging makes their sizes unequal. Nor are they where fair sharing among connections is
+    # simulated, since a merged subflow would get the share of a single connection.
     is_simulated = workload.counts_connections and (workload.jobs or workload.fluid)
     merge = view.splitting != "equal" and not is_simulated
 

@@ -34,10 +34,13 @@ def halve(left: IntArray, right: IntArray) -> NDArray[np.bool_]:
     left_mate = _pair_edges(left, dummy_edges)
     right_mate = _pair_edges(right, dummy_edges)
 
-    # Stepping two edges at a time divides each cycle into its even and its odd edges. Of these two
-    # sets, the one with the smallest edge number is taken.
-    cycle = _cycle_minima(right_mate[left_mate])
-    return np.asarray((cycle < cycle[left_mate])[:edges])
+    # Stepping two edges at a time divides each cycle into its even and its odd edges. Each of these
+    # two sets is labelled by its smallest edge number. An edge's mate is in the other set, so
+    # comparing their labels selects exactly one of the sets.
+    two_edges_on = right_mate[left_mate]
+    label = _cycle_minima(two_edges_on)
+    is_in_half = label < label[left_mate]
+    return np.asarray(is_in_half[:edges])
 
 
 def _pair_edges(vertex: IntArray, dummy_edges: int) -> IntArray:
@@ -46,7 +49,8 @@ def _pair_edges(vertex: IntArray, dummy_edges: int) -> IntArray:
     # Numbers of few bits are sorted by radix, several times as fast.
     order = np.argsort(vertex.astype(np.min_scalar_type(vertex.max(initial=0))), kind="stable")
 
-    # The last edge of a vertex of odd degree finds no mate at that vertex.
+    # The last edge of a vertex of odd degree finds no mate at that vertex. `first` and `leftover`
+    # are positions in `order`: of each vertex's first edge, and of these last edges.
     first = np.flatnonzero(np.diff(vertex[order], prepend=-1))
     degree = np.diff(first, append=edges)
     leftover = (first + degree - 1)[degree % 2 == 1]
@@ -134,18 +138,21 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
     entry, left_block = entry[piece], left_block[piece]
     real_pieces = len(left_block)
 
+    # Filler edges bring every block up to `size` edges. They are dropped from the result.
     left_block, right_block, edges = _make_regular(left_block, right_block, edges, size)
     blocks = int(left_block.max()) + 1
 
     # Repeat every edge alpha times, and join left block i to right block i by beta dummy edges.
-    # Every block then has the degree part * 2^rounds.
+    # Every block then has the degree alpha * size + beta = part * 2^rounds. Unlike the filler
+    # edges, the dummy edges must all be gone after the halving.
     alpha, beta, rounds = _repetition(size, part, blocks)
     first_dummy = len(edges)
     left_block = np.concatenate([left_block, np.arange(blocks)])
     right_block = np.concatenate([right_block, np.arange(blocks)])
     edges = np.concatenate([alpha * edges, np.full(blocks, beta)])
 
-    # Each round at least halves the dummy edges, so none is left in the end.
+    # Each round halves the degree of every block exactly, which ends at `part`. It also keeps at
+    # most half of the dummy edges. There are fewer than 2^rounds of them, so none is left.
     for _ in range(rounds):
         edges = _half_with_fewer_dummies(left_block, right_block, edges, first_dummy)
     return np.bincount(entry, edges[:real_pieces], len(left)).astype(np.int64)
@@ -192,7 +199,8 @@ def _cut_blocks(
     first_entry = np.flatnonzero(np.diff(vertex[order], prepend=-1))
     entries_per_vertex = np.diff(first_entry, append=len(vertex))
 
-    # Number the edges of each vertex from 0. An entry has those from `begin` up to `end`.
+    # Number the edges of each vertex from 0. An entry has those from `begin` up to, but excluding,
+    # `end`. With size 4, the edges 3 to 5 form a piece of 1 in block 0 and a piece of 2 in block 1.
     end = np.cumsum(count[order])
     begin = end - count[order]
     earlier_edges = np.repeat(begin[first_entry], entries_per_vertex)

@@ -85,7 +85,9 @@ def divide_pairs(
     if is_without_lp and not integral:
         return divide_proportionally(pairs, first.width, second.width)
 
-    # Each pair goes as far to one group as its paths allow, in proportion to the groups' capacity.
+    # Each pair starts at one of its two limits, so that it is split only if its paths force that.
+    # Euler splits choose the pairs that start at `max_taken`, such that at every leaf the first
+    # group gets about its `share` of the traffic that is free to go either way.
     min_taken, max_taken = _pair_limits(pairs.size, first.width, second.width, integral=integral)
     first_capacity = float(first.up.sum() + first.down.sum())
     second_capacity = float(second.up.sum() + second.down.sum())
@@ -105,6 +107,7 @@ def divide_pairs(
         integral=integral,
     )
 
+    # The LP may move each pair towards its other limit, `opposite`.
     ends = np.stack([pairs.source, pairs.target + leaves])
     opposite = np.where(is_first, min_taken, max_taken)
     taken = _correct_imbalance(ends, taken, opposite, limits, run)
@@ -156,19 +159,22 @@ def _node_limits(
     capacity = first + second
     proportional = np.divide(load * first, capacity, out=np.zeros_like(load), where=capacity > 0)
 
-    # The first group must take what exceeds the second, and can take at most its own capacity. A
-    # node with more load than both can carry overloads them by the same factor.
+    # The first group must take the load that exceeds the second group's capacity, and can take at
+    # most its own capacity. If a node has more load than both can carry, both limits are the share
+    # in proportion to capacity, which overloads the two groups by the same factor.
     at_least = np.minimum(np.maximum(load - second, 0.0), proportional)
     at_most = np.maximum(np.minimum(load, first), proportional)
     is_overloaded = load > capacity
     hard_min = np.where(is_overloaded, proportional, at_least)
     hard_max = np.where(is_overloaded, proportional, at_most)
 
+    # The soft limits lie part of the way from the proportional share to the hard limits.
     soft_min = proportional + (hard_min - proportional) * USABLE_SLACK
     soft_max = proportional + (hard_max - proportional) * USABLE_SLACK
 
     if integral:
-        # Hard limits are rounded inwards, except where they coincide and would then cross.
+        # Hard limits are rounded inwards. At an overloaded node they are equal, and are rounded
+        # outwards instead, since the minimum would otherwise exceed the maximum.
         hard_min = np.where(is_overloaded, np.floor(hard_min), np.ceil(hard_min))
         hard_max = np.where(is_overloaded, np.ceil(hard_max), np.floor(hard_max))
         soft_min = np.clip(np.floor(soft_min), hard_min, hard_max)
@@ -239,7 +245,8 @@ def _solve_transportation(
     unbounded = np.full(nodes, np.inf)
     upper = np.concatenate([reach, reserve_above, unbounded, reserve_below, unbounded]) / unit
 
-    # A violation costs more at a node with less capacity.
+    # A violation costs more at a node with less capacity. The weights are at most 1, so any excess
+    # costs far more than any use of the reserve.
     weight = np.divide(unit, limits.capacity, out=np.ones(nodes), where=limits.capacity > 0)
     weight /= weight.max()
     reserve_cost = _RESERVE_COST * weight
@@ -305,7 +312,8 @@ def _take_shares(pairs: Items, share: FloatArray) -> NDArray[np.bool_]:
     numerator = np.rint(share * denominator).astype(np.int64)
     is_first = np.asarray(numerator == denominator)
 
-    # The numerators that occur, except those for none and for all.
+    # Pairs with the numerator 0 or `denominator` are decided already. Visit the other numerators
+    # that occur.
     for value in np.flatnonzero(np.bincount(numerator)[1:denominator]) + 1:
         members: IntArray = np.flatnonzero(numerator == value)
         selected = take_fraction(

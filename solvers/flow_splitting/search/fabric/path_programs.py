@@ -10,6 +10,10 @@ The delay is the relative excess of a link e over T. `generate_columns` solves t
 to count subflows or to keep flows unsplit.
 
 Lists of paths have the type `Routed`, which holds a flow, a route number and a size for each entry.
+A path has one link in each tier, which is a layer of links in one direction. `routes.times(x)` is
+x / rate for each link, and `routes.width` is the rate of a path's slowest link. A flow's splitting
+is `free` (any shares), `equal`, or `whole` (one path). Link numbers begin with placeholders, which
+stand for a tier that a path skips and for a path that does not exist.
 """
 
 from collections.abc import Iterator
@@ -85,7 +89,8 @@ class _SparseProgram:
             entries = np.broadcast_arrays(row + len(self.row_upper), column, coefficient)
             self.entries.append(tuple(array.ravel() for array in entries))
 
-        self.row_lower = np.append(self.row_lower, upper if equal else upper - np.inf)
+        lower = upper if equal else upper - np.inf  # Minus infinity, in the shape of `upper`.
+        self.row_lower = np.append(self.row_lower, lower)
         self.row_upper = np.append(self.row_upper, upper)
 
     def solve(
@@ -131,7 +136,8 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
 
     Yields the link lengths of each better bound, and at last the subflows of the solution.
     """
-    # A commodity goes by the number of one of its flows.
+    # A commodity is identified by the number of one of its flows. So in `amounts` (the current
+    # traffic) and `known_paths` (the LP's columns), the field `flow` holds a commodity.
     commodities, index_of_flow = routes.commodities()
     commodity_of_flow = commodities[index_of_flow]
     amounts = merge_subflows(subflows._replace(flow=commodity_of_flow[subflows.flow]))
@@ -152,20 +158,23 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
                 amounts = closest.amounts
             break
 
-        # The length of a link is dual / rate. An overloaded link without a row has the dual 1.
+        # The length of a link is dual / rate. A link that is not yet in the LP has no dual. If it
+        # is overloaded, the guess is 1, which is the cost of a unit of delay.
         guessed_dual = np.where(utilisation > FIT_FACTOR, 1.0, 0.0)
         length = routes.times(np.where(has_row, dual, guessed_dual))
         if not length.any():
             break
         length /= length.max()
 
-        real_link_length = length[routes.first[0] :]
+        # If these lengths prove that the target is out of reach, their bound is the new target.
+        real_link_length = length[routes.first[0] :]  # Placeholders precede the first real link.
         bound = route_metric(routes, real_link_length)
         has_new_target = bound > time * (1 + 1e-11)
         if has_new_target:
             time = bound
             yield LpResult(subflows=None, length=real_link_length)
 
+        # Pricing: a random sample of the commodities that have a shorter path enters the LP.
         improvable = _improvable_commodities(routes, commodities, amounts, demand, length)
         entering = rng.permutation(improvable)[: MAX_NEW_PATHS // MIN_NEW_PATHS_PER_COMMODITY]
         old_lp_size = len(known_paths.flow), is_active.sum()
@@ -194,7 +203,8 @@ def _improvable_commodities(
     path_length = length[routes.links(amounts.flow, amounts.route)].sum(axis=0)
     total_length = sum_by(amounts.flow, path_length * amounts.size, len(demand))
 
-    # Where the mean length is zero, no path can be shorter.
+    # The saving is the mean length of the used paths, weighted by traffic, less the length of the
+    # shortest path. Where the mean is zero no path can be shorter, so none is looked up.
     saving = total_length[commodities] / demand[commodities]
     has_length = saving > 0
     saving[has_length] -= routes.distances(commodities[has_length], length)
@@ -249,8 +259,10 @@ def _solve_master(
     demand = sum_by(paths.flow, paths.size, len(is_active))
     distinct_count = len(paths.flow)
     if minimise_moves:
-        # Each initial path gets a second column without cost, limited to its initial amount.
-        paths = paths.take(np.append(np.arange(distinct_count), np.flatnonzero(paths.size)))
+        # Each initial path gets a second column, for the traffic that stays on it. That column has
+        # no cost, and is limited to the initial amount. Traffic in any other column has moved.
+        initial_paths = np.flatnonzero(paths.size)
+        paths = paths.take(np.append(np.arange(distinct_count), initial_paths))
     path_count = len(paths.flow)
 
     links, loads = _capacity_entries(routes, paths._replace(size=demand[paths.flow]), time)
@@ -264,7 +276,9 @@ def _solve_master(
     cost = np.append(np.zeros(path_count), np.ones(len(links)))
     column_upper = np.full(path_count + len(links), np.inf)
     if minimise_moves:
-        cost[:distinct_count] = MOVE_COST * loads.coefficient[:, :distinct_count].max(axis=0)
+        # A move costs in proportion to the utilisation that it adds on its path's slowest link.
+        bottleneck_utilisation = loads.coefficient[:, :distinct_count].max(axis=0)
+        cost[:distinct_count] = MOVE_COST * bottleneck_utilisation
         initial_share = paths.size / demand[paths.flow]
         column_upper[distinct_count:path_count] = initial_share[distinct_count:]
 
@@ -284,6 +298,7 @@ def _subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> R
     A flow of a few bytes beside gigabytes is below the solver's tolerance and may get no share at
     all. It then stays unsplit on the one of its `paths` that has the largest size.
     """
+    # Give the share 1 to the largest path of each flow that the solver omitted.
     has_share = sum_by(paths.flow, np.where(share > MIN_SHARE, share, 0.0), len(size)) > 0
     omitted = np.flatnonzero(~has_share[paths.flow])
     omitted = omitted[np.argsort(-paths.size[omitted], kind="stable")]
@@ -291,8 +306,10 @@ def _subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> R
     share = share.copy()
     share[omitted[first_of_flow]] = 1.0
 
+    # Drop the negligible shares, and scale the rest so that they carry the entire flow.
     flow, route, share = paths._replace(size=share).take(np.flatnonzero(share > MIN_SHARE))
-    return Routed(flow, route, share / sum_by(flow, share, len(size))[flow] * size[flow])
+    total_share = sum_by(flow, share, len(size))
+    return Routed(flow, route, share / total_share[flow] * size[flow])
 
 
 def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts: Routed) -> Routed:
@@ -301,7 +318,8 @@ def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts
     Initial `subflows` keep their paths as far as they fit into the amounts, the smallest first. The
     other subflows fill the remaining amounts by McNaughton's wrap-around rule.
     """
-    # Give every initial path an entry in `amounts`, and look up that entry for each subflow.
+    # Give every initial path an entry in `amounts`, which is sorted by commodity and route. Sort
+    # the subflows likewise, and then by size. `path` is the entry in `amounts` of each subflow.
     initial_paths = Routed(commodity[subflows.flow], subflows.route, np.zeros_like(subflows.size))
     amounts = merge_subflows(amounts, initial_paths)
     path_key = commodity[subflows.flow] * routes.count + subflows.route
@@ -315,6 +333,7 @@ def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts
     load = running_sum - (running_sum - subflows.size)[first_on_path]
     stays = load <= amounts.size[path] * FIT_FACTOR
 
+    # The paths with room left are the bins into which the other subflows are packed.
     unfilled = amounts.size - sum_by(path[stays], subflows.size[stays], len(amounts.size))
     bins = amounts._replace(size=unfilled).take(np.flatnonzero(unfilled > 1e-12 * amounts.size))
     # A tiny subflow can vanish in the rounding error of its commodity; it then keeps its path.
@@ -381,7 +400,8 @@ def solve_path_milp(
     free_flows = np.setdiff1d(routes.routed, fixed.flow)
 
     # The candidates are a new subflow on every working path, followed by the usable old subflows.
-    position, route = np.nonzero(routes.rate[routes.every(free_flows)].min(axis=0))
+    slowest_rate = routes.rate[routes.every(free_flows)].min(axis=0)  # By [free flow, route].
+    position, route = np.nonzero(slowest_rate)
     paths = Routed(free_flows[position], route, size[free_flows[position]])
     new_count = len(paths.flow)
     if old is not None:
@@ -389,7 +409,8 @@ def solve_path_milp(
         paths = Routed._make(map(np.append, paths, old.take(np.flatnonzero(is_usable))))
     path_count = len(paths.flow)
 
-    # Columns: x per path, the delay, a binary y per path, and each flow's share per equal subflow.
+    # The columns are, in order: the share x of each path, the delay, a binary y for each path that
+    # says whether it is used, and for each flow the share s of one subflow in an equal split.
     x_column = np.arange(path_count)
     delay_column = path_count
     y_column = x_column + path_count + 1
@@ -400,18 +421,22 @@ def solve_path_milp(
     zeros = np.zeros(path_count)
     x = _Entries(row, x_column, 1.0)
 
-    # x <= max_share * y, with equality for unsplittable flows and for old subflows.
+    # x <= max_share * y, where max_share is 1 for a new subflow, and the present share for an old
+    # one. Unsplittable flows and old subflows have a fixed size, so their rows become equations:
+    # the lower limit of x - max_share * y is raised to 0.
     max_share = paths.size / size[paths.flow]
     has_fixed_size = (row >= new_count) | (view.splitting == "whole")
     program.add(zeros, x, _Entries(row, y_column, -max_share))
-    program.row_lower[-path_count:][has_fixed_size] = 0.0
+    lower_of_added_rows = program.row_lower[-path_count:]  # A view into the program.
+    lower_of_added_rows[has_fixed_size] = 0.0
 
     if old is not None:
         # Without a delay, a share is also limited by the slowest link of its path.
         capacity = routes.width(paths.flow, paths.route) * time * FIT_FACTOR / size[paths.flow]
         program.add(zeros, x, _Entries(row, y_column, -np.minimum(capacity, 1.0)))
 
-        # A path holds either its old subflow or a new one.
+        # A path holds either its old subflow or a new one. Every working path has exactly one new
+        # candidate, so there are `new_count` such rows.
         _, distinct_path = np.unique(paths.flow * routes.count + paths.route, return_inverse=True)
         program.add(np.ones(new_count), _Entries(distinct_path, y_column, 1.0))
 
@@ -426,7 +451,8 @@ def solve_path_milp(
             _Entries(row, y_column, 1.0),
         )
 
-    # The owner of a budget (a flow, a host or the step) has one subflow per flow, plus `spare`.
+    # A budget limits the subflows of each owner, which is a flow, a host or the whole step. An
+    # owner may have one subflow for each of its flows, plus spare[owner]. Fixed subflows count too.
     for _, owner, spare in budgets(view.limits, routes.flows):
         flow_count = np.bincount(owner[routes.routed], minlength=len(spare))
         fixed_count = np.bincount(owner[fixed.flow], minlength=len(spare))
@@ -441,7 +467,8 @@ def solve_path_milp(
     if outcome.values is None:
         return None, outcome
 
-    # Unless flows split freely, the chosen paths of a flow get equal shares.
+    # Unless flows split freely, y serves as the share: scaling the shares of a flow to a sum of 1
+    # then gives its chosen paths equal parts.
     share = outcome.values[y_column].round()
     if view.splitting == "free":
         share = np.where(has_fixed_size, max_share, outcome.values[x_column]) * share

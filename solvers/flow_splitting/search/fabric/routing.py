@@ -12,6 +12,13 @@ state. A step is closed once its time is within the allowed gap of its bound.
 `view.splitting` says how a flow may be split: `free`, `equal`, or not at all (`whole`). Budgets
 (`view.limits`) cap the number of subflows. Heuristics may ignore them, since the state rejects any
 solution that exceeds them. Routes per target couple the steps, and have their own search.
+
+`state.time` is the time of the best subflows. `routes.routed` lists the flows that need a path, and
+`routes.count` is the number of paths per flow. Pins are paths that the user has prescribed.
+`view.has_route_lengths` is set where there are pins, or more tiers than leaves and spines. The
+constructions and proofs that work on a table of links by [leaf, spine] do not apply there.
+
+Greedy repair (`repair_overloads`) splits the flows on links that miss a target time.
 """
 
 from dataclasses import replace
@@ -193,7 +200,8 @@ def route_unsplit(state: RoutingState) -> None:
         routing = min(routing, longest_first(state.fabric, state.flows), key=routes.time)
 
     if routes.time(routing) > target * FIT_FACTOR:
-        # Pins often put this target out of reach, so the slower swaps wait for the bound of the LP.
+        # Swapping flows is slower than only moving them. Pins often put this target out of reach,
+        # so with pins the swaps are left to `minimise_unsplit_time`, which runs after the LP.
         uses_swaps = view.splitting != "free" and view.pins is None
         routing = tabu_search(routes, routing, target, state.run, unsplittable=uses_swaps)
 
@@ -283,7 +291,8 @@ def solve_milp_if_small(state: RoutingState) -> None:
     if is_plain_two_tier:
         bound_by_enumeration(state)
 
-    # The method `exact` solves this case better, and `auto` continues with it.
+    # Unsplittable flows on two tiers are better solved by CP-SAT, in the method `exact`. The
+    # method `auto` runs that one next.
     suits_cpsat = view.splitting == "whole" and is_plain_two_tier
     if state.is_closed or suits_cpsat:
         return
@@ -293,6 +302,7 @@ def solve_milp_if_small(state: RoutingState) -> None:
     )
     state.submit_subflows(subflows)
 
+    # The MILP minimises the delay d for which all links finish within `state.bound` * (1 + d).
     min_relative_delay = outcome.bound or 0.0
     state.submit_milp_bound(state.bound * (1 + min_relative_delay))
     state.is_deterministic &= outcome.stopped_by != "time"
@@ -395,12 +405,14 @@ def _metric_proof(state: RoutingState, length: FloatArray) -> StepProof:
     if view.has_route_lengths:
         return ArcMetricProof(value=arc_metric_bound(view, state.step, length), length=length)
 
-    # On two tiers, parallel links share one length in the proof: their mean, weighted by rate.
+    # On two tiers, the parallel links between a leaf and a spine (a bundle) share one length in the
+    # proof: their mean, weighted by rate.
     rate = np.stack([fabric.up, fabric.down])  # Rate[direction, leaf, spine, parallel link].
     bundle_rate = rate.sum(axis=3)
     weighted_length = (length.reshape(rate.shape) * rate).sum(axis=3)
     up, down = weighted_length / np.where(bundle_rate > 0, bundle_rate, 1.0)
 
+    # The proof has lengths by class of leaves and of spines. Here each is a class of its own.
     leaf = np.arange(fabric.leaves)
     spine = np.arange(fabric.spines)
     value = metric_bound(view, state.step, up, down, leaf, spine)
@@ -412,7 +424,8 @@ def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
     routes = state.routes
     is_overloaded = routes.times(routes.loads(state.coloured)) > state.bound * TARGET_FACTOR
 
-    # Each tier (a layer of links in one direction) numbers its links node by node.
+    # Each tier (a layer of links in one direction) numbers its links node by node, starting from
+    # `first_link`. `node_of_flow` is the host, leaf or pod at which each flow uses that tier.
     is_affected = np.zeros(len(state.flows), dtype=bool)
     for first_link, node_of_flow, tier in zip(
         routes.first, routes.ends, routes.tiers, strict=False
@@ -427,20 +440,25 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
     """Split the selected flows into ever more subflows; if sizes are free, an LP then sets them."""
     routes = state.routes
     run = state.run
+
+    # Try 2, 3 and 4 subflows per flow, and every count that divides the number of paths.
     divisors = (count for count in range(2, routes.count + 1) if routes.count % count == 0)
 
     previous_total = 0
     for count in sorted({2, 3, 4, *divisors}):
         subflow_count = _counts_within_budgets(state, selected, min(count, routes.count))
         total = subflow_count.sum()
-        if state.is_closed or not previous_total < total <= MAX_EQUAL_SUBFLOWS or run.stopping():
+        is_finer_within_limit = previous_total < total <= MAX_EQUAL_SUBFLOWS
+        if state.is_closed or not is_finer_within_limit or run.stopping():
             return
         previous_total = total
 
-        # Subflows that land on one path are merged, so the sizes are made equal again.
+        # Subflows that land on one path are merged, which makes their sizes unequal. So each flow
+        # is divided anew, equally over the distinct paths that it got.
         coloured = rehash_broken(routes, colour_routes(routes, subflow_count), state.rng)
         flow, route, _ = merge_subflows(coloured)
-        subflows = Routed(flow, route, state.flows.size[flow] / np.bincount(flow)[flow])
+        paths_of_flow = np.bincount(flow)
+        subflows = Routed(flow, route, state.flows.size[flow] / paths_of_flow[flow])
 
         tabu_run = run.part(TABU_TIME_SHARE)
         subflows = tabu_search(routes, subflows, state.bound, tabu_run, distinct_paths=True)
@@ -459,10 +477,12 @@ def _counts_within_budgets(state: RoutingState, selected: IntArray, count: int) 
     subflow_count[largest_first] = count
 
     # The owner of a budget (a flow, a host or the step) divides its spare subflows evenly among its
-    # selected flows, and gives the remainder to the largest.
+    # selected flows. The remainder goes to its largest flows, one each: 5 spare subflows among 3
+    # flows are 2, 2 and 1 more than the one that every flow has.
     for _, owner_of_flow, spare in budgets(state.view.limits, flows):
         owner = owner_of_flow[largest_first]
-        extra, remainder = np.divmod(spare[owner], np.bincount(owner)[owner])
+        selected_per_owner = np.bincount(owner)
+        extra, remainder = np.divmod(spare[owner], selected_per_owner[owner])
         extra[rank_by(owner) < remainder] += 1
         subflow_count[largest_first] = np.minimum(subflow_count[largest_first], 1 + extra)
     return subflow_count

@@ -9,6 +9,7 @@ while the link stays overloaded.
 A route is the number of a path, and has one link in each tier. A tier is one layer of links in one
 direction, such as all uplinks of the leaves. The neighbours of a link's subflows are the subflows
 on the other links of the same leaf, pod or host in that tier; they are the partners for swaps.
+`FIT_FACTOR` is just above 1, and allows for rounding errors in comparisons.
 """
 
 from collections.abc import Iterator
@@ -58,9 +59,11 @@ def minimise_time(
     """
     best_time = routes.time(subflows)
 
-    # A move takes a flow's size off a link, and a swap the difference of two sizes.
+    # A move takes a flow's size off a link, and a swap the difference of two sizes. The smallest
+    # such shift, on the fastest link, is the least time that a single move or swap can gain.
     min_shift = np.diff(np.unique(subflows.size), prepend=0.0).min(initial=np.inf)
-    min_gain = min_shift / max(tier.max() for tier in routes.tiers)
+    max_rate = max(tier.max() for tier in routes.tiers)
+    min_gain = min_shift / max_rate
 
     for gap_share in GAP_SHARES:
         while best_time > lower_bound * FIT_FACTOR and run.stopping() is None:
@@ -134,6 +137,7 @@ def tabu_search(
         cost = float(_squared_overload(utilisation[overloaded]).sum())
         peak = round(float(utilisation.max()), 10)  # Rounding errors must not decide a tie.
 
+        # The best routing has the lowest peak utilisation, and among those the lowest cost.
         if (peak, cost * FIT_FACTOR) < best_peak_and_cost:
             best_peak_and_cost = (peak, cost)
             best_route = placement.route.copy()
@@ -247,7 +251,8 @@ class _Placement:
         new_links = self._routes.links(self._flow[subflow], self.route[partner])
         new_partner_links = self._routes.links(self._flow[partner], self.route[subflow])
 
-        # Where the two trade links, only the difference of their sizes moves.
+        # In a tier where the subflow takes over its partner's link, the two trade links. That
+        # counts as one shift, by the difference of their sizes. Elsewhere each shifts its own size.
         is_traded = new_links == self._links[:, partner]
         shift = np.where(is_traded, size - partner_size, size)
         partner_shift = np.where(is_traded, 0.0, partner_size)
@@ -279,7 +284,8 @@ class _Placement:
         swap_change[size[subflows, None] <= size[partners]] = np.inf
         swap_change[is_too_slow[:, self.route[partners]]] = np.inf
 
-        # In a tie, a swap ranks like a move to a route whose links are all full.
+        # `move_costs` breaks ties by the sum of the utilisations along the new route. A swap gets
+        # the sum of a route whose links are all full, which is the number of tiers.
         swap_change += tie_weight * (len(self._routes.tiers) + rng.random(swap_change.shape))
         return np.hstack([move_change, swap_change]), partners
 
@@ -320,7 +326,8 @@ class _Placement:
             other_link = rng.choice(emptier_links)
         partners = neighbours[neighbour_links == other_link][:MAX_PARTNERS]
 
-        # Judged one at a time, a swap must not raise the cost in any other tier.
+        # Only swaps that, taken alone, raise the cost in no other tier are considered. Swap i
+        # exchanges the routes of subflows[row[i]] and partners[column[i]].
         change = self.swap_costs(subflows, partners)
         is_harmless = (np.delete(change, tier, axis=0) <= 0).all(axis=0)
         row, column = np.nonzero(is_harmless & np.isfinite(change[tier]))
@@ -335,13 +342,13 @@ class _Placement:
         # Pair each swap with the smallest second swap that brings their total up to that amount.
         order = np.argsort(shift)
         position = np.searchsorted(shift[order], balancing_shift - shift)
-        second = order[position.clip(max=len(order) - 1)]
+        second = order[position.clip(max=len(order) - 1)]  # The second swap, by first swap.
         imbalance = np.abs(shift + shift[second] - balancing_shift)
         shares_a_subflow = (row == row[second]) | (column == column[second])
         imbalance[shares_a_subflow] = np.inf
 
         first = int(imbalance.argmin())
-        if imbalance[first] >= balancing_shift:
+        if imbalance[first] >= balancing_shift:  # No closer to balance than without any swap.
             return False
         for swap in (first, second[first]):
             self.swap(subflows[row[swap]], partners[column[swap]])

@@ -8,6 +8,9 @@ shortest path. No LP is solved:
 2. Items leave overloaded arcs and may displace others in turn, which pushes an overload along an
    alternating path, as in bipartite edge colouring.
 3. If overloads remain, `split` divides the flows that cause them.
+
+With three tiers, a pod is a group of leaves and the middle switches above them. A path within a pod
+has two hops, via a middle switch. A path between pods goes on upwards from the middle switch.
 """
 
 from collections import defaultdict, deque
@@ -22,7 +25,7 @@ from planner.solvers.flow_splitting.common.heuristics.mcnaughton import NEGLIGIB
 from planner.solvers.flow_splitting.search.graph.clos import Clos
 
 SLACK = 1e-11
-"""Relative excess over the time that counts as none: bounds are rounded down."""
+"""Relative excess over the time that counts as none: the time may be a rounded-down bound."""
 _OVERLOAD_TOLERANCE = 1e-9
 """Relative difference of two sums of overloads that is rounding error."""
 
@@ -83,7 +86,8 @@ class ClosRouting:
         `is_equal` asks for subflows of equal size. Returns `None` if the flows do not fit, or if
         an item comprises several flows.
         """
-        if len(self._size) < len(self._item_of_flow):
+        has_merged_flows = len(self._size) < len(self._item_of_flow)
+        if has_merged_flows:
             return None
 
         # If free splitting fails, the LP takes over. Equal splitting retries other placements.
@@ -103,8 +107,9 @@ class ClosRouting:
     def _fix_items_within_pods(self) -> None:
         """Fix items that stay in their pod on the middle switches that have lost uplinks.
 
-        Traffic between pods cannot fill the links into such a switch, so at full load these items
-        have to. Single moves do not find that arrangement.
+        Such a switch cannot pass on enough traffic between pods to fill its links from the leaves.
+        At full load, the items within the pod must therefore fill those links. Single moves do not
+        find that arrangement.
         """
         table = self._clos.table
         network = self._clos.network
@@ -123,10 +128,13 @@ class ClosRouting:
             size = self._size[item]
             middle_switch = network.head[candidates[:, 0]]
             fits = (self._load[candidates] + size <= self._capacity[candidates]).all(axis=1)
+
+            # A switch's deficit is how far its throughput is below the best among the candidates.
+            # An item lowers the deficit of its switch by its size. It is fixed on the switch with
+            # the largest deficit if that ends closer to zero, which needs deficit > size / 2.
             deficit = np.where(
                 fits, throughput[middle_switch].max() - throughput[middle_switch], 0.0
             )
-
             if deficit.max() > size / 2:
                 best = int(deficit.argmax())
                 self._fixed_items.add(item)
@@ -142,9 +150,9 @@ class ClosRouting:
 
             if self._run.stopping() is None:
                 candidates = self._candidates(item)
-                utilisation = (self._load[candidates] + self._size[item]) / self._capacity[
-                    candidates
-                ]
+                load_with_item = self._load[candidates] + self._size[item]  # By [candidate, hop].
+                utilisation = load_with_item / self._capacity[candidates]
+
                 # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
                 best = np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
                 self._path[item] += best
@@ -222,9 +230,8 @@ class ClosRouting:
         load[self._clos.table[self._path[item]]] -= size
 
         # Overloads are rounded up to multiples of the item's size, so that costs are integers.
-        excess = np.ceil(
-            np.maximum(load[candidates] + size - self._capacity[candidates], 0.0) / size
-        )
+        overload = np.maximum(load[candidates] + size - self._capacity[candidates], 0.0)
+        excess = np.ceil(overload / size)
         cost = (weight[candidates] * excess).sum(axis=1)
 
         # A fraction below one breaks ties: in favour of leaving the arc, and then at random.
@@ -266,8 +273,10 @@ class ClosRouting:
         table = self._clos.table
 
         # Items that cross the most overloads leave first, and among these the smallest.
-        overloaded_arcs = (load > self._capacity)[table[self._path]].sum(axis=1)
-        order = np.lexsort((self._size, -overloaded_arcs))[: np.count_nonzero(overloaded_arcs)]
+        is_overloaded = load > self._capacity
+        overloads_of_item = is_overloaded[table[self._path]].sum(axis=1)
+        ranking = np.lexsort((self._size, -overloads_of_item))
+        order = ranking[: np.count_nonzero(overloads_of_item)]  # Only the items with an overload.
 
         removed_items = []
         for item in order.tolist():
@@ -307,9 +316,8 @@ class ClosRouting:
             # Each subflow takes the least utilised path that the item does not use yet.
             chosen: list[int] = []
             while len(chosen) < count:
-                utilisation = ((trial_load[candidates] + size) / self._capacity[candidates]).max(
-                    axis=1
-                )
+                load_with_subflow = trial_load[candidates] + size  # By [candidate, hop].
+                utilisation = (load_with_subflow / self._capacity[candidates]).max(axis=1)
                 utilisation[chosen] = np.inf
                 if utilisation.min() > 1:
                     break

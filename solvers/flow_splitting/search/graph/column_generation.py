@@ -12,6 +12,9 @@ A commodity that is never rerouted thus needs neither a row nor a column. `PathM
 and `PathGeneration` alternates between solving it and pricing. Pricing finds shortest paths with
 the duals of the arcs as lengths. Those lengths also prove the lower bound
 u >= sum(amount * distance) / sum(length * rate).
+
+A Clos network is a graph of tiers of switches, whose minimum-hop paths are listed in advance in
+`commodities.clos`. Its commodities run between switches, without the links of the hosts.
 """
 
 from collections.abc import Iterator, Mapping
@@ -107,20 +110,26 @@ class PathGeneration:
         if not length.any():  # The LP has reached the bound, so all duals are zero.
             return False
 
-        # Dijkstra's algorithm runs on slightly raised lengths, so the distances are summed again.
+        # `demand.trees` finds the shortest-path trees with lengths of zero raised slightly. Its
+        # distances would overstate the bound, so they are summed again with the true lengths.
         raised_distance, trees = commodities.demand.trees(length)
         distance = trees.lengths(length)
         bound = commodities.demand.bound(distance.reshape(raised_distance.shape), length)
         self.update_bound(bound, length)
 
-        # `gain` is the negated reduced cost of each commodity's shortest path.
+        # The column of a path improves the LP if its reduced cost is negative, that is, if
+        #     length of the first path - length of this path > dual of the commodity's row.
+        # `gain` is the negated reduced cost of each commodity's shortest path. `distance` is a
+        # flattened [source, target] table, in which `cell` is the entry of each commodity.
         saving = commodities.first_paths.lengths(length) - distance[commodities.cell]
         gain = commodities.amount * (saving - master.commodity_dual)
         improvable = np.flatnonzero(gain > _MIN_GAIN * master.value)
         if self._add_clos_paths(improvable):
             return True
 
-        keys = _path_keys(improvable, trees.lengths(self._arc_hash)[commodities.cell[improvable]])
+        # Of the shortest paths that the master lacks, add those with the highest gain.
+        hash_by_cell = trees.lengths(self._arc_hash)
+        keys = _path_keys(improvable, hash_by_cell[commodities.cell[improvable]])
         is_new = ~np.isin(keys, self._known_keys)
         entering, keys = improvable[is_new], keys[is_new]
         if not len(entering):
@@ -144,18 +153,20 @@ class PathGeneration:
         if clos is None:
             return False
 
-        if not len(master.commodity):
+        has_added_paths = len(master.commodity) > 0
+        if not has_added_paths:
             # There are no true duals yet, so take the commodities that cross an overloaded arc.
             is_overloaded = master.first_load > self.bound * (1 + CLOSED_GAP) * clos.network.rate
-            improvable = np.flatnonzero(
-                commodities.first_paths.lengths(is_overloaded.astype(float))
-            )
+            overloaded_arc_count = commodities.first_paths.lengths(is_overloaded.astype(float))
+            improvable = np.flatnonzero(overloaded_arc_count)
 
-        # List each commodity with every path of its pair of switches.
+        # List each commodity with every path of its pair of switches. `spans` enumerates these
+        # ranges of paths, and gives for each path the position of its commodity in `improvable`.
         pair_of_commodity = np.zeros(len(commodities.amount), np.int64)
         pair_of_commodity[commodities.of_flow] = clos.pair
         pair = pair_of_commodity[improvable]
-        position, path = spans(clos.start[pair], np.diff(clos.start)[pair])
+        paths_per_pair = np.diff(clos.start)  # A pair's paths are consecutive, from its `start` on.
+        position, path = spans(clos.start[pair], paths_per_pair[pair])
         commodity = improvable[position]
 
         keys = _path_keys(commodity, clos.paths(path).lengths(self._arc_hash))
@@ -206,6 +217,8 @@ class PathMaster:
         """The position of each commodity's row after those of the arcs; -1 if it has none."""
         self._commodity_row_count = 0
 
+        # The guess grows exponentially with utilisation, so that pricing avoids the busiest arcs.
+        # It is scaled to sum(length * rate) = 1, which is the dual constraint of the variable u.
         self.length = np.exp(_SHARPNESS * (self._first_utilisation() - 1)) / rate
         """Dual length[arc] per unit of traffic: a guess until the LP is solved."""
         self.length /= self.length @ rate
@@ -266,9 +279,12 @@ class PathMaster:
         cost[0] = 1.0
         column_lower = np.zeros(column_count)
         if self.commodities.clos is not None:
-            # The links of hosts are not in the LP; going below their time only splits more flows.
+            # `lower_bound` may come from the links of hosts, which are not in the LP. A smaller u
+            # would then split more flows without making the plan faster.
             column_lower[0] = lower_bound / self._reference
 
+        # With the constants on the right, the row of an arc reads
+        #     change of utilisation by all x - u <= -utilisation by the first paths.
         row_upper = np.concatenate([-self._first_utilisation(), np.ones(self._commodity_row_count)])
         outcome = solve_lp(
             cost,
@@ -347,8 +363,10 @@ class PathMaster:
         entries = np.concatenate(values), (np.concatenate(rows), np.concatenate(columns))
         matrix = csc_array(entries, shape=(row_count, path_count + 1))
 
-        # Fast arcs beside slow ones bring entries too small for the tolerances of a solver. So the
-        # row of an arc keeps only u if no shares can raise its utilisation to the lower bound.
+        # If rates differ widely, the rows of fast arcs have entries too small for the tolerances of
+        # a solver. An arc cannot be the bottleneck if it stays below the lower bound even when all
+        # paths through it have x = 1. The entries of x are removed from the rows of such arcs.
+        # `matrix.indices` is the row of each stored entry.
         max_utilisation = sum_by(matrix.indices, np.maximum(matrix.data, 0.0), row_count)
         max_utilisation[:arc_count] += self._first_utilisation()
         max_utilisation[arc_count:] = np.inf
@@ -387,6 +405,8 @@ class PathMaster:
         rate = self.demand.network.rate
         self.length = duals[: len(rate)] / rate
 
+        # The rows of arcs are divided by `_reference`, but their lengths above are not. The duals
+        # of the commodities are multiplied by it, so that pricing can compare the two.
         with_row = np.flatnonzero(self._commodity_row >= 0)
         row_dual = duals[len(rate) :][self._commodity_row[with_row]] * self._reference
         self.commodity_dual[with_row] = row_dual / self.commodities.amount[with_row]

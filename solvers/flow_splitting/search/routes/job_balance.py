@@ -10,7 +10,8 @@ every flow have passed. With s as the size of a job's largest flow, the job's sl
 
 The cost is the sum of slowdown ** POWER - 1 over all links and the jobs that they slow. A group is
 the traffic from one leaf to one target, which takes one route. A move gives a group on a costly
-link its cheapest route. Groups that are left to ECMP have the route `HASHED`, and are ignored.
+link its cheapest route. Only pinned groups, whose route the plan fixes, take part. Groups that are
+left to ECMP have the route `HASHED`.
 """
 
 from dataclasses import replace
@@ -61,7 +62,8 @@ def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> Explic
     balance = _JobBalance(search, job_of_flow, pinned.routed(routes))
     balance.descend()
 
-    # Hashed flows are decoded as route 0, and then marked again.
+    # `HASHED` is negative and so no route number. Hashed flows are decoded as if they took route 0,
+    # and their spine is then set to `HASHED`.
     route = balance.route[search.group_of_flow[plan.flow]]
     up_lane, spine, _, down_lane = routes.choices(route.clip(0))
     columns = {"spine": np.where(is_pinned, spine, HASHED)}
@@ -104,7 +106,7 @@ class _JobBalance:
 
         self.ideal_time = np.array(ideal_times)
         """Time[job] without collisions."""
-        self.group_load = np.transpose(loads_by_job)
+        self.group_load = np.transpose(loads_by_job)  # Reverses the axes [job, quantity, group].
         """Load[group, quantity, job] that a group brings to its links."""
         self.link_load = np.zeros((len(search.rate), *self.group_load.shape[1:]))
         """Load[link, quantity, job] of all pinned groups."""
@@ -147,7 +149,8 @@ class _JobBalance:
         load_after = load_before + self.group_load[group]
         added_cost = (self._cost(load_after, rate) - self._cost(load_before, rate)).sum(axis=0)
 
-        # The job with the largest flow clips nothing, so the maximum over jobs is the whole load.
+        # For the job with the largest flow of all, min(s, size) is every flow's full size. The
+        # maximum over the jobs is therefore the link's whole load.
         total_bytes = load_after[..., CLIPPED_BYTES, :].max(axis=-1)
         is_too_slow = total_bytes / rate > self.max_link_time * FIT_FACTOR
         is_down = search.routes.rate[links] == 0

@@ -7,7 +7,10 @@ all steps are searched together.
 A group is the traffic of all steps from one leaf (with planes: from one NIC) to one target. It
 takes one route, which is a spine with a lane (one of the parallel links) up and a lane down. Groups
 with the same target that meet at a switch must leave it on the same link. A route has one link in
-each tier: the uplinks, the downlinks and, with planes, the ports of the NICs.
+each tier: the uplinks, the downlinks and, with planes, the ports of the NICs. Planes are parallel
+networks, in each of which a NIC has a port. `NO_LINK` and `NO_PATH` are placeholder links, for a
+tier that a path skips and for a route that a flow cannot take. All real links have higher numbers.
+Times that differ by less than `FIT_FACTOR`, which is just above 1, count as equal.
 
 The search proceeds for as long as the time exceeds its lower bound:
 
@@ -136,8 +139,8 @@ class DestinationRoutingSearch:
         self.switch_of_link = link_tails(routes)
         self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
 
-        # A flow from a whole leaf has no NIC whose route would fix its plane, so it is a group of
-        # its own.
+        # With planes, the route of the sending NIC fixes a flow's plane. A flow that names only its
+        # leaf (host -1) has no such NIC, so it is a group of its own.
         target_of_flow = targets(routes)
         is_own_group = view.fabric.is_tiered & (flows.source_host < 0)
         group_key = np.where(is_own_group, np.arange(len(flows)), target_of_flow)
@@ -145,6 +148,7 @@ class DestinationRoutingSearch:
         self.group_count = len(self.first_flow)
         self.target = target_of_flow[self.first_flow]
 
+        # `cell` is the flat index of [group, step] for each flow that needs a route.
         cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.routed]
         self.size = sum_by(cell, flows.size[routes.routed], self.group_count, step_count)
         self._nonzero_sizes = np.nonzero(self.size)
@@ -208,11 +212,14 @@ class DestinationRoutingSearch:
         """Return the next hops that other groups with the same target fix, under route[group].
 
         The result is link[position in `groups`, switch], or `NO_LINK` where no next hop is fixed.
+        A group whose route is `HASHED` is left to ECMP, and fixes none.
         """
+        # List every pair of groups[position] and another group peers[peer] with the same target.
         peers = np.flatnonzero(np.isin(self.target, self.target[groups]) & (route != HASHED))
         has_same_target = self.target[groups[:, None]] == self.target[peers]
         position, peer = np.nonzero(has_same_target & (groups[:, None] != peers))
-        links = self.routes.links(self.first_flow[peers], route[peers])[:, peer]
+        peer_links = self.routes.links(self.first_flow[peers], route[peers])  # By [tier, peer].
+        links = peer_links[:, peer]
 
         # The last column is for the placeholder links, whose switch is -1.
         next_hop = np.full((len(groups), self.switch_of_link.max() + 2), NO_LINK)
@@ -228,11 +235,14 @@ class DestinationRoutingSearch:
         fabric = self.routes.fabric
         flows = self.routes.flows
 
+        # A flow's slot is the index of its target host, plus a shift for its two leaves.
         # The index of each host on its leaf; the appended 0 serves ends without a host (-1).
         host_index = np.append(fabric.host_place, 0)
         leaf_shift = (host_index.max() + 1) * (flows.source + flows.target)
         slot = host_index[flows.target_host] + leaf_shift
 
+        # Consecutive values of `slot` take the spines in turn, and each full turn takes the next
+        # lane. With planes, the sender's index on its leaf shifts the lane too.
         plane_offset = host_index[flows.source_host] if fabric.is_tiered else 0
         lane = (slot // fabric.spines + plane_offset) % fabric.lanes
         spine = np.where(flows.source != flows.target, (slot + lane) % fabric.spines, 0)
@@ -244,7 +254,8 @@ class DestinationRoutingSearch:
         heaviest_step = (self.size * self.repeat).argmax(axis=1)
 
         for step in np.unique(heaviest_step):
-            # The first flow of each of the step's groups is one edge, and other flows are left out.
+            # edges[flow] is 1 for the first flow of each group that sends most in this step, and 0
+            # for all other flows. Each of these groups is thus one edge to colour.
             edges = np.bincount(
                 self.first_flow[heaviest_step == step], minlength=len(route_of_flow)
             )
@@ -258,9 +269,10 @@ class DestinationRoutingSearch:
         subflows = Routed(self.first_flow, route_of_flow[self.first_flow], self.size.sum(axis=1))
         route = rehash_broken(self.routes, subflows, self.rng).route
 
-        # Among the groups with one target at one switch, the first leads and the others follow. At
-        # a leaf they copy its whole route. At a spine they copy its lane down, which is the route
-        # number modulo the number of such lanes.
+        # Groups with one target at one switch must agree, so all copy the first of them (the
+        # leader). At a leaf (tier 0) they copy its whole route. At a spine (tier 1) they copy only
+        # its lane down, which is the last digit of a route number, in base `down_lanes`. In both
+        # cases, the copied part is thus the route number modulo `modulus`.
         _, _, _, down_lanes = self.routes.shape
         for tier, modulus in enumerate((self.routes.count, down_lanes)):
             link = self.routes.links(self.first_flow, route)[tier]
@@ -268,7 +280,8 @@ class DestinationRoutingSearch:
             # A group without a link in this tier gets a unique negative key, and leads itself.
             key = np.where(link > NO_PATH, target_and_switch, -1 - self.first_flow)
             _, leader_of_key, key_index = np.unique(key, return_index=True, return_inverse=True)
-            route += route[leader_of_key[key_index]] % modulus - route % modulus
+            leader_route = route[leader_of_key[key_index]]
+            route += leader_route % modulus - route % modulus
 
         self._submit(route)
 
@@ -276,8 +289,9 @@ class DestinationRoutingSearch:
         """Keep route[group] if faster; return busy time[step, link] and link[tier, group]."""
         links = self.routes.links(self.first_flow, route)
 
+        # An entry is a group with a step in which it sends. It loads one link in every tier.
         group, step = self._nonzero_sizes
-        cell = step * len(self.rate) + links[:, group]
+        cell = step * len(self.rate) + links[:, group]  # Flat [step, link], by [tier, entry].
         size_per_tier = np.tile(self.size[group, step], len(links))
         link_time = sum_by(cell.ravel(), size_per_tier, len(self.bound), len(self.rate)) / self.rate
 
@@ -329,6 +343,7 @@ class DestinationRoutingSearch:
 
             # Move a sample of the groups that send over an overloaded link.
             link_weight[is_overloaded] += PENALTY
+            # By entry, which is a group with a step in which it sends.
             meets_overload = is_overloaded[step, links[:, group]].any(axis=0)
             candidates = self.rng.permutation(group[meets_overload])[:CANDIDATES]
             self._move(route, candidates, excess, step_weight * link_weight)
@@ -354,10 +369,11 @@ class DestinationRoutingSearch:
         is_down = self.routes.rate[all_links] == 0
         cost[(is_down | has_conflict).any(axis=0)] = np.inf
 
-        # Of the improving moves, keep the best per sending leaf and then per receiving leaf, so
-        # that they share no link.
+        # Sort the improving moves, the best first. Keep the first (rank 0) of each sending leaf and
+        # then of each receiving leaf, so that the moves share no link.
         change = cost.min(axis=1) - cost[candidate, route[groups]]
-        chosen = np.argsort(change)[: (change < 0).sum()]
+        improving_count = (change < 0).sum()
+        chosen = np.argsort(change)[:improving_count]
         for leaf_of_flow in (self.routes.flows.source, self.routes.flows.target):
             leaf = leaf_of_flow[self.first_flow[groups[chosen]]]
             chosen = chosen[rank_by(leaf) == 0]
@@ -379,9 +395,10 @@ class DestinationRoutingSearch:
         current_links = all_links[:, candidate, route[group], None]
 
         own_time = self.size[group, step, None] / self.rate[links]
-        without_group = excess[step[:, None], links] - np.where(
-            links == current_links, own_time, 0.0
-        )
+
+        # Take the group off its current links, and then add it to the links of each route.
+        time_removed = np.where(links == current_links, own_time, 0.0)
+        without_group = excess[step[:, None], links] - time_removed
         added_square = _squared_excess(without_group + own_time) - _squared_excess(without_group)
         entry_cost = (weight[step[:, None], links] * added_square).sum(axis=0)
 

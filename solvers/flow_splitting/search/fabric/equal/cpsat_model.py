@@ -104,7 +104,9 @@ def minimise_time_by_cpsat(state: FabricState) -> None:
         return
 
     def on_bound(bound: float) -> None:
-        # If subflows may differ in size, a plan outside this model may be faster.
+        # The bound holds only if equal splits are required; otherwise unequal ones may be faster.
+        # `unit` converts it to a time, `shrink` allows for rates that were rounded to integers, and
+        # `lower` rounds down by the error of 4 floating-point operations.
         if state.view.splitting == "equal":
             time = lower(bound * built.scale.unit * built.scale.shrink, 4)
             state.submit_solver_bound(time, "CP-SAT")
@@ -233,7 +235,8 @@ def _add_splitting(model: "CpModel", options: SplitOptions) -> tuple[list[Any], 
         flows.append(n)
         on_path.append(x)
 
-        # The sum implies x <= n for k = 1. If k is the number of paths, every path has x = n.
+        # x <= n keeps the subflows of a flow on different paths. For k = 1 the sum implies it. If k
+        # is the number of paths, every flow uses every path, so x = n.
         model.add(sum(x) == k * n)
         if 1 < k < len(x):
             for variable in x:
@@ -242,6 +245,7 @@ def _add_splitting(model: "CpModel", options: SplitOptions) -> tuple[list[Any], 
             for variable in x:
                 model.add(variable == n)
 
+    # Every flow of a class takes one of the class's options, which are consecutive.
     first_option = np.searchsorted(options.flow_class, np.arange(len(options.classes) + 1)).tolist()
     for flow_class, count in enumerate(options.classes.count.tolist()):
         model.add(sum(flows[first_option[flow_class] : first_option[flow_class + 1]]) == count)
@@ -264,7 +268,8 @@ def _add_capacities(built: EqualSplitModel) -> None:
             uplink_loads[source, path.spine, path.up_lane].append(size * variable)
             downlink_loads[target, path.spine, path.down_lane].append(size * variable)
 
-    # `scale.multiple` is a common multiple of the rates, which makes every time an integer.
+    # The row of a link is load / rate <= time. `scale.multiple` is a common multiple of the rates,
+    # and the time variable counts in units of its inverse, so all coefficients are integers.
     for loads, rate in ((uplink_loads, scale.up), (downlink_loads, scale.down)):
         for link, terms in loads.items():
             built.model.add(sum(terms) * (scale.multiple // int(rate[link])) <= built.time)

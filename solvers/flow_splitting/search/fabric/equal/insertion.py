@@ -112,7 +112,8 @@ def insert_batch(
     is_placed = np.zeros(len(flow), dtype=bool)
     placed = []
     while may_fit.any():
-        # Try the smallest untried number of subflows, on all flows for which it may work.
+        # may_fit[flow, k - 1] marks the numbers of subflows k that are still to be tried. Try the
+        # smallest, on all flows for which it may work.
         count = int(may_fit.any(axis=0).argmax()) + 1
         trying = np.flatnonzero(may_fit[:, count - 1])
         may_fit[trying, count - 1] = False
@@ -122,13 +123,15 @@ def insert_batch(
         has_enough_paths = is_usable.sum(axis=(1, 2, 3)) >= count
         fitting = trying[has_enough_paths]
 
-        # Each flow that fits takes its `count` usable paths with the lowest score.
+        # Each flow that fits takes its `count` usable paths with the lowest score. Scores have the
+        # axes of `width`: best fit scores the free capacity of both links together.
         if best_fit:
             score = up[fitting][:, :, :, None] + down[fitting][:, :, None, :]
         else:
             score = -width[fitting]
         score = np.where(is_usable[has_enough_paths], score, np.inf)
         ranked = np.argpartition(score.reshape(len(fitting), path_count), count - 1, axis=1)
+        # The first `count` columns of `ranked` are flat indices of [spine, up lane, down lane].
         spine, up_lane, down_lane = np.unravel_index(ranked[:, :count].ravel(), width.shape[1:])
 
         owner = np.repeat(flow[fitting], count)
@@ -168,12 +171,14 @@ def _compatible_paths(up: FloatArray, down: FloatArray, size: FloatArray) -> NDA
         is_wide: NDArray[np.bool_] = width >= size[:, None, None, None]
         return is_wide
 
-    # Count the subflows that each link can hold. Each uplink in turn is then matched with the
-    # downlinks that can hold the most, as in the proof of the Gale-Ryser theorem.
+    # A link's slots are the number of subflows that it can hold. At every spine, each uplink in
+    # turn spends its slots on different downlinks, those with the most slots left. This greedy rule
+    # (from the proof of the Gale-Ryser theorem) marks as many paths as possible.
     up_slots = np.floor(up / size[:, None, None])
     down_slots = np.floor(down / size[:, None, None])
     is_chosen = np.zeros((*up.shape, down.shape[2]), dtype=bool)
     for lane in range(up.shape[2]):
+        # Sorting twice gives each downlink its rank, which is 0 for the one that can hold most.
         down_rank = np.argsort(np.argsort(-down_slots, axis=2, kind="stable"), axis=2)
         is_matched = (down_slots >= 1) & (down_rank < up_slots[:, :, lane, None])
         is_chosen[:, :, lane] = is_matched
@@ -188,6 +193,7 @@ def reserve(flows: Flows, subflows: Routed, residual: ResidualCapacity) -> None:
         (residual.up, flows.source, uplink),
         (residual.down, flows.target, downlink),
     ):
+        # Among the links of one leaf, a link has the number spine * lanes + lane.
         spine, lane = np.divmod(link, residual.fabric.lanes)
         np.subtract.at(free_capacity, (leaf[subflows.flow], spine, lane), subflows.size)
 
