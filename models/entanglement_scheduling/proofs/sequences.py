@@ -24,7 +24,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import upper
 from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.proofs.automaton import (
@@ -165,7 +165,7 @@ class WindowModel:
             width = int(self.slack[alternative]) + 1
             collides_at = self.collide[:, self.shape[alternative]]  # (shapes, offsets)
             prefix = np.cumsum(collides_at, axis=1)
-            collisions_in_run = prefix[:, width:] - prefix[:, :-width]
+            collisions_in_run: IntArray = prefix[:, width:] - prefix[:, :-width]
             shape, before = np.nonzero(collisions_in_run == width)
 
             # A start in slot s blocks a window that opens in slot s + opens_after. Windows open at
