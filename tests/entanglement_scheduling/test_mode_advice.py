@@ -113,7 +113,7 @@ def test_only_a_reachable_fidelity_gets_the_command_for_a_timetable():
 def test_an_answer_names_the_mode_that_its_proof_leaves_open():
     data = network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8))
     result = pl.solve(data)
-    assert "at most what was requested: 90 ebit/s" in answer_of(result).comparison.note
+    assert "none can exceed what was requested, 90 ebit/s" in answer_of(result).comparison.note
     assert "a bound of 10." in result.provenance.notes[-1]
     assert "The demands request 90 pairs/s" in pl.report(result)
     for overrides, other in (([], "reservations"), (["topology.qubit_budget=3"], "cp")):

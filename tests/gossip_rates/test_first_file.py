@@ -31,7 +31,7 @@ def test_only_the_algorithm_has_to_change(algorithm):
     assert result.value == solve({"algorithm": algorithm}).value
     assert "about averaging only" in comparison_table(result).note
     is_advised = algorithm == "gradient_tracking"
-    assert result.headline.startswith("Use Metropolis weights") == is_advised
+    assert result.headline.startswith("Use plain Metropolis weights") == is_advised
     assert ("metropolis_hastings" in str(answer_of(result).comparison.rows)) == is_advised
 
 
