@@ -209,7 +209,7 @@ class EntanglementScheduling(Fields):
             if stored_slot != self.hardware.slot:
                 return self._with_chosen("hardware", slot=stored_slot)._prepared_as(stored)
 
-        # Adopt the length of generations, or search anew if the stored one cannot be used.
+        # Adopt the length of generations, or search again if the stored one cannot be used.
         if self._has_open_timing:
             link_success = stored_hardware.get("link_success")
             # Only the result of a timetable stores a decided `link_success`.

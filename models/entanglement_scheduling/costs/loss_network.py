@@ -61,7 +61,7 @@ def equilibrium(
     can_ever_fit = need <= memories[..., None, None]
 
     # The recursion assumes unbounded Poisson traffic, so it predicts refusals even at a router with
-    # room for all its callers. A router that sees one reservation at a time, or has `ample`
+    # memories for all its callers. A router that sees one reservation at a time, or has `ample`
     # memories, is therefore passed with 0 memories, for which the recursion returns a fit of 1.
     can_refuse = traffic.is_contended & (memories < traffic.ample)
     scarce_memories = np.where(can_refuse, memories, 0)

@@ -1,7 +1,7 @@
 """A fabric as switches, links and hosts, and the paths that its forwarding tables give.
 
 Leaf-spine fabrics, fat-trees and graphs with hosts all compile to one `Cabling`. Parallel links
-between two switches are told apart by their *lane*, a number from 0.
+between two switches are distinguished by their *lane*, a number from 0.
 """
 
 import functools

@@ -74,7 +74,7 @@ def place_pieces(
 
     A piece must follow the previous one, and find its qubits free. The qubits that store pairs must
     be free during a pause, and all pauses must fit into `budget`. A violated constraint can only be
-    mended by starting some piece later, so the starts are raised until all constraints hold.
+    met by starting some piece later, so the starts are raised until all constraints hold.
     """
     starts = [release + piece.begin for piece in pieces]
     protocol_length = pieces[-1].end

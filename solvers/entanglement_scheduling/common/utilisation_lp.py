@@ -167,7 +167,8 @@ def solve_utilisation_lp(
 
     If the solve fails, the duals are zero, which still gives a valid bound.
     """
-    pools, demands = len(view.pools), len(view.demands)
+    pools = len(view.pools)
+    demands = len(view.demands)
     duals = np.zeros(pools)
     clique_duals = np.zeros(len(cliques))
     fractional: dict[tuple[int, int], float] = {}
@@ -298,7 +299,8 @@ def _overload_certificate(view: View, table: Alternatives, run: Run) -> Overload
     """
     from scipy import sparse
 
-    pools, demands = len(view.pools), len(view.demands)
+    pools = len(view.pools)
+    demands = len(view.demands)
     mandatory = np.array([demand.mandatory for demand in view.demands])
     columns = np.flatnonzero(mandatory[table.demand])
 

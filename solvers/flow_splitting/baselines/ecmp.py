@@ -128,7 +128,7 @@ class LeafSpineHash:
         """Whether subflows are counted per leaf and direction instead of per pair of leaves.
 
         That is accurate if a leaf sends to `DENSE_TARGETS` leaves on average. It takes one
-        multinomial draw per leaf, direction and kind, instead of one per pair. So it is no dearer
+        multinomial draw per leaf, direction and kind, instead of one per pair. So it is no slower
         if there are at least 2 * kinds * leaves pairs. Both conditions must hold.
         """
         kinds = len(self.uplinks.link)

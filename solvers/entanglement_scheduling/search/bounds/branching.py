@@ -177,7 +177,8 @@ def _solve_node_lp(tree: BranchAndCutTree, node: Node) -> tuple[Leaf | None, dic
     from scipy import sparse
 
     view, table = tree.view, tree.table
-    pools, demands = len(view.pools), len(view.demands)
+    pools = len(view.pools)
+    demands = len(view.demands)
     is_required = np.array([demand.mandatory for demand in view.demands])
     is_required[list(node.admitted)] = True
     is_allowed = ~np.isin(table.demand, node.left_out)

@@ -333,7 +333,7 @@ def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts
     load = running_sum - (running_sum - subflows.size)[first_on_path]
     stays = load <= amounts.size[path] * FIT_FACTOR
 
-    # The paths with room left are the bins into which the other subflows are packed.
+    # The paths with free capacity are the bins into which the other subflows are packed.
     unfilled = amounts.size - sum_by(path[stays], subflows.size[stays], len(amounts.size))
     bins = amounts._replace(size=unfilled).take(np.flatnonzero(unfilled > 1e-12 * amounts.size))
     # A tiny subflow can vanish in the rounding error of its commodity; it then keeps its path.

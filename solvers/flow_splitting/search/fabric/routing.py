@@ -454,7 +454,7 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
         previous_total = total
 
         # Subflows that land on one path are merged, which makes their sizes unequal. So each flow
-        # is divided anew, equally over the distinct paths that it got.
+        # is divided again, equally over the distinct paths that it got.
         coloured = rehash_broken(routes, colour_routes(routes, subflow_count), state.rng)
         flow, route, _ = merge_subflows(coloured)
         paths_of_flow = np.bincount(flow)

@@ -53,7 +53,7 @@ def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
         if (plan.spine == HASHED).any():
             return plan
         # This plan pins every flow, and has queue pairs only for the flows on failed links. Those
-        # links may have been repaired since, so the plan is judged anew without queue pairs.
+        # links may have been repaired since, so the plan is evaluated again without queue pairs.
         plan = plan.model_copy(update={"queue_pairs": 0})
 
     # Falling back helps only if failed links are the plan's sole defect.

@@ -169,7 +169,7 @@ class _LocalSearch:
     def _with_blockers(self, subflow: int, path: Iterable[int]) -> list[int]:
         """Return a subflow, followed by the subflows that keep it from taking `path`.
 
-        On each arc that lacks room, the blocker is the smallest subflow whose removal makes enough.
+        On each arc that is too full, the blocker is the smallest subflow whose removal is enough.
         An arc needs no blocker of its own if a subflow that is removed already uses it.
         """
         size = self._plan.size
@@ -218,7 +218,7 @@ class _LocalSearch:
     def _cheapest_path(self, subflow: int) -> list[int] | None:
         """Return the cheapest path for a removed subflow.
 
-        Returns `None` if no path has room, or if another subflow of its flow takes that path.
+        Returns `None` if it fits on no path, or if another subflow of its flow takes that path.
         """
         self._search_count += 1
         flows = self._state.flows

@@ -44,8 +44,10 @@ _MULTIPLIERS = np.array([0.0, 1.0, 3.0, 8.0])
 _ROUNDS = 3
 """How often `narrow` splits the boxes that remain."""
 
-_FIRST_WEIGHT, _PLAIN_LOAD = 0, len(_EXPONENTS)
-"""The columns of the shortest paths for the first weight vector, and for the multiplier 0."""
+_FIRST_WEIGHT = 0
+"""The column of the shortest paths for the first weight vector."""
+_PLAIN_LOAD = len(_EXPONENTS)
+"""The column of the shortest paths for the multiplier 0."""
 
 
 class StageOptions(NamedTuple):

@@ -136,7 +136,7 @@ def build_model(classes: FlowClasses, fabric: Fabric, lower_bound: float) -> Ass
     counts = add_assignment(model, classes, choices)
 
     # The time is at most that of all flows on one link of the least integer rate, 1. The margins
-    # keep a bound that is a whole number of units from being truncated to the number below.
+    # keep a bound that is an integer in these units from being truncated to the number below.
     max_time = int(classes.count @ scale.size) * scale.multiple
     min_time = min(int(lower_bound / scale.unit * (1 + 1e-12) + 1e-9), max_time)
     time = model.new_int_var(min_time, max_time, "time")
