@@ -253,7 +253,7 @@ def _bare_number(value: str, unit: str | None, dimension: Dimension, *, normalis
     if number == 0 or (normalised and dimension.normalisable):
         return number
 
-    suggested_unit = _example_unit(dimension) if dimension.normalisable else dimension.unit
+    suggested_unit = example_unit(dimension) if dimension.normalisable else dimension.unit
     if dimension is SIZE and number >= 1e6:
         suggested_unit = dimension.unit  # So large a number probably counts bytes.
     message = f"the {dimension.name} {value[:60]} has no unit"
@@ -261,7 +261,7 @@ def _bare_number(value: str, unit: str | None, dimension: Dimension, *, normalis
     raise field_error("quantity-unit-missing", message, fix)
 
 
-def _example_unit(dimension: Dimension) -> str:
+def example_unit(dimension: Dimension) -> str:
     """Return the unit of a dimension's first example, such as `MB` of `16 MB`."""
     return dimension.examples[0].split()[1]
 
@@ -279,7 +279,7 @@ def _unit_error(value: str, unit: str, dimension: Dimension) -> PydanticCustomEr
 
     fix = _hint(dimension)
     if not value:
-        fix = f"Write `{_example_unit(dimension)}`, for example."
+        fix = f"Write `{example_unit(dimension)}`, for example."
     if units.measures_something(unit):
         message = f"`{unit}` does not measure a {dimension.name}"
         return field_error("quantity-dimension", message, fix)

@@ -48,7 +48,8 @@ VIOLATIONS = {
 }
 
 
-_PER_MICROBATCH = ("forward", "backward", "gradients")
+PER_MICROBATCH = ("forward", "backward", "gradients")
+"""Collectives that run in every micro-batch."""
 _ONCE_PER_STEP = ("sync", "update")
 
 
@@ -159,7 +160,7 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> di
     seconds = costs.seconds
     microbatches = schedule.microbatches
     compute = microbatches * (schedule.forward + schedule.backward)
-    repeated = {name: microbatches * seconds[name] for name in _PER_MICROBATCH}
+    repeated = {name: microbatches * seconds[name] for name in PER_MICROBATCH}
     once = {name: seconds[name] for name in _ONCE_PER_STEP}
     communication = sum(repeated.values()) + sum(once.values())
     during_backward = seconds["backward"] + seconds["gradients"]
@@ -236,7 +237,7 @@ def _bytes_per_level(view: View, schedule: Schedule, costs: PlanCosts) -> dict[s
 
 def _per_step(schedule: Schedule, level_bytes: Mapping[str, FloatArray]) -> FloatArray:
     """Return the bytes per level of a whole step, given those of one run of each collective."""
-    repeats = dict.fromkeys(_PER_MICROBATCH, schedule.microbatches)
+    repeats = dict.fromkeys(PER_MICROBATCH, schedule.microbatches)
     total = sum(repeats.get(name, 1) * per_run for name, per_run in level_bytes.items())
     return np.asarray(total, float)
 

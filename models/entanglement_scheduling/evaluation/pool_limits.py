@@ -97,9 +97,7 @@ def _capacity_violation(view: View, timetable: Timetable, pool: int, excess: Int
     holders = timetable.demand[np.unique(held.row[is_holding])]
 
     names = [view.demands[demand].name for demand in holders.tolist()]
-    shown = ", ".join(names[:MAX_NAMES_SHOWN])
-    if len(names) > MAX_NAMES_SHOWN:
-        shown += ", ..."
+    shown = first_names(names)
     return Violation(
         code="pool-exceeded",
         constraint=pool_field(view, pool),
@@ -148,3 +146,11 @@ def _assignment_violations(
             yield Violation(
                 code="qubits-not-assignable", constraint=pool_field(view, pool), where=where
             )
+
+
+def first_names(names: list[str]) -> str:
+    """Return the first names of a list, with an ellipsis if there are more."""
+    text = ", ".join(names[:MAX_NAMES_SHOWN])
+    if len(names) > MAX_NAMES_SHOWN:
+        text += ", ..."
+    return text

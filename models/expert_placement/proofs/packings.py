@@ -25,7 +25,11 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
 from planner.models.expert_placement.proofs.peaks import experts_of, group_assignments, slot_weights
 from planner.models.expert_placement.proofs.pinned import distinct_rows
-from planner.models.expert_placement.proofs.replica_sets import ReplicaSetSearch, can_enumerate
+from planner.models.expert_placement.proofs.replica_sets import (
+    ROUND_DOWN,
+    ReplicaSetSearch,
+    can_enumerate,
+)
 from planner.models.expert_placement.proofs.step_packings import placements_below
 from planner.models.expert_placement.view import BoolArray, View
 
@@ -33,8 +37,6 @@ MAX_SLOTS = 32
 """Maximum slots of a layer, or of a node if groups stay on nodes. A tuning value."""
 MAX_STEPS = 150_000
 """Partial packings of a layer after which the search gives up: about half a second."""
-_ROUND_DOWN = 1 - 1e-14
-"""Factor on a required load, so that rounding error does not prune a feasible packing."""
 
 _Gpu = tuple[float, int]
 """A GPU's speed and pin class."""
@@ -85,12 +87,12 @@ class _PackingSearch:
             usable_capacity = math.fsum(
                 min(capacity, free_slots * heaviest) for capacity, free_slots, _ in open_gpus
             )
-            if usable_capacity < sum(remaining) * _ROUND_DOWN:
+            if usable_capacity < sum(remaining) * ROUND_DOWN:
                 return False
 
             spare_slots = sum(free_slots for _, free_slots, _ in open_gpus) - len(remaining)
             max_replicas = spare_slots + 1
-            lightest_replica = remaining[-1] / max_replicas * _ROUND_DOWN
+            lightest_replica = remaining[-1] / max_replicas * ROUND_DOWN
 
             for replicas in range(1, max_replicas + 1):
                 # A GPU must take this replica, and at least the lightest in each other free slot.

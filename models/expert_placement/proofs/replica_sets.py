@@ -24,7 +24,7 @@ MAX_SETS = 10_000
 """Maximum number of replica sets to enumerate over all experts of a layer. A tuning value."""
 MAX_STEPS = 20_000
 """Partial placements of a layer after which the search gives up: about a second."""
-_ROUND_DOWN = 1 - 1e-14
+ROUND_DOWN = 1 - 1e-14
 """Factor on a required load, so that rounding error does not prune a feasible placement."""
 
 
@@ -164,13 +164,13 @@ class ReplicaSetSearch:
             is_viable = (spare_slots >= 0) & (slots_after >= 0).all(axis=1)
 
             # No GPU may be overloaded. Without spare slots, each free slot takes a whole expert.
-            min_slot_load = np.where(spare_slots == 0, self.weights[order[-1]] * _ROUND_DOWN, 0.0)
+            min_slot_load = np.where(spare_slots == 0, self.weights[order[-1]] * ROUND_DOWN, 0.0)
             is_viable &= (capacity_after >= slots_after * min_slot_load[:, None]).all(axis=1)
 
             # The later experts' load must fit, and no slot takes more than the heaviest of them.
             usable_capacity = np.minimum(capacity_after, slots_after * weights[position + 1])
             later_load = math.fsum(weights[position + 1 :])
-            is_viable &= usable_capacity.sum(axis=1) >= later_load * _ROUND_DOWN
+            is_viable &= usable_capacity.sum(axis=1) >= later_load * ROUND_DOWN
 
             if self.relaxed:
                 # Of two GPUs in the same state, let the first take at least as much load.

@@ -23,6 +23,7 @@ from planner.models.base.quantities import (
     SIZE,
     SMALLEST,
     Dimension,
+    example_unit,
     factor_of,
     parse,
     unit_in,
@@ -219,8 +220,8 @@ def _unit_factor(
 
     if unit is None:
         message = f"the {dimension.name}s in `{sidecar.file}` have no unit"
-        example_unit = dimension.examples[0].split()[1]
-        fix = f"Give the unit next to the file name, for example `unit: {example_unit}`."
+        example = example_unit(dimension)
+        fix = f"Give the unit next to the file name, for example `unit: {example}`."
         raise TableError((*loc, "unit"), "quantity-unit-missing", message, fix)
 
     try:

@@ -237,17 +237,18 @@ def compile_network(topology: Graph) -> ArcNetwork:
     names = topology.node_names()
     arcs: list[tuple[int, int, float, float]] = []
 
-    def add_arc(tail: str, head: str, connection: Link | Arc) -> None:
-        ends = _position(names.find(tail)), _position(names.find(head))
-        arcs.append((*ends, connection.rate or topology.link_rate or 0.0, connection.latency))
+    def add_arc(tail: int, head: int, connection: Link | Arc) -> None:
+        arcs.append((tail, head, connection.rate or topology.link_rate or 0.0, connection.latency))
 
     for index in topology.working_links():
         link = topology.links[index]
-        add_arc(link.a, link.b, link)
-        add_arc(link.b, link.a, link)
+        a = _position(names.find(link.a))
+        b = _position(names.find(link.b))
+        add_arc(a, b, link)
+        add_arc(b, a, link)
     for index in topology.working_arcs():
         arc = topology.arcs[index]
-        add_arc(arc.source, arc.target, arc)
+        add_arc(_position(names.find(arc.source)), _position(names.find(arc.target)), arc)
 
     tail, head, rate, latency = np.array(arcs, dtype=float).reshape(-1, 4).T
     return ArcNetwork(

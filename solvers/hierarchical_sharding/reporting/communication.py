@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.hierarchical_sharding.evaluate import shares_of
+from planner.models.hierarchical_sharding.evaluate import PER_MICROBATCH, shares_of
 from planner.models.hierarchical_sharding.evaluation.accounting import (
     CollectiveCall,
     CostAccumulator,
@@ -27,8 +27,6 @@ WHEN = {
     "sync": "once per step, before the optimizer",
     "update": "once per step, after the optimizer",
 }
-PER_MICROBATCH = ("forward", "backward", "gradients")
-"""Collectives that run in every micro-batch; the others run once per step."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ each kind of proof, which `proofs.check` verifies.
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Reason
-from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
+from planner.models.entanglement_scheduling.evaluation.pool_limits import first_names, pool_field
 from planner.models.entanglement_scheduling.evaluation.rates import period_notes
 from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import (
@@ -38,13 +38,6 @@ REASONS = {
 
 _SHOWN = 8
 """Most demands or qubit pools that a message lists."""
-
-
-def _listed(names: list[str]) -> str:
-    text = ", ".join(names[:_SHOWN])
-    if len(names) > _SHOWN:
-        text += ", ..."
-    return text
 
 
 def _period_hint(view: View) -> str:
@@ -106,7 +99,7 @@ def overload_reasons(view: View, duals: FloatArray) -> tuple[Reason, ...]:
     table = alternatives_of(view)
     cost = table.cost(duals)
     users = {int(j) for j, dual_cost in zip(table.demand, cost, strict=True) if dual_cost > 0}
-    shown = _listed([view.described(j) for j in sorted(users) if view.demands[j].mandatory])
+    shown = first_names([view.described(j) for j in sorted(users) if view.demands[j].mandatory])
     return (
         Reason(
             code="pools-overloaded",
@@ -127,7 +120,7 @@ def exhausted_reasons(view: View) -> tuple[Reason, ...]:
         Reason(
             code="mandatory-unschedulable",
             constraint="limits.jitter",
-            where=_listed(names),
+            where=first_names(names),
             message=(
                 "No start times of these mandatory demands satisfy all window, jitter and qubit "
                 "limits. Allow more jitter, lower a rate, add qubits, or make one optional."
