@@ -98,7 +98,9 @@ def _objective_in_words(view: View, test_view: View, outcome: Outcome) -> str:
 
     if view.price:
         words += " plus the price of moves"
-    if test_view.evaluation is not None:
+    if view.evaluation is not None:
+        words += " over the steps that are not held out"
+    elif test_view.evaluation is not None:  # Only the trial plan holds steps out.
         words += " over all recorded steps"
     return words
 

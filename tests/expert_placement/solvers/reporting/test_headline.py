@@ -191,6 +191,11 @@ def test_the_bound_is_a_row_only_where_the_figure_follows_from_it(make, shipped)
     assert below_table(held_out).startswith("No plan can lower the peak load over all recorded")
 
 
+def test_a_bound_without_the_held_out_steps_does_not_claim_all_steps(make):
+    result = pl.solve(make(2, TWO_WINDOWS, "load"))
+    assert "over the steps that are not held out" in below_table(result)
+
+
 @pytest.mark.parametrize(
     ("steps", "field"),
     [
