@@ -17,12 +17,13 @@ from planner.models.base.arrays import FloatArray
 from planner.models.costs.compute import Device
 from planner.models.costs.parts import Ring
 from planner.models.costs.pricing import model_costs, reserved_bytes
-from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS, Rings
+from planner.models.heterogeneous_training.costs.part_costs import (
+    EMBEDDING,
+    NO_RINGS,
+    OUTPUT,
+    Rings,
+)
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-
-_EMBEDDING = -2
-_OUTPUT = -1
-"""The last two parts, which follow the kinds of layers."""
 
 
 class Estimate(NamedTuple):
@@ -53,8 +54,8 @@ class RunSurrogate:
         self._part_counts = np.zeros((stages, kind_count + 2))
         for chunk, (first, end) in enumerate(iteration.spans):
             np.add.at(self._part_counts[chunk % stages], kind_of_layer[first:end], 1)
-        self._part_counts[0, _EMBEDDING] = 1
-        self._part_counts[-1, _OUTPUT] = 1
+        self._part_counts[0, EMBEDDING] = 1
+        self._part_counts[-1, OUTPUT] = 1
 
         # Values at the run's own constants; the arrays are columns, to broadcast over the sets.
         self._stage_memory = np.array([[stage.memory] for stage in iteration.stages])
@@ -96,7 +97,7 @@ class RunSurrogate:
 
         # Of the simulated memory, only the buffers of the output layer (the logits) are varied.
         buffer_change = zero + costs.output.buffers - self._output_buffers
-        has_output_layer = self._part_counts[:, _OUTPUT:]  # [stage, 1]: 1 for the last, else 0.
+        has_output_layer = self._part_counts[:, OUTPUT:]  # [stage, 1]: 1 for the last, else 0.
         memory = self._stage_memory + has_output_layer * buffer_change
         allocated = memory.max(axis=0)
         return Estimate(seconds, allocated, reserved_bytes(allocated, calibration))
