@@ -192,7 +192,8 @@ def test_the_bound_is_a_row_only_where_the_figure_follows_from_it(make, shipped)
 
 
 def test_a_bound_without_the_held_out_steps_does_not_claim_all_steps(make):
-    result = pl.solve(make(2, TWO_WINDOWS, "load"))
+    """From five steps on, the last fifth is held out."""
+    result = pl.solve(make(2, {"loads": TWO_WINDOWS["loads"] * 3}, "load"))
     assert "over the steps that are not held out" in below_table(result)
 
 
