@@ -111,6 +111,8 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
 
         results = _solve_components(components, incumbent, results, strict=strict, clock=run)
 
+    # The strictly periodic model is a restriction, so its bound and infeasibility hold for all
+    # schedules only if the jobs must repeat exactly in any case.
     covers_all_schedules = not strict or jobs.is_periodic
     if results and results[-1].infeasible:
         return infeasible_answer(instance, results[-1], exact=covers_all_schedules)
