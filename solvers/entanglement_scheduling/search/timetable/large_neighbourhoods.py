@@ -98,7 +98,7 @@ def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -
 
     # If one round has solved all jobs together, the schedule is optimal, but has no certificate.
     # The exact method `windows` can then soon supply one. The automatic choice of methods (`auto`)
-    # skips `windows` from `LNS_MIN_DEMANDS` demands upwards, so it is called here, and only when
+    # may skip `windows` from `LNS_MIN_DEMANDS` demands upwards, so it is called here, and only when
     # needed. If `auto` ran it after every search instead, it would always take half of the time.
     has_gap = not search.is_closed and run.stopping() is None
     may_have_skipped = len(view.demands) >= LNS_MIN_DEMANDS and refuses_windows(instance) is None
