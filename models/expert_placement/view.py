@@ -73,7 +73,11 @@ class View:
     notes: tuple[str, ...]
     """Remarks for the user on how the recording was read."""
     trial: "View | None" = None
-    """For `step_load`, whose profile has all steps: the view that holds the last ones out."""
+    """The same view with the last steps held out; only for the objective `step_load`.
+
+    That objective plans on all steps, which leaves none to test on. A second, trial plan is
+    therefore made from this view, and scored on the steps that it has not seen.
+    """
 
     @property
     def gpus(self) -> int:
@@ -102,6 +106,7 @@ class View:
     @property
     def node_groups(self) -> int:
         """The number of expert groups if they divide over several equal nodes, and otherwise 0."""
+        # Unlike `self.groups`, this does not depend on whether `limits.groups_on_nodes` is set.
         groups = self.model.groups or 1
         has_equal_nodes = np.ptp(np.bincount(self.node)) == 0
         groups_divide = groups % self.nodes == 0 and self.experts % groups == 0
@@ -160,6 +165,8 @@ class View:
     @property
     def can_steady(self) -> bool:
         """Whether the option `steady` applies, which also lowers the peaks of the single steps."""
+        # `steady` gives up a little of the objective `load` to suit future traffic. It judges that
+        # from the variation between the recorded steps, of which it requires at least three.
         if self.fields.objective != "load" or self.fields.split == "uneven":
             return False
         return not self.counts_moves and len(self.profile.records) > 2
@@ -272,6 +279,8 @@ class View:
 
         same_node = bool(self.node[one] == self.node[other])
         if fields.balances:
+            # A GPU's node affects the loads only if groups must stay on nodes, or if the replica
+            # rule prefers a replica on the sender's node.
             return same_node or not (self.groups or isinstance(self.planning_rule, Nearest))
         if fields.objective == "fan_out":
             return same_node or fields.runtime_model != "hierarchical"
@@ -316,6 +325,8 @@ def compile_view(fields: Fields) -> View:
         if model.groups % len(node_sizes) == 0 and np.ptp(node_sizes) == 0:
             groups = model.groups
 
+    # `slots_per_gpu` takes precedence. Otherwise the experts and their redundant copies are spread
+    # over all GPUs, failed ones included; `extra_slots` applies only without `redundant_experts`.
     needed_slots = experts + (limits.redundant_experts or 0)
     extra_slots = limits.extra_slots if limits.redundant_experts is None else 0
     slots = limits.slots_per_gpu or (math.ceil(needed_slots / topology.gpus) + extra_slots)
