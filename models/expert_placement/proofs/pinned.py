@@ -242,6 +242,7 @@ def _load_range(
 
     # The load is lowest with the lightest optional experts. The layer has only `spare_slots` more
     # slots than experts, so at least `forced_count` optional experts must be on these GPUs.
+    # For example, if 5 slots are free and only 2 can hold extra replicas, 3 need further experts.
     spare_slots = view.width - view.experts
     forced_count = max(free_slots - spare_slots, 0)
     if not view.has_replicas:

@@ -217,6 +217,7 @@ def anneal_replica_counts(
         trial_scores = _soft_peak(ascending[:, : batch.gpus] + descending[:, : batch.gpus])
 
         # This is the Metropolis rule for the relative change in the score.
+        # With an exponential variate, a relative rise d is accepted with probability exp(-d / T).
         temperature = ANNEALING_TEMPERATURE / batch.gpus * (1 - iteration / iterations) ** 2
         is_accepted = trial_scores <= scores * (1 + temperature * rng.exponential(size=row_count))
         is_accepted &= trial_counts[rows, new_expert] <= batch.max_replicas

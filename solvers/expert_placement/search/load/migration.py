@@ -202,6 +202,7 @@ def _repair_layer(view: View, layer: int, fresh: IntArray) -> IntArray:
     """Return a feasible layer [G, c] with few moves from the current one."""
     weights = view.profile.weights[layer]
     allowed = _allowed_gpus(view, layer, view.held[layer])
+    # If the pins cannot be met with the groups on their current nodes, use the nodes of `fresh`.
     if view.allowed is not None and repair_layer_pins(view, layer, fresh, allowed) is None:
         allowed = _allowed_gpus(view, layer, holdings(fresh, view.experts))
     can_stay = view.held[layer] & allowed
@@ -246,6 +247,7 @@ def _slot_costs(
     if view.fields.limits.distinct_gpus:
         slots_without_move = can_stay.sum(axis=1)
     else:
+        # One expert that can stay may fill all slots. A GPU with none must fetch one expert.
         slots_without_move = np.where(can_stay.any(axis=1), view.slots, view.slots - 1)
     must_fetch = (np.arange(view.slots) >= slots_without_move[:, None]).ravel()
     costs[must_fetch] = 0.5 / view.width

@@ -113,6 +113,7 @@ class _LevelBound:
     def __init__(self, view: View, level: Level, run: Run) -> None:
         self.level = level
         slots_per_layer = level.parts * level.size
+        # A span has as many layers as `MAX_ORDER` allows, at least two; k layers form k - 1 pairs.
         pairs_per_span = max(MAX_ORDER // slots_per_layer, 2) - 1
         counts = view.profile.transitions
 
