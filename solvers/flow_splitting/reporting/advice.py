@@ -188,6 +188,8 @@ def _with_advice(
 
 def _with_failed_pins(instance: FlowSplitting, plan: ExplicitPlan, summary: Headline) -> Headline:
     """Say how many flows fall back to ECMP because the link that they are pinned to is down."""
+    # The plan pins every flow whose spine is not `HASHED`, but `pinned_flows` counts only those
+    # whose path works.
     failed = int((plan.spine != HASHED).sum()) - pinned_flows(instance, plan)
     if not failed:
         return summary
@@ -279,6 +281,7 @@ def pinned_flows(instance: FlowSplitting, plan: ExplicitPlan) -> int:
     assert fabric is not None
     count = 0
     for pinned in steps:
+        # The arrays are indexed by [leaf, spine, parallel link], and are zero where a link is down.
         up = fabric.up[pinned.flows.source[pinned.flow], pinned.spine, pinned.up_lane]
         down = fabric.down[pinned.flows.target[pinned.flow], pinned.spine, pinned.down_lane]
         count += int(((up > 0) & (down > 0)).sum())
