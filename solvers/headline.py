@@ -162,8 +162,11 @@ class Headline:
     """Plainer words than `for <scope>` for the scope of the bound: `keeping every link`."""
     bound_note: str = ""
     """A further restriction on the plans that the bound covers: `for one path per flow`."""
-    bounded: str = ""
-    """The objective in words, for a sentence on the bound if the table cannot show the bound."""
+    improvement: str = ""
+    """What the bound rules out, if the table cannot show the bound. It continues the words
+    `No plan can`, as in `lower the peak load`."""
+    improvement_scale: Callable[[float], float] = float
+    """Converts the objective and its bound to the quantity that `improvement` names."""
     refined: Callable[[], "Headline"] | None = None
     """Returns a replacement headline that needs a baseline's result. The call counts towards
     the time limit for baselines."""

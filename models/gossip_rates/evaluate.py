@@ -157,8 +157,8 @@ def _stability_notes(mixing: Spectrum, metropolis: Spectrum) -> tuple[str, ...]:
         return ()
     return (
         "Average after the gradient step, x <- W (x - lr g). The order x <- W x - lr g is stable "
-        f"only up to {share:.2g} times the learning rate of Metropolis weights; `min_eigenvalue` "
-        "raises that.",
+        f"only up to {share:.2g} times the learning rate of Metropolis weights. A larger "
+        "`min_eigenvalue` allows a higher learning rate.",
     )
 
 

@@ -227,23 +227,25 @@ def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
 
 def _bound_sentence(result: ResultRecord) -> str:
     """Return how much any plan can improve the objective, which is not a figure of the table."""
-    objective, parts = result.objective, headline_parts(result)
+    objective = result.objective
     assert objective is not None
     assert objective.value is not None
     if result.bound is None:
         return NO_BOUND
 
-    quantity = shown.label_in(result.problem, objective.name)
-    if parts and parts.bounded:
-        quantity = parts.bounded
+    parts = headline_parts(result)
     verb = "lower" if objective.sense == "min" else "raise"
+    improvement = f"{verb} the {shown.label_in(result.problem, objective.name)}"
+    if parts and parts.improvement:
+        improvement = parts.improvement
     if result.is_optimal:
-        return f"No plan can {verb} the {quantity} ({_validity(result)})."
+        return f"No plan can {improvement} ({_validity(result)})."
 
     if min(result.bound, objective.value) <= 0:
         return "The bound is too weak to tell how much better a plan could be."
-    share = _rounded_up(100 * abs(result.bound / objective.value - 1))
-    return f"No plan can {verb} the {quantity} by more than {share} % ({_validity(result)})."
+    scale = parts.improvement_scale if parts else float
+    share = _rounded_up(100 * abs(scale(result.bound) / scale(objective.value) - 1))
+    return f"No plan can {improvement} by more than {share} % ({_validity(result)})."
 
 
 def _solver_sentence(result: ResultRecord) -> str:

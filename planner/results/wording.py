@@ -24,7 +24,7 @@ STALE = "Its stored values are those of the version that solved it."
 _SCOPES = {
     "clusters filled in turn": "stages on consecutive GPUs",
     "offered protocols": "candidate protocols",
-    "offered protocols and shortened periods": "the timetable's periods and the protocols tried",
+    "offered protocols and shortened periods": "these periods and the candidate protocols",
     "uninterrupted tasks": "non-preemptive tasks",
     "plans that dispatch by rank": "a fixed job priority order",
     "every edge": "every link kept",

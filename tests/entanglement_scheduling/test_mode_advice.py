@@ -66,7 +66,7 @@ def test_both_modes_explain_a_demand_that_neither_serves():
     (message,) = messages(result)
     assert "it asks for 100 Hz at fidelity 0.88; alone, it can get" in message
     assert "in a timetable; with `--set 'mode=reservations'`, it can get 100 Hz at" in message
-    assert "the timetable's periods" in result.summary
+    assert "these periods" in result.summary
     fidelity = re.search(r"fits with `min_fidelity` (0\.\d+)", message)[1]
     assert pl.solve(data, overrides=[f"workload.demands[0].min_fidelity={fidelity}"]).value == 100
 

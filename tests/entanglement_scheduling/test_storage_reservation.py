@@ -53,7 +53,7 @@ def test_generating_during_a_swap_takes_four_storage_qubits(in_process):
     assert (given.value, given.violations) == (25, ())
     # Candidates share one generation time per link, so a lower bound must name its scope.
     solved = pl.solve(four)
-    assert solved.value == 25 or "and the protocols tried" in solved.summary
+    assert solved.value == 25 or "and the candidate protocols" in solved.summary
 
 
 def test_a_pair_decays_in_storage_from_its_herald():

@@ -80,3 +80,19 @@ def test_a_study_says_where_ecmp_beats_the_plans_that_it_compares():
 def test_a_fabric_of_a_cluster_needs_no_kind():
     text = pl.new("flow_splitting")
     assert pl.load(text.replace("      kind: leaf_spine\n", "")) == pl.load(text)
+
+
+@pytest.mark.parametrize(("operation", "count"), [("all_to_all", 48), ("all_reduce", 4)])
+def test_the_decision_counts_only_the_flows_between_leaves(operation, count):
+    """Of 8 hosts on 4 leaves, each has 6 peers on other leaves; a ring leaves each leaf once."""
+    topology = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "hosts_per_leaf": 2}
+    collective = {"operation": operation, "size": "1 GB"}
+    result = pl.solve(
+        {
+            "problem": "flow_splitting",
+            "schema_version": 2,
+            "topology": topology | {"link_rate": "100 Gbit/s"},
+            "workload": {"collective": collective},
+        }
+    )
+    assert f" the {count} flows between leaves" in result.headline

@@ -166,7 +166,9 @@ def test_only_the_link_that_no_routing_relieves_is_to_be_upgraded(splitting):
     result = pl.solve(wan(DETOUR, AROUND_A_SPUR, splitting))
     assert result.value == pytest.approx(2)
     assert result.metrics["excess_traffic"] == pytest.approx(10e9 / 8)
-    verdict = "The demands do not fit" + (" on one path each" if splitting == "whole" else "")
+    verdict = "The demands do not fit" + (
+        " if each must take a single path" if splitting == "whole" else ""
+    )
     assert result.headline == f"{verdict}: the plan needs more capacity on `c`-`spur`."
     assert "20 Gbit/s" in result.warnings[0].message
 

@@ -240,3 +240,12 @@ def test_decentralised_sgd_says_which_order_of_steps_is_stable():
     assert "stable only up to 0.19 times" in " ".join(pl.solve(data).provenance.notes)
     limited = pl.solve(data | {"min_eigenvalue": -0.5})
     assert "stable" not in " ".join(limited.provenance.notes)
+
+
+def test_the_bound_on_weights_is_a_limit_on_their_speed():
+    """A factor of 0.81 instead of 0.9 is only 10 % lower, but halves the rounds."""
+    solved = pl.solve(network(algorithm="dsgd"))
+    assert comparison_table(solved).note.startswith("No plan can converge faster per round (")
+
+    with_gap = solved.model_copy(update={"status": "feasible", "bound": solved.value**2})
+    assert "converge faster per round by more than 100 %" in comparison_table(with_gap).note

@@ -264,3 +264,36 @@ def test_one_stage_has_no_plot_of_one_bar_and_a_peak_without_gradients_names_its
     (plot,) = pictures_of(summary.result)
     assert len(plot.figure.axes[0].patches) > 3
     assert pl.plot(summary.result, "layers").axes  # It can still be asked for.
+
+
+def two_rooms(second_gpu, first_nodes, model, **job):
+    """Return a job on H100 with InfiniBand and two nodes with RoCE, which share only TCP."""
+    tcp = {"fabric": "eth", "profile": "TCP-100"}
+    infiniband = {"fabric": "ib", "profile": "NDR", "count": 8}
+    roce = {"fabric": "roce", "profile": "RoCE-200", "count": 2}
+    pools = [
+        {"name": "ib", "nodes": first_nodes, "gpu": "H100-80G", "nics": [infiniband, tcp]},
+        {"name": "roce", "nodes": 2, "gpu": second_gpu, "nics": [roce, tcp]},
+    ]
+    document = {"problem": "heterogeneous_training", "schema_version": 2}
+    return document | {"cluster": {"pools": pools}, "model": model, "job": job}
+
+
+@pytest.mark.exhaustive
+def test_the_memory_row_shows_the_pool_with_least_memory_left():
+    """The H100s allocate more, but use about half of their memory; the A100s are nearly full."""
+    result = pl.solve(two_rooms("A100-40G", 1, "llama-2-13b", sequence=4096, global_batch=128))
+    (memory,) = [row for row in outline(summary_of(result)).metrics if row.label == "memory"]
+    assert memory.details[0].endswith("of 40.0 per GPU in `roce`")
+    assert float(memory.value.removesuffix(" GiB")) * 2**30 < result.metrics["peak_memory"]
+
+
+@pytest.mark.exhaustive
+def test_a_wide_gap_of_spread_stages_is_explained():
+    job = two_rooms("A100-80G", 2, "llama-2-7b", sequence=2048, global_batch=256)
+    spread = pl.solve(job)
+    assert spread.plan.spread
+    assert "Only a weak bound is known" in outline(summary_of(spread)).comparison.note
+
+    consecutive = pl.solve(job, overrides=["search.spread_stages=false"])
+    assert "weak bound" not in outline(summary_of(consecutive)).comparison.note

@@ -61,7 +61,9 @@ def question(asked: EntanglementScheduling) -> Iterator[tuple[str, str]]:
 
 def _demands(view: View) -> str:
     instance = view.instance
-    unit = "ebit/s (entangled pairs)" if instance.limits.rates == "delivered" else "attempts/s"
+    unit = "attempts/s"
+    if instance.limits.rates == "delivered":
+        unit = "ebit/s (Hz, or entangled pairs per second)"
     total = span([sum(demand.requested_rate for demand in view.demands)])
     goal = _GOALS[instance.objective]
     return f"{len(view.demands):,}, for {total} {unit} in all; the goal is {goal}"

@@ -13,7 +13,7 @@ from planner.models.entanglement_scheduling.reporting.reservations import reserv
 
 _QUALITIES = {"fidelity": "fidelity", "after waiting": "decohered", "success": "success"}
 """By the name of a column, the field of `Quality` that it shows."""
-_HEADINGS = {"fidelity": "ideal fidelity", "after waiting": "at delivery"}
+_HEADINGS = {"fidelity": "ideal fidelity", "after waiting": "delivered fidelity"}
 
 
 @by_kind(reservations=reservation_table, allocation=allocation_table)
@@ -61,7 +61,10 @@ def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
                 values = np.array([getattr(quality, field) for quality in qualities])
                 columns.append(Column(name, values[row], label=_HEADINGS.get(name, "")))
         if view.counts_pairs:
-            columns.append(Column("lanes", rows.lanes[row]))
+            has_lanes = bool((rows.lanes > 1).any())
+            columns.append(
+                Column("lanes", rows.lanes[row], label="parallel attempts", is_shown=has_lanes)
+            )
         return columns
 
     return Table("repetitions", len(rows.start), make)

@@ -115,6 +115,32 @@ def layer_times(
     return times
 
 
+def balanced_layer_time(view: View, routing: Routing) -> float:
+    """Return the mean seconds of a layer if its work were divided perfectly in every pass.
+
+    No placement is faster. The slowest GPU takes at least the mean time of all GPUs, weighted by
+    their speeds, and that is at least the time of the mean work, because `kernel_time` is convex.
+    Replicas cannot lower the mean work: if an expert gets a token, one of its replicas is active.
+    """
+    pass_tokens = view.fields.workload.tokens_per_pass or 0
+    routed_per_pass = pass_tokens * (view.model.experts_per_token or 0)
+    shared_experts = view.model.shared_experts or 0
+
+    # The mean work of a GPU includes the shared experts, as in `layer_times`.
+    routed_tokens = routed_per_pass / view.gpus
+    tokens = np.array(routed_tokens + shared_experts * pass_tokens / view.gpus)
+
+    total = 0.0
+    for layer in np.flatnonzero(routing.loads.any(axis=1)).tolist():
+        steps = _sampled_steps(routing.by_step(layer), routed_per_pass)  # [PASSES, E]
+        chance = np.minimum(routed_per_pass / steps.sum(axis=1, keepdims=True), 1)
+        active_experts = (1 - (1 - chance) ** steps).sum(axis=1)  # [PASSES]
+
+        seconds = kernel_time(view, active_experts / view.gpus + shared_experts, tokens)
+        total += float(seconds.mean() / view.speed.mean()) + exchange_time(view, routed_tokens)
+    return total / view.layers
+
+
 def _sampled_steps(steps: FloatArray, routed_per_pass: int) -> FloatArray:
     """Return [PASSES, E]: for each pass, the token counts of the step that it is drawn from."""
     steps = steps[steps.any(axis=1)]

@@ -119,7 +119,7 @@ def _assumptions(fields: Fields, view: View) -> Iterator[str]:
     if fields.balances:
         if view.profile.trace is not None:
             yield f"{counted(fields.workload.batch_tokens, 'token')} per step"
-        yield "the search ignores traffic"
+        yield "experts are placed for their load, not for the network traffic"
         return
 
     # Traffic objectives depend on the path of a token, and on the cost of each hop.

@@ -254,6 +254,12 @@ def host_loads(flows: Flows, hosts: int) -> tuple[FloatArray, FloatArray]:
 
 def crosses_fabric(traffic: Traffic) -> bool:
     """Return whether any flow leaves its leaf."""
+    return crossing_count(traffic) > 0
+
+
+def crossing_count(traffic: Traffic) -> int:
+    """Return the number of flows that leave their leaf."""
     if isinstance(traffic, AllPairs):
-        return bool((traffic.leaf != traffic.leaf[0]).any())
-    return bool(len(traffic.crosses))
+        ranks_per_leaf = np.bincount(traffic.leaf)
+        return int(len(traffic.leaf) ** 2 - (ranks_per_leaf**2).sum())
+    return len(traffic.crosses)

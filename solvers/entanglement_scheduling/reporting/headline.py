@@ -396,10 +396,11 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
 
     # A baseline that serves nothing is listed only after another one.
     if not plain.reservations:
+        cause = "too few communication qubits for any demand to keep its own"
         if parts.baselines:
-            return replace(parts, baselines=[*parts.baselines, baseline])
+            return replace(parts, baselines=[*parts.baselines, replace(baseline, note=cause)])
         if outcome.value:
-            return _with_remark(parts, "Plain reservations serve none.")
+            return _with_remark(parts, f"Plain reservations serve none: there are {cause}.")
         return parts
 
     if parts.is_too_large:
@@ -454,8 +455,13 @@ def _caveats(view: View, admitted: int, outcome: Outcome) -> Iterator[str]:
 
     may_admit_more = outcome.bound_scope and not view.is_rigid and admitted < len(view.demands)
     if may_admit_more and demand_values(view).sum() > NOTABLE_GAP * outcome.value:
-        choices = "periods or protocols" if view.instance.limits.periods else "protocols"
-        yield f"Other {choices} might serve more."
+        if view.instance.limits.periods:
+            yield (
+                "The bound assumes that each demand repeats with its period in this timetable, and "
+                "uses one of the protocols that were tried. Others might serve more."
+            )
+        else:
+            yield "Other protocols might serve more."
 
 
 def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> Figures:

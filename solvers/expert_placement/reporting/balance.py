@@ -16,6 +16,7 @@ from dataclasses import replace
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, counted, readable
+from planner.models.expert_placement.costs.layer_time import balanced_layer_time
 from planner.models.expert_placement.costs.objectives import (
     layer_costs,
     moves,
@@ -68,9 +69,9 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         baselines=baselines,
         against=CURRENT.name if outcome.metrics.get("moves") else None,
         comparative=COMPARATIVES[deciding_figure],
-        remark=remark,
+        remark=f"{_perfect_balance_remark(view, plan, outcome)} {remark}".strip(),
         plan_note=plan_note,
-        bounded=_objective_in_words(view, test_view, outcome),
+        improvement=f"lower the {_objective_in_words(view, test_view, outcome)}",
         details=[*_fewer_slots_row(view, plan, outcome), *_trial_row(view, test_view)],
     )
 
@@ -101,8 +102,22 @@ def _objective_in_words(view: View, test_view: View, outcome: Outcome) -> str:
     if view.evaluation is not None:
         words += " over the steps that are not held out"
     elif test_view.evaluation is not None:  # Only the trial plan holds steps out.
-        words += " over all recorded steps"
+        words += f" over all {view.profile.step_count:,} steps"
     return words
+
+
+def _perfect_balance_remark(view: View, plan: Placement, outcome: Outcome) -> str:
+    """Return how much faster any plan could be, which the bound on the load does not tell."""
+    if "layer_time" not in outcome.metrics or view.gpus == 1:
+        return ""
+
+    test_view, placed, shares = scored_placement(view, plan)
+    plan_time = score("layer_time", test_view, placed, shares)
+    balanced_time = balanced_layer_time(test_view, test_view.evaluation or test_view.profile)
+
+    # Rounded up, so that the limit is not understated.
+    percent = max(math.ceil(100 * (plan_time / balanced_time - 1)), 1)
+    return f"In the table's time per layer, even perfect balance would gain at most {percent} %."
 
 
 def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator[Baseline]:
@@ -177,7 +192,7 @@ def _single_step_remark(view: View, test_view: View, outcome: Outcome) -> str:
     eplb = engine_eplb(view)
     eplb_balance = step_balance(view, eplb.placed, eplb.shares)
     change = versus(outcome.metrics["step_balance"], eplb_balance)
-    return f"One step is a noisy test. Over all recorded steps, the peak load is {change} EPLB's."
+    return f"One step is a noisy test. Over all steps, the peak load is {change} EPLB's."
 
 
 def _trial_row(view: View, test_view: View) -> Iterator[tuple[str, str]]:

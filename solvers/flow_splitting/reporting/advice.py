@@ -20,6 +20,7 @@ from planner.models.base.readable import Aside, counted
 from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.evaluation.warnings import FULL_UTILISATION
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.traffic import crossing_count
 from planner.models.flow_splitting.plan import (
     HASHED,
     ExplicitPlan,
@@ -201,7 +202,7 @@ def _advising_ecmp(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, tuning: Tuning
 ) -> Headline:
     """Advise tuned ECMP instead of the plan."""
-    decision = f"{_ecmp_instruction(tuning)} instead of pinning {counted_flows(instance)}"
+    decision = f"{_ecmp_instruction(tuning)} instead of pinning {routed_flows(instance)}"
     exports = ["nccl-env"]
     if uses_ecmp(plan):  # `nccl-env` would set the plan's queue pairs, not those of tuned ECMP.
         decision = _ecmp_instruction(tuning)
@@ -291,6 +292,18 @@ def pinned_flows(instance: FlowSplitting, plan: ExplicitPlan) -> int:
 def flow_count(instance: FlowSplitting) -> int:
     """Return the number of flows in the distinct steps."""
     return sum(len(step.traffic) for step in instance.view.steps)
+
+
+def routed_flows(instance: FlowSplitting) -> str:
+    """Return the flows that need a path: `128 flows`, or `the 64 flows between leaves`."""
+    view = instance.view
+    if view.fabric is None:
+        return counted_flows(instance)
+
+    crossing = sum(crossing_count(step.traffic) for step in view.steps)
+    if crossing in (0, flow_count(instance)):
+        return counted_flows(instance)
+    return f"the {counted(crossing, 'flow')} between leaves"
 
 
 def _ecmp_instruction(tuning: Tuning) -> str:

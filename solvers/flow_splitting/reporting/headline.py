@@ -37,6 +37,7 @@ from planner.solvers.flow_splitting.reporting.advice import (
     flow_count,
     on_infiniband,
     pinned_flows,
+    routed_flows,
 )
 from planner.solvers.flow_splitting.reporting.job_times import job_rows
 from planner.solvers.flow_splitting.reporting.upgrades import with_upgrades
@@ -178,14 +179,15 @@ def _decision(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
     if outcome.options.get("method") in SPRAYING:
         return f"Spray the packets of {all_flows} over all paths"
 
+    routed = routed_flows(instance)
     split_flows = outcome.metrics["split_flows"]
     if split_flows is None:  # The plan lists no subflows.
-        return f"Spread {all_flows} over {'many paths' if instance.view.network else 'the spines'}"
+        return f"Spread {routed} over {'many paths' if instance.view.network else 'the spines'}"
     if split_flows:
         max_subflows = outcome.metrics["max_parts"]
         splitting = f"splitting {split_flows:,.0f} into up to {max_subflows:.0f} subflows"
-        return f"Pin {all_flows} to paths, {splitting}"
-    return f"Pin {all_flows} to {_one_path(instance)}"
+        return f"Pin {routed} to paths, {splitting}"
+    return f"Pin {routed} to {_one_path(instance)}"
 
 
 def _one_path(instance: FlowSplitting) -> str:

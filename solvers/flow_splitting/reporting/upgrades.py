@@ -47,7 +47,7 @@ def with_upgrades(
 
     decision = "This routing overloads the network"
     if (bound or 0.0) > FULL_UTILISATION:
-        unsplit = " on one path each" if instance.view.splitting == "whole" else ""
+        unsplit = " if each must take a single path" if instance.view.splitting == "whole" else ""
         decision = f"The demands do not fit{unsplit}"
     reason = f"the plan needs more capacity on {joined(named)}"
 

@@ -14,6 +14,7 @@ A "figure" is a compared quantity, named by its metric or objective. The table h
 and possibly a `second` one beside it.
 """
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -194,8 +195,8 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
 
     details = []
     if seconds:
-        factor = f"A round multiplies the error by at most {outcome.value:.3g}."
-        details.append(("convergence", factor))
+        factor = f"A round multiplies the error by {outcome.value:.3g} in the worst case."
+        details.append(("convergence", f"{factor} The table is for a random start."))
 
     # The baseline's figure is in rounds or seconds, so the stored result must have rounds too.
     is_comparable = rounds and _ROUNDS in outcome.metrics
@@ -203,7 +204,9 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         decision=f"Average over {_links(instance, plan.rate)}, with weights of {_span(plan.rate)}",
         baselines=[metropolis] if is_comparable else [],
         gain=_AGREEMENT,
-        bounded="convergence factor",
+        improvement="converge faster per round",
+        # The error falls as factor^rounds, so the speed of convergence is -log(factor).
+        improvement_scale=lambda factor: -math.log(factor),
         details=details,
     )
 

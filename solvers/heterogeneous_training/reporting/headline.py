@@ -42,6 +42,8 @@ _EVEN_SPLIT_MAX_BATCH = 1_024
 
 LISTED_STAGES = 8
 """Up to this many stages, differing degrees are listed one by one; beyond it, as a range."""
+WIDE_GAP = 1.1
+"""Ratio of the step time to its bound from which the gap is explained; a tuning value."""
 NO_BASELINE = "The plan is one of the usual layouts, so there is no separate baseline."
 
 _ZERO_STAGES = ("none", "optimizer", "gradients", "parameters")
@@ -69,7 +71,11 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     }
 
     baselines, is_too_large = _baselines(instance, plan, outcome)
-    remarks = [_measurement_remark(outcome), _flash_attention_remark(instance, outcome)]
+    remarks = [
+        _weak_bound_remark(plan, outcome),
+        _measurement_remark(outcome),
+        _flash_attention_remark(instance, outcome),
+    ]
     if not (baselines or is_too_large):
         remarks.append(NO_BASELINE)
 
@@ -113,6 +119,17 @@ def figures(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) ->
     short_decision = trainer_settings(instance.view.training, plan) or degrees
     tokens = outcome.metrics.get("tokens_per_second")
     return throughput(short_decision, outcome, tokens, outcome.metrics["gpus"], "peak_memory")
+
+
+def _weak_bound_remark(plan: PipelinePlan, outcome: Outcome) -> str:
+    """Return why a plan with spread stages has a wide gap; only a relaxation bounds such plans."""
+    has_wide_gap = outcome.bound is not None and outcome.value > WIDE_GAP * outcome.bound
+    if not (plan.spread and has_wide_gap):
+        return ""
+    return (
+        "Only a weak bound is known for stages that are spread over nodes, so the best possible "
+        "may be far out of reach."
+    )
 
 
 def _measurement_remark(outcome: Outcome) -> str:

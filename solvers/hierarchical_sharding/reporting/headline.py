@@ -72,7 +72,11 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     decision = _decision(view, shardings)
     remark = ""
     reason = ""  # Shown if there is no baseline to compare with.
-    details = {"settings": _settings(instance, plan), "memory": _memory(view, outcome)}
+    details = {
+        "secondary": _secondary_copy(shardings),
+        "settings": _settings(instance, plan),
+        "memory": _memory(view, outcome),
+    }
     if frameworks:
         decision += f", in {EXPORTED[frameworks[0]]}"
 
@@ -167,6 +171,13 @@ def _tuned_fsdp(instance: HierarchicalSharding, plan: ShardingPlan) -> list[Base
         policy = instance.policy.model_copy(update={"frameworks": ("fsdp2",)})
         instance = instance.model_copy(update={"policy": policy})
     return [Baseline(name=name, short="plain FSDP", plan=lambda: best.plan, instance=instance)]
+
+
+def _secondary_copy(shardings: set[Sharding]) -> str:
+    """Return what the table's row `secondary` means, if the plan has such a copy."""
+    if all(sharding.secondary == sharding.parameters for sharding in shardings):
+        return ""
+    return "a second copy of the parameters in fewer shards, for the backward pass (hpZ)"
 
 
 def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:

@@ -60,6 +60,8 @@ def expert_headroom(instance: HeterogeneousTraining) -> Iterator[str]:
 
 def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
     known = instance.view.corrections
+    if not (known.timed or known.speeds):
+        yield "GPU efficiency is fitted to published runs, unless a pool gives its `calibration`."
     if known.speeds:
         speeds = zip(instance.clusters, known.pool_speeds(), strict=True)
         listed = (f"{pool.name} {f'{x:.2f}' if x else 'unknown'}" for pool, x in speeds)

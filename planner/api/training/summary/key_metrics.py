@@ -1,7 +1,7 @@
 """Throughput, duration, cost and memory of a training result, as every view shows them."""
 
 from collections.abc import Iterator
-from typing import cast
+from typing import NamedTuple, cast
 
 from planner.api.training.summary.words import (
     GIB,
@@ -16,6 +16,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, readable
 from planner.models.costs.pricing import reserved_bytes
 from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
+from planner.models.heterogeneous_training.input.machines import Cluster
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
@@ -125,33 +126,60 @@ def duration_words(result: Result, ratio: float = 1.0) -> tuple[str, str]:
 
 
 def _memory(result: Result, iteration: Iteration) -> KeyMetric:
-    """Return the fullest GPU of each pool, in descending order."""
+    """Return the fullest GPU of each pool, starting with the pool that has least memory left."""
     view = iteration.view
-    fullest: dict[int, tuple[float, float]] = {}
-    for stage, place in zip(iteration.stages, iteration.places, strict=True):
-        for at, _, _ in place.parts:
-            reserved = float(reserved_bytes(stage.memory, view.constants[at]))
-            fullest[at] = max(fullest.get(at, (0.0, 0.0)), (stage.memory, reserved))
+    peaks = sorted(_pool_peaks(iteration), key=lambda peak: peak.free)
+
     lines = []
-    is_tight = False
-    for at, (allocated, reserved) in sorted(fullest.items(), key=lambda x: x[1], reverse=True):
-        pool = view.clusters[at]
-        is_tight |= reserved > pool.gpu.memory
-        where = f" in `{pool.name}`" if len(view.alive) > 1 else ""
+    for peak in peaks:
+        where = f" in `{peak.pool.name}`" if len(view.alive) > 1 else ""
         lines.append(
-            f"{allocated / GIB:.1f} GiB allocated, about {reserved / GIB:.1f} reserved, of "
-            f"{pool.gpu.memory / GIB:.1f} per GPU{where}"
+            f"{peak.stage.memory / GIB:.1f} GiB allocated, about {peak.reserved / GIB:.1f} "
+            f"reserved, of {peak.pool.gpu.memory / GIB:.1f} per GPU{where}"
         )
-    lines = [lines[0], *map(Aside, [breakdown_words(iteration), *lines[1:]])]
+
+    tightest = peaks[0]
+    allocated = f"{tightest.stage.memory / GIB:.1f} GiB"
+    details = [
+        lines[0].removeprefix(f"{allocated} "),
+        Aside(breakdown_words(iteration, tightest.stage)),
+        *map(Aside, lines[1:]),
+    ]
     if result.metrics.get("host_memory"):
-        lines.append(host_memory(result))
-    if is_tight and not result.violations:
-        lines.append(
+        details.append(host_memory(result))
+    if tightest.free < 0 and not result.violations:
+        details.append(
             "The allocation fits, but PyTorch's cache would reserve more than the GPU has. If it "
             "runs out, plan with --set limits.reserved=true."
         )
-    peak = f"{max(stage.memory for stage in iteration.stages) / GIB:.1f} GiB"
-    return KeyMetric("memory", peak, [lines[0].removeprefix(f"{peak} "), *lines[1:]])
+    return KeyMetric("memory", allocated, details)
+
+
+class _PoolPeak(NamedTuple):
+    """The stage that allocates most in a pool, and the bytes that PyTorch reserves for it."""
+
+    pool: Cluster
+    stage: StageCosts
+    reserved: float
+
+    @property
+    def free(self) -> float:
+        """The bytes that are left on a GPU; negative if PyTorch would reserve too many."""
+        return self.pool.gpu.memory - self.reserved
+
+
+def _pool_peaks(iteration: Iteration) -> Iterator[_PoolPeak]:
+    """Yield the peak of each pool that the plan uses."""
+    view = iteration.view
+    stages_by_pool: dict[int, list[StageCosts]] = {}
+    for stage, place in zip(iteration.stages, iteration.places, strict=True):
+        for part in place.parts:
+            stages_by_pool.setdefault(part.cluster, []).append(stage)
+
+    for pool, stages in stages_by_pool.items():
+        fullest = max(stages, key=lambda stage: stage.memory)
+        reserved = float(reserved_bytes(fullest.memory, view.constants[pool]))
+        yield _PoolPeak(view.clusters[pool], fullest, reserved)
 
 
 def _needed_memory(iteration: Iteration) -> KeyMetric:

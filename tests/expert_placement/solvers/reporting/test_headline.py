@@ -80,7 +80,7 @@ def test_trial_plan_is_compared_with_eplb_planned_on_the_same_steps(make):
         "this plan": ["1.80", "feasible; on 1 held-out step"],
         "EPLB": ["1.30", ""],
     }
-    assert below_table(result).endswith("recorded steps, the peak load is 33 % lower than EPLB's.")
+    assert below_table(result).endswith("all steps, the peak load is 33 % lower than EPLB's.")
     assert (result.value, result.performance.baseline.objective) == (240, None)
     assert result.metrics["evaluation_objective"] == 180
     assert result.metrics["evaluation_step_peak_to_average"] == pytest.approx(1.8)
@@ -188,7 +188,7 @@ def test_the_bound_is_a_row_only_where_the_figure_follows_from_it(make, shipped)
 
     held_out = pl.solve(make(2, TWO_WINDOWS, "step_load"))
     assert "best possible" not in table_of(held_out)
-    assert below_table(held_out).startswith("No plan can lower the peak load over all recorded")
+    assert below_table(held_out).startswith("No plan can lower the peak load over all 2 steps")
 
 
 def test_a_bound_without_the_held_out_steps_does_not_claim_all_steps(make):
