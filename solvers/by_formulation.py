@@ -69,6 +69,8 @@ def solve_model(
     def answer_for(values: FloatArray | None, bound: float | None) -> Answer:
         """Convert the solver's values and bound, either of which may be missing."""
         answer = blank
+        # A bound on an objective that the user has replaced says nothing about the instance's.
+        # `scale` converts from the model's units to those of the instance.
         if _gives_proofs(formulation) and bound is not None and change != "objective":
             answer = replace(answer, solver_bound=bound * formulation.scale)
         if values is None:
@@ -128,6 +130,7 @@ def _gives_proofs(formulation: Formulation) -> bool:
 def _blank_answer(formulation: Formulation, backend: str, change: Change) -> Answer:
     """Return an answer without a plan or a bound, which names the solver and the scope."""
     scope = formulation.bound_scope
+    # A changed model proves something only about the plans that meet the added constraints.
     if change:
         scope = f"{scope} and {ADDED}" if scope else ADDED
 

@@ -219,6 +219,8 @@ class Child:
 
     def _start(self, lifeline: int) -> subprocess.Popen[bytes] | forked.Forked:
         """Fork the worker if that is safe, which is faster, and else start a new interpreter."""
+        # A fork inherits this process's BLAS, so a chosen number of threads needs a new
+        # interpreter.
         if self._threads is None and forked.is_safe():
             return forked.Forked(lifeline, self._environment())
         return subprocess.Popen(
@@ -232,9 +234,10 @@ class Child:
         )
 
     def _has_exited(self) -> bool:
-        """Return whether the worker has exited; always false before `end` without `os.waitid`.
+        """Return whether the worker has exited.
 
-        The worker is not reaped, so that its process group still exists when `end` kills it.
+        The worker is not reaped, so that its process group still exists when `end` kills it. That
+        needs `os.waitid`; on a system without it, the result is false until `end` is called.
         """
         if self._process.returncode is not None:
             return True

@@ -8,8 +8,10 @@ Most private methods are hooks, which a problem may override and which shared co
 
 - On loading: `_with_defaults`, `corrected`, `cross_check`, `_notes_on_names` and `_unused`.
 - On solving: `_attempts` lists fallbacks for defaults that may leave no feasible plan. `_prepared`
-  fills in the fields that need a search, such as periods. A problem may also have two *variants*
-  of an instance, one for each kind of plan, which are solved in turn.
+  fills in the fields that need a search, such as periods.
+- On choosing between two *variants* of an instance, such as training with and without
+  FlashAttention: `_shares_bounds_with_variants` and `_is_last_resort` say when the second variant
+  can be skipped. Otherwise both are solved, and the better plan wins.
 - On evaluating a given plan: `_prepared_as` and `_preparations_for` restore the prepared fields.
 - On answering: `_question` restates the input.
 """
@@ -71,7 +73,7 @@ class Instance(Record):
     # Pairs of choice fields, with the values of the second that each value of the first allows.
 
     _defaults: ClassVar[tuple[Default, ...]] = ()
-    # The defaults that version 2 replaces.
+    # The fields whose default in `schema_version: 2` differs from that in version 1.
 
     _origin: Origin = PrivateAttr(default_factory=Origin)
     _written: Mapping[str, Any] | None = PrivateAttr(default=None)
@@ -143,7 +145,9 @@ class Instance(Record):
         """Return whether the user gave a field; `[*]` in its path stands for any entry."""
         steps = steps_of(path)
 
-        # Without a full copy of the user's input, pydantic's record of the set fields is used.
+        # The copy of the user's input may be missing, or may have the marker `SAME` in place of
+        # this top-level field because it is large. Pydantic's record of the set fields is used
+        # then.
         written = self._written
         is_abridged = not written or written.get(steps[0]) == SAME
         values: list[Any] = [self if is_abridged else written]
@@ -188,7 +192,8 @@ class Instance(Record):
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
         """Yield the section and name of each field that is left out of a study case's digest.
 
-        These fields change no plan, and older studies lack them.
+        A study identifies each of its cases by a digest of the instance. These fields change no
+        plan, and older studies lack them, so including them would make equal cases look different.
         """
         yield "topology", "protocol"
 
@@ -225,7 +230,10 @@ class Instance(Record):
         return False
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
-        """Yield the prepared instances that a plan without a result may assume, likeliest first."""
+        """Yield the prepared instances for which a plan may have been made, the likeliest first.
+
+        This is for a plan that is given alone, without a result that stores the prepared fields.
+        """
         yield self
 
     def __eq__(self, other: object) -> bool:

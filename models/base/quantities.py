@@ -110,7 +110,7 @@ RATE = Dimension("rate", "B/s", _RATES, units.rate, normalisable=True)
 LINK_RATE = Dimension("rate", "B/s", _RATES, units.link_rate, normalisable=True)
 """The rate of a network link or NIC, where `400G` is 400 Gbit/s."""
 SIZE = Dimension("size", "B", ("16 MB", "16 MiB", "1 Gbit"), units.size, normalisable=True)
-MEMORY = replace(SIZE)
+MEMORY = replace(SIZE)  # A copy, which differs from `SIZE` since dimensions compare by identity.
 """A size that is shown in GiB, as `nvidia-smi` and training logs show that of a GPU's memory."""
 DURATION = Dimension("duration", "s", ("500 ns", "2 ms"), units.duration)
 LENGTH = Dimension("length", "m", ("5 km", "30 m"), units.length)

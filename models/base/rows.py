@@ -165,7 +165,8 @@ class Rows:
                 if ((values >= SMALLEST) & (values <= LARGEST)).all():
                     return list(values.tolist())
 
-        # A column of names may have been parsed as numbers, which would turn `1.10` into `1.1`.
+        # A column of names may have been parsed as numbers, which would turn `1.10` into `1.1`. For
+        # a table in a text file, `written` is a function that reads a column again as text.
         read_as_text = sidecar.content.written
         if read_as_text and _is_numeric(cells) and field.annotation is not float:
             return self._validated(list(read_as_text(heading)), field, heading, unit)
@@ -193,6 +194,7 @@ class Rows:
             except ValidationError as error:
                 if cell == "" and not field.is_required() and isinstance(self._source, Sidecar):
                     value_of[cell] = field.default
+                    # The loader tells the user which columns had empty cells.
                     self._source.content.defaulted.add(heading)
                 else:
                     message, fix = _describe_cell_error(error, heading, cell)

@@ -4,17 +4,16 @@
 the bytes that remain with recomputation, and `backward_bytes` the peak during the backward pass.
 
 The terms are the tensors that Megatron-Core and Transformer Engine save (Korthikanti et al. 2022,
-arXiv 2205.05198). Fine-tuning corrects them as in `transformers` 5.27: for frozen weights, for
-unfused ("eager") kernels, and for the code of a model's family, which `hf_modules.toml` describes.
-Routed experts keep the tokens of the busiest GPU, at the recipe's `expert_load`.
+arXiv 2205.05198). Routed experts keep the tokens of the busiest GPU, at the recipe's `expert_load`.
+Fine-tuning corrects these terms as in `transformers` 5.27; `whole_layer` lists the corrections.
 
-`widths` holds the layer's dimensions in elements per token. The attention "core" is
-softmax(Q K^T) V. `ACTIVATION_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one entry
-per layout; `only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
+Each term is bytes per element, times a width, times a number of tokens. An element has 2 bytes
+(`ACTIVATION_BYTES`) or, in 32 bits, 4 (`MASTER_BYTES`). `widths` holds the layer's dimensions in
+elements per token. `setting.group_tokens` counts the tokens of a tensor-parallel group, and
+`setting.gpu_tokens` those in one GPU's norms and residuals, which sequence parallelism divides.
 
-`setting.group_tokens` counts the tokens of a tensor-parallel group, and `setting.gpu_tokens` those
-in one GPU's norms and residuals. An adapter is a LoRA adapter. A matrix's `source` names the tensor
-that it reads, which must be saved if the matrix is trained.
+The attention "core" is softmax(Q K^T) V, and an adapter is a LoRA adapter. Sizes may be arrays, one
+entry per layout; `only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
 """
 
 from collections import Counter
@@ -80,13 +79,19 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
     input_bytes = 1 if is_narrow else ACTIVATION_BYTES
     whole = _standard_layer(setting, widths, input_bytes)
 
-    # The corrections for fine-tuning.
+    # Fine-tuning needs three corrections. First, frozen matrices save no inputs, and autocast,
+    # which casts to 16 bits for each product, gives every trained matrix its own copy of its input.
     if recipe.adapter or layout.uses_autocast:
         whole = _with_saved_inputs(setting, widths, whole, input_bytes)
+
+    # Second, Hugging Face's Trainer runs the model's own code, which may save more than Llama's.
+    # `hf_modules.toml` lists the differences for each family of models.
     if recipe.uses_trainer:
         per_token = _family_bytes(setting, widths) if recipe.follows_family else 0.0
         further = setting.gpu_tokens * per_token + _weight_copies(setting, widths)
         whole = whole._replace(further=further)
+
+    # Third, fine-tuning may run PyTorch's unfused ("eager") kernels, which save more tensors.
     if recipe.fine_tuning_options:
         whole = _with_kernels(setting, widths, whole)
     return whole
@@ -100,7 +105,7 @@ def _standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
     block_tokens = setting.group_tokens / layout.tensor
     # Bytes per inner element that the activation function reads; a gated one has two inputs.
     inner_bytes = ACTIVATION_BYTES * (2 if widths.is_gated else 1)
-    # Code without FlashAttention is of the time when models were trained with dropout.
+    # A job without FlashAttention is assumed to be old enough to be trained with dropout too.
     is_unfused = not layout.recipe.flash_attention
 
     norm_elements = tokens * widths.hidden * widths.norms
@@ -122,6 +127,9 @@ def _standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
     expert_width = widths.experts.width if widths.experts else 0
     dispatched_width = widths.experts.token if widths.experts else 0
 
+    # A feed-forward block saves the input of its activation function, and that of its down matrix.
+    # The `expert_tensor` GPUs that divide an expert gather each other's tokens. That multiplies the
+    # inputs, but not the inner tensors, of which each GPU has only its share of the width.
     return Kept(
         norm_inputs=ACTIVATION_BYTES * norm_elements,
         norm_outputs=input_bytes * block_inputs,
@@ -168,7 +176,9 @@ def _family_bytes(setting: Setting, widths: Widths) -> float:
     has_wide_stream = _stream_bytes(setting) == MASTER_BYTES
     elements = _elements_by_name(setting, widths, has_wide_stream=has_wide_stream)
 
-    # Each table of the family gives further bytes per element of some named tensors.
+    # Each table of the family gives further bytes per element of some named tensors. The first
+    # always applies. The others are for jobs that train all weights, for a residual stream of 32
+    # bits ("wide"), and for DeltaNet in plain PyTorch.
     tables = [family["saved"]]
     if recipe.adapter is None:
         tables.append(family["saved_if_trained"])
@@ -178,11 +188,15 @@ def _family_bytes(setting: Setting, widths: Widths) -> float:
         tables.append(family["saved_by_fallback"])
     saved: float = sum(size * elements[name] for table in tables for name, size in table.items())
 
-    # `_with_kernels` counts all norms at the width of the residual stream.
+    # `_with_kernels` assumes that every norm reads the format of the residual stream. If that has
+    # 32 bits, it counts too much for the norms that read 16 bits ("narrow").
     if has_wide_stream:
         saved -= (MASTER_BYTES - ACTIVATION_BYTES) * elements["narrow_norms"]
 
-    # The inputs of trained matrices that no other term holds, by the tensor that a matrix reads.
+    # A trained matrix saves its input, which its `source` names. Other terms hold most of these
+    # inputs, but not the latent vectors. With adapters, they also omit the tokens sent to experts
+    # (`routed`) and the output of DeltaNet or Mamba (`recurrent`). `copies` says how often each
+    # input is added here, and is 0 for all others.
     copies = Counter(query_latent=1, key_value_latent=1)
     if recipe.adapter:
         copies.update(routed=_experts_per_token(setting, widths), recurrent=1)
@@ -235,13 +249,17 @@ def _with_saved_inputs(setting: Setting, widths: Widths, whole: Kept, input_byte
     else:
         trained = [matrix for matrix in widths.projections if matrix.targets]
 
-    # The number of saved copies of each tensor. `attention` and `feed_forward` are norm outputs.
+    # Count the saved copies of each tensor, by the name in `source`. `attention` and `feed_forward`
+    # are the outputs of the norms before these blocks, `core` is the output of the attention core,
+    # and `activation` that of the activation function.
     sources = [matrix.source for matrix in trained]
     has_dropout = bool(adapter and adapter.dropout)
     has_copies = layout.uses_autocast or has_dropout
     copies = Counter(sources if has_copies else set(sources))
     copies_per_norm = (copies["attention"] + copies["feed_forward"]) / widths.norms
     if adapter is None:
+        # All matrices are trained, also those without `targets`, so each norm output is saved at
+        # least once.
         return whole._replace(norm_outputs=max(copies_per_norm, 1) * whole.norm_outputs)
 
     # The attention core saves its output itself, so only copies of it are added.
@@ -251,6 +269,8 @@ def _with_saved_inputs(setting: Setting, widths: Widths, whole: Kept, input_byte
     activated = input_bytes * widths.feed_forward * setting.group_tokens / layout.tensor
     not_kept = only_if(not copies["activation"], activated)
 
+    # Each adapter saves the low-rank vector between its two matrices, and with dropout a mask of
+    # one byte per input element. The frozen matrices of routed experts save no inputs.
     low_rank = ACTIVATION_BYTES * adapter.rank * len(trained) * setting.group_tokens
     mask_width = sum(matrix.inputs for matrix in trained) if has_dropout else 0
     return whole._replace(
@@ -324,7 +344,8 @@ def backward_bytes(setting: Setting, widths: Widths, whole: Kept) -> Values:
         block = block + MASTER_BYTES * widths.feed_forward * setting.group_tokens
 
     # Without FlashAttention, the peak may instead be in the softmax, which holds three 32-bit
-    # tensors in place of the kept scores.
+    # tensors in place of the kept scores. `whole.scores / SCORE_BYTES` is the number of scores, and
+    # the kept ones are subtracted because `outside_block` includes them.
     softmax = (3 * MASTER_BYTES / SCORE_BYTES - 1) * whole.scores
     transient = np.maximum(block, softmax)
 
@@ -362,9 +383,10 @@ def kept_bytes(setting: Setting, widths: Widths, whole: Kept) -> Values:
         # Only the layer's input is kept.
         return _stream_bytes(setting) * setting.gpu_tokens * widths.hidden
 
-    # TorchTitan selects operations.
+    # TorchTitan's `selective` recomputes single operations. The choice of version 0.4
+    # (`follows_torchtitan`) is modelled tensor by tensor, and that of older versions as one share.
     if layout.recomputes_operations and layout.follows_torchtitan:
-        return _kept_by_torchtitan(setting, widths, whole)  # Version 0.4.
+        return _kept_by_torchtitan(setting, widths, whole)
     if layout.recomputes_operations:
         return SELECTIVE_OPERATIONS_KEPT * sum(whole._replace(scores=0.0))
 
@@ -390,6 +412,8 @@ def _kept_by_torchtitan(setting: Setting, widths: Widths, whole: Kept) -> Values
 
     It saves the results of products, attention and collectives, except inside routed experts.
     """
+    # The input of a block is the result of a collective only under tensor parallelism. Of the three
+    # inner tensors of a gated block, two are results of products; otherwise one of two is.
     kept = whole._replace(
         norm_outputs=only_if(setting.layout.tensor > 1, whole.norm_outputs),
         dropout_masks=0.0,

@@ -54,6 +54,7 @@ def module_names(model: Transformer, adapter: Adapter) -> Names:
     family = family_of(model)
     targets = adapter.named_targets or ()
     if isinstance(targets, str):
+        # PEFT turns a regular expression into names only if it has modules to rename.
         return _names_matching(model, targets) if family["renamed"] else targets
 
     matrices = [matrix for kind in widths_of(model).kinds for matrix in kind.projections]
@@ -119,17 +120,21 @@ def _adapter_sizes(widths: Widths, adapter: Adapter, fuses: bool) -> Mapping[Pro
             module = path
             weight = f"{path}.weight"
 
+        # With the dots, a name matches the module itself or any module above it.
         is_trained_in_full = any(f"{name}." in f"{module}." for name in adapter.modules_to_save)
         if is_trained_in_full:
             return stack * matrix.inputs * matrix.outputs
 
+        # A matrix can be selected as a parameter. It can also be selected by its role, such as `q`,
+        # or, if the job gives PEFT's `target_modules` instead, by its module's name.
         is_target = _matches(adapter.target_parameters, weight)
         if adapter.named_targets is None:
             is_target |= not set(matrix.targets).isdisjoint(adapter.targets)
         elif matrix.kind in _LINEAR_KINDS:
             is_target |= _matches(names, path)
 
-        # Where two `renamed` modules are one parameter, their ranks add up.
+        # Count the adapters of this matrix. Each selected `renamed` module brings one. Gate and up
+        # of the experts are now one parameter, which can thus get two, and their ranks add up.
         adapters = len([name for name in translated_names if _matches((name,), weight)])
         if is_target:
             adapters = max(adapters, 1)
@@ -196,7 +201,7 @@ def reached_targets(model: Transformer, recipe: Recipe) -> list[str]:
         for matrix in adapted(kind, recipe):
             reached.update(matrix.targets)
 
-    all_targets = Adapter(rank=1).targets
+    all_targets = Adapter(rank=1).targets  # The default lists every target, in the usual order.
     return [target for target in all_targets if target in reached]
 
 
@@ -218,6 +223,7 @@ def trained_copies(model: Transformer, recipe: Recipe) -> list[int]:
     paths = {"embedding": family_of(model)["embedding"], "output": "lm_head"}
     matrix_size = model.vocabulary * model.hidden
     full_sizes = {"embedding": matrix_size, "output": matrix_size}
+    # The output layer may have a bias, which the settings record only as an unsupported key.
     if model.settings is not None and "lm_head_bias" in model.settings.unsupported:
         full_sizes["output"] += model.vocabulary
 

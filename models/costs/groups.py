@@ -6,8 +6,11 @@ and over the NICs if the group spans several domains. Both run at once, so the s
 
 A group's `span` is the number of consecutive GPUs over which its members lie. `links.inside` is a
 GPU's bandwidth in its domain, and `links.outside` that of all NICs of a domain. `setting.fit` holds
-the calibration constants. Degrees may be arrays, so a decision on them is written as
-`only_if(condition, value)`, which is `value` where the condition holds, and otherwise 0.
+the calibration constants. `links.uplinks(pattern, group size, rank stride)` returns the seconds
+that the busiest switch uplinks need per byte that a GPU sends.
+
+Degrees may be arrays, so a decision on them is written as `only_if(condition, value)`, which is
+`value` where the condition holds, and otherwise 0.
 """
 
 import functools
@@ -32,6 +35,7 @@ def exposed(seconds: Values, cover: Values, share: Values) -> Values:
 
 def _leaves_domain(links: Links, span: Values) -> Values:
     """Return whether some group of `span` consecutive GPUs lies in several NVLink domains."""
+    # No group leaves its domain if the span divides the domain size, or if there is one domain.
     return (links.domain % span != 0) & (not links.is_one_domain)
 
 
@@ -65,6 +69,7 @@ def link_share(links: Links, members: Values, span: Values) -> Values:
 def _inside_rate(setting: Setting, members: Values, span: Values) -> Values:
     """Return the bytes per second that a GPU sends to the other members of a group in a domain."""
     links = setting.links
+    # Small groups reach less of the bandwidth, by the calibrated `small_group_loss`.
     rate = links.inside * setting.fit.link_efficiency / (1 + setting.fit.small_group_loss / members)
     return rate * link_share(links, members, span)
 
@@ -77,6 +82,8 @@ def _outside_rate(setting: Setting, senders: Values, uplink_time: Values) -> Val
     efficiency = setting.fit.network_efficiency
     # At least 1 B/s keeps the costs finite.
     nic_rate = np.maximum(setting.links.outside * efficiency, 1.0) / senders
+
+    # The ratio of the uplinks' time per byte to that of the NIC; the slower of the two counts.
     uplink_slowdown = np.maximum(nic_rate * uplink_time / efficiency, 1.0)
     return nic_rate / uplink_slowdown
 

@@ -177,9 +177,10 @@ def _adapter_seconds(setting: Setting, widths: Widths) -> Values:
     has_dropout = recipe.adapter and recipe.adapter.dropout
     per_element = setting.fit.adapter_bytes * (1.0 if has_dropout else NO_DROPOUT_SHARE)
 
-    # Only peft has 32-bit adapters, and TRL casts them to 16 bits if the model is quantised.
-    # FSDP2 also casts adapters to 16 bits, but that does not earn the discount below: FSDP2's own
-    # work per parameter is not priced, and no run shows it beating DDP.
+    # `adapter_bytes` is for the 32-bit adapters of peft, which need casts. Adapters that are stored
+    # in 16 bits, as by TRL on a quantised model, move fewer bytes. FSDP2 also computes with 16-bit
+    # adapters, but gets no such discount: its own work per parameter is not priced, and no measured
+    # run shows it to be faster than DDP.
     if recipe.parameter_bytes < 4:
         per_element = per_element * BF16_ADAPTER_SHARE
 
@@ -196,6 +197,7 @@ def _eager_traffic(setting: Setting, widths: Widths) -> Values:
     gate_width = widths.feed_forward if widths.is_gated else 0
     elements = widths.norms * widths.hidden + widths.further_norms + EAGER_GATE_SHARE * gate_width
     if attention := widths.attention:
+        # The rotary embedding applies to queries and keys, but not to values.
         elements += EAGER_ROTARY_SHARE * (attention.queries + attention.keys_and_values / 2)
     return setting.fit.eager_bytes * setting.gpu_tokens * elements
 
@@ -214,7 +216,9 @@ def _dense_product_seconds(setting: Setting, widths: Widths) -> Values:
     """Return the seconds of the matrix products with the dense weights."""
     layout = setting.layout
 
-    # Work that several GPUs of a tensor group repeat counts once for each of them.
+    # `product_seconds` divides the work among all `tensor` GPUs. Keys and values are divided only
+    # by whole heads, and the work of replicated matrices only by sequence parallelism, so their
+    # parameters are scaled up by the number of GPUs that repeat the same work.
     key_value = widths.key_value * layout.tensor / setting.key_value_split(widths)
     replicated = widths.replicated * layout.tensor / layout.sequence_split
     arithmetic = product_seconds(setting, widths.hidden, widths.divided + key_value + replicated)
@@ -289,7 +293,8 @@ def _routing_seconds(setting: Setting, experts: Experts) -> Values:
     layout = setting.layout
     elements = setting.gpu_tokens * experts.per_token * experts.token
 
-    # `alltoall` sorts the arriving tokens again, by expert, for the whole expert-tensor group.
+    # If a GPU has more than one expert, `alltoall` sorts the arriving tokens again, by expert. It
+    # does so for the tokens of the whole expert-tensor group.
     sorts_again = (layout.recipe.dispatcher == "alltoall") & (layout.expert < experts.total)
     second_sort = only_if(sorts_again, fit.alltoall_bytes * layout.expert_tensor)
     sorting = (fit.routing_bytes + second_sort) * elements / setting.device.memory_bandwidth
@@ -297,7 +302,8 @@ def _routing_seconds(setting: Setting, experts: Experts) -> Values:
     # Unless the whole step is a CUDA graph, the GPU waits while the host reads the token counts.
     host_wait = fit.routing_time * _share_outside_graphs(setting)
 
-    # Only then does Megatron-Core launch the experts, one by one; partial graphs end before them.
+    # After that wait, Megatron-Core launches the experts one by one. A partial CUDA graph ends
+    # before the experts, so only a full one removes these launches.
     launches_each = layout.framework == "megatron" and layout.recipe.cuda_graphs != "full"
     launches = only_if(launches_each, fit.expert_time * experts.total / layout.expert)
     return sorting + host_wait + launches
@@ -339,6 +345,8 @@ def muon_seconds(setting: Setting, widths: Widths) -> Values:
 
     work = setting.dense_parameters(widths) * widths.hidden / layout.optimizer_shards
     if experts := widths.experts:
+        # A sharded optimizer divides the experts among all GPUs that share the dense state.
+        # Otherwise a GPU updates all the expert weights that it computes with.
         gpus = layout.optimizer_shards * layout.tensor if layout.zero_stage else layout.expert_gpus
         shorter_side = min(experts.width, experts.token)
         work = work + experts.total * experts.parameters / gpus * shorter_side

@@ -6,14 +6,17 @@ optimizer step, or while the model is loaded. `StepMemory.peak` lists the bytes 
 moments and takes the largest total. The buffers are those of PyTorch 2.13 under Hugging Face's
 Trainer; `tests/peers/test_trainer_memory.py` measures them.
 
-The "head" is the output layer, and the "tables" are the embedding and the head. A "unit" is a set
-of parameters that FSDP gathers together. `sharding` is `gradients` for ZeRO-2 and `parameters` for
-ZeRO-3. `COMPUTED_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one entry per layout;
-`only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
+The "head" is the output layer, and the "tables" are the embedding and the head. Each layer and each
+table is described by a `State`, in which `trained` is the number of trained parameters, and
+`gathered` the bytes of the unsharded weights.
 
-A `State` describes one part of the model. Its `trained` is a number of parameters, and `gathered`
-the bytes of its unsharded weights. "Wide" means 32-bit. In DPO (direct preference optimisation),
-the "policy" is the model being trained, and the "reference" is a frozen model to compare it with.
+FSDP shards the weights, and gathers one "unit" of them at a time, such as a layer. Under ZeRO-3
+(`sharding` is `parameters`) it frees a unit after each pass. Under ZeRO-2 (`gradients`) a unit
+stays gathered until its backward pass. Without FSDP, Trainer may use autocast: the trained weights
+then have 32 bits (`MASTER_BYTES`), and are cast to 16 bits (`COMPUTED_BYTES`) for each product.
+
+Sizes may be arrays, one entry per layout; `only_if(condition, value)` is `value` where the
+condition holds, and otherwise 0.
 """
 
 from collections.abc import Iterator, Sequence
@@ -80,21 +83,28 @@ class StepMemory:
         self.trained_parameters = sum(part.trained for part in parts)
         self.unsharded_weights = sum(part.gathered for part in parts)
 
-        # DPO needs a separate reference model, unless the frozen model under adapters is one.
+        # DPO (direct preference optimisation) compares the model being trained, the policy, with a
+        # frozen reference model. With adapters, the frozen weights under them are that reference;
+        # otherwise it is a second copy of the model.
         has_reference = layout.recipe.preference == "dpo" and layout.recipe.adapter is None
         self.reference_parameters = model.parameters if has_reference else 0
 
-        # Bytes of unsharded gradients as autograd makes them: per parameter, and of each table.
+        # A tied head shares the embedding's matrix. `end_units` unties the two if fine-tuning
+        # trains a separate copy of either.
         self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
         self.head = embedding if self.is_tied else output
+
+        # Autograd makes an unsharded gradient in the format of its weight. Under autocast that is
+        # 32 bits ("wide"), except that the tables stay in 16 bits in a job with adapters.
         self.autograd_bytes = MASTER_BYTES if layout.uses_autocast else COMPUTED_BYTES
         self.has_wide_tables = layout.uses_autocast and layout.recipe.adapter is None
         table_bytes = MASTER_BYTES if self.has_wide_tables else COMPUTED_BYTES
         self.embedding_gradient = table_bytes * embedding.trained
         self.head_gradient = table_bytes * self.head.trained
 
-        # If FSDP wraps only the layers, both tables stay gathered in its root unit. A head in the
-        # embedding's unit is not reduced or freed before the embedding's backward pass.
+        # With `as_exported: false`, FSDP wraps only the layers. Both tables then belong to its root
+        # unit, which stays gathered. If the head is in the same unit as the embedding, it is
+        # neither reduced nor freed before the embedding's backward pass.
         self.has_root_unit = layout.uses_fsdp and layout.recipe.as_exported is False
         self.tables_share_unit = self.is_tied or self.has_root_unit
 
@@ -240,8 +250,11 @@ class StepMemory:
         prefetched = gathered_last if self.has_root_unit else 0.0
         yield loss._replace(buffers=loss.buffers + prefetched)
 
-        # The forward pass of the loss. FSDP keeps the buffer of its last all-gather until it ends.
+        # The forward pass of the loss. FSDP still holds the buffer of its last all-gather, which
+        # was that of the head if the head has its own unit, and otherwise that of the last layer.
         gather_buffer = gathered_last if self.tables_share_unit else self.gathered_head
+        # Autocast's copies of the weights still exist now, although `loss` omits them under full
+        # recomputation.
         forward_buffers = np.maximum(loss.buffers + gather_buffer, self._autocast_copies())
         yield loss._replace(logits=FORWARD_LOGITS * loss.logits, buffers=forward_buffers)
 
@@ -250,6 +263,7 @@ class StepMemory:
         if recipe.effective_loss == "fused" and not self.has_wide_tables:
             # The fused loss sums the gradients of its tiles in 32 bits.
             head_gradient = head_gradient + MASTER_BYTES * self.head.trained
+        # Of the logits, only their 16-bit gradient remains. A fused loss may hold less than that.
         logit_gradient = ACTIVATION_BYTES * setting.group_tokens * model.vocabulary
         yield loss._replace(
             logits=np.minimum(loss.logits, logit_gradient),
@@ -260,7 +274,9 @@ class StepMemory:
         """Return the memory in DPO's reference pass, which runs between the policy's two passes."""
         layout = self.layout
         if layout.uses_trainer_fsdp:
-            # TRL 1.20 shards the reference as one unit, and copies it out of its all-gather buffer.
+            # TRL 1.20 shards the whole reference as one unit. Under ZeRO-3, the GPU thus holds it
+            # twice: in the all-gather buffer, and copied out of it. Under ZeRO-2 it stays gathered,
+            # which `_other_model_bytes` counts.
             copies = 2 if layout.sharding == "parameters" else 0
         else:
             copies = 1 if layout.uses_autocast else 0
@@ -269,19 +285,25 @@ class StepMemory:
         return loss._replace(logits=REFERENCE_LOGITS * loss.logits, buffers=buffers)
 
     def _in_layer(self, widths: Widths, layer: State) -> list[tuple[Moment, Memory]]:
-        """Return the memory beyond the resident state, if a kind of layer is the last or first."""
+        """Return the memory beyond the resident state at three moments in a layer of one kind.
+
+        Memory changes linearly along the layers, so only the ends matter. The layer is taken to be
+        the last one, in its forward and in its backward pass, and then to be the first one, in its
+        backward pass.
+        """
         layout = self.layout
         whole = whole_layer(self.setting, widths)
         backward_activations = backward_bytes(self.setting, widths, whole)
         kept = kept_bytes(self.setting, widths, whole)
         kept_by_others = self.all_kept - kept
 
+        # The layer's unsharded gradient, and what FSDP holds unsharded while it runs the layer.
         gradient = self.autograd_bytes * layer.trained
         gathered = layer.gathered if layout.uses_fsdp else 0.0
         unreduced = gradient if layout.uses_fsdp else 0.0
 
-        # The forward pass of the last layer. A unit is copied out of its all-gather buffer while
-        # the buffer of the unit before still exists.
+        # The forward pass of the last layer. While its weights are copied out of their all-gather
+        # buffer, the buffer of the layer before still exists, which makes two buffers.
         gathering = self._weight_copies(gathered) + 2 * gathered
         if self.tables_share_unit:
             gathering = gathering + self.gathered_embedding
@@ -289,8 +311,10 @@ class StepMemory:
             gradients=self._gradient_bytes(0.0), activations=kept_by_others, buffers=gathering
         )
 
-        # In a backward pass, the feed-forward block has one weight gradient at its peak. FSDP holds
-        # all those of a layer, but by then the block's activations are freed.
+        # Weight gradients add to the peak of a layer's backward pass, in one of two ways. At the
+        # peak itself, in the feed-forward block, the gradient of one matrix exists. Later, FSDP
+        # holds the gradients of the whole layer, but the block's activations are freed by then.
+        # These are `backward_activations` less the tensors that are saved outside the block.
         block_activations = backward_activations - sum(whole) + whole.feed_forward
         temporary = np.maximum(MATRIX_SHARE * gradient, unreduced - block_activations)
 
@@ -299,6 +323,8 @@ class StepMemory:
             temporary = temporary + (self.head_gradient + self.gathered_embedding)
             head_in_reduction = head_shard = prefetched_embedding = 0.0
         else:
+            # The head's gradient is reduced to a shard at once, and the embedding is gathered again
+            # only just before its own backward pass.
             head_in_reduction = self.head_gradient
             head_shard = self.head.memory.gradients
             prefetched_embedding = self.gathered_embedding
@@ -310,6 +336,7 @@ class StepMemory:
         if layout.uses_fsdp:
             freed = kept + gathered if layout.sharding == "gradients" else kept
             in_reduction = np.maximum(head_in_reduction, gradient - freed)
+        # ZeRO-3 has two layers gathered: this one, and the prefetched one before it.
         last_backward = Memory(
             gradients=self._gradient_bytes(head_shard),
             activations=kept_by_others + backward_activations,
@@ -318,6 +345,7 @@ class StepMemory:
 
         # The backward pass of the first layer, when all later gradients have been computed.
         computed = self.state.gradients - self.embedding.memory.gradients - layer.memory.gradients
+        # FSDP prefetches a layer or, at the very end, the embedding; the larger counts.
         prefetched = np.maximum(prefetched_embedding, gathered)
         first_backward = Memory(
             gradients=self._gradient_bytes(computed),

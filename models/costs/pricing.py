@@ -124,8 +124,9 @@ def model_costs(
         reference_layout = layout.with_recipe(adapter=None, master_weights=False)
         reference_setting = Setting.of(length, reference_layout, device, links)
         reference_parts = _uniform_costs(model, reference_setting).parts
-        # That pass is capped at the policy's time, because a quantised model without its adapters
-        # would be priced with 16-bit all-gathers.
+        # The reference does no more work than the model being trained (the policy), so its time is
+        # capped there. Without the cap it could seem slower: a layout without adapters has no
+        # frozen weights, so quantised weights would be priced with 16-bit all-gathers.
         timed_parts = [
             policy._replace(forward=policy.forward + np.minimum(policy.forward, reference.forward))
             for policy, reference in zip(timed_parts, reference_parts, strict=True)
@@ -171,14 +172,20 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
         handoff=only_if(layout.pipeline > 1, setting.fit.handoff_time),
         sent=ACTIVATION_BYTES * setting.group_tokens * model.hidden,
     )
+
+    # Usually, peak memory is taken to be the sum of all parts and the workspace. The exception is
+    # fine-tuning without a pipeline, outside Megatron-LM and TorchTitan. There, gradients are
+    # allocated while activations are freed, so `StepMemory` looks for the fullest moment of a step.
     if not layout.has_moving_peak:
         return costs
 
-    # The peak is not the sum of the parts here, so the workspace makes up the difference.
     parts = [*(layers[kind] for kind in widths.layers), costs.embedding, costs.output]
     all_kept = sum(part.kept for part in parts)
     step = StepMemory(setting, model, layer_states, embedding_state, output_state, all_kept)
     peak, moment = step.peak()
+
+    # Callers still add the workspace to the parts. It is therefore replaced by the difference that
+    # makes this sum equal the peak, which may be negative.
     sum_of_parts = all_kept + sum(part.state + part.buffers for part in parts)
     return costs._replace(peak=peak, peak_moment=moment, workspace=sum(peak) - sum_of_parts)
 
@@ -211,6 +218,7 @@ def _exposed_share(setting: Setting) -> Values:
     fit = setting.fit
     if layout.uses_fsdp:
         return fit.sharding_exposed  # FSDP always prefetches.
+    # Hugging Face's Trainer runs DistributedDataParallel here, which always overlaps.
     if layout.recipe.overlap_gradients or layout.framework == "transformers":
         return fit.optimizer_exposed if layout.zero_stage else fit.gradients_exposed
     return 1.0
@@ -221,29 +229,38 @@ def _part_costs(
 ) -> PartCosts:
     """Return the costs of a part, whose data-parallel collectives overlap only with its own passes.
 
-    `kept` is its bytes of activations per micro-batch, and `buffers` the bytes that it holds once.
+    The "cover" of a pass is its compute time, behind which a collective can hide; `groups.exposed`
+    returns the delay that remains. `kept` is the part's bytes of activations per micro-batch, and
+    `buffers` the bytes that it holds once.
     """
     layout = setting.layout
     transfers = state.transfers
     share = _exposed_share(setting)
 
-    # The collectives of every micro-batch.
+    # The collectives of every micro-batch. They exist only if weights or gradients are sharded.
     forward_wait = backward_wait = 0.0
     if layout.uses_fsdp or layout.sharding == "gradients":
         forward_wait = groups.exposed(transfers.forward, passes.forward_cover, share)
         backward_wait = groups.exposed(transfers.backward, passes.backward_cover, share)
 
-    # The collectives that run once per iteration.
+    # The collectives that run once per iteration: an all-gather in the first forward pass, and a
+    # reduction in the last backward pass.
     if layout.framework == "deepspeed":
         share = 1.0  # DeepSpeed runs them between the passes.
-    # An interleaved stage runs a chunk on as many micro-batches as there are stages: two at least.
-    repeats = 1 + only_if(layout.interleave > 1, 1)
-    first_wait = groups.exposed(transfers.first_forward, repeats * passes.forward_cover, share)
+
+    # An interleaved stage runs a chunk of layers on as many micro-batches in a row as there are
+    # stages, and all these passes give cover. Only two are counted, the fewest that any pipeline
+    # has, so that the costs do not depend on the number of stages.
+    covering_passes = 1 + only_if(layout.interleave > 1, 1)
+    first_cover = covering_passes * passes.forward_cover
+    first_wait = groups.exposed(transfers.first_forward, first_cover, share)
+
     # PyTorch's 1F1B starts to reduce only when the last backward pass has ended.
     reduces_after = layout.follows_torchtitan and layout.pipeline > 1 and layout.interleave == 1
-    last_cover = 0.0 if reduces_after else repeats * passes.backward_cover
+    last_cover = 0.0 if reduces_after else covering_passes * passes.backward_cover
     last_wait = groups.exposed(transfers.last_backward, last_cover, share)
 
+    # The safety margin on all times is 0 except for Megatron-FSDP, which few measurements support.
     scale = 1 + layout.margin
     return PartCosts(
         forward=scale * (passes.forward + forward_wait),
@@ -307,6 +324,9 @@ def _output_costs(
     # TorchTitan's chunked loss waits for its collectives.
     _, output_unit = end_units(layout, is_tied=model.tied)
     overlaps = not is_in_chunked_loss(layout, output_unit)
+
+    # Each prediction layer embeds its next tokens, with one all-reduce in the forward pass. Each
+    # loss all-reduces the gradient of the hidden states in the backward pass.
     passes = Passes(
         forward=forward_compute + losses * setting.fit.batch_time + predictions * all_reduce,
         backward=backward_compute + losses * all_reduce,
@@ -317,10 +337,16 @@ def _output_costs(
 
     table = model.vocabulary * model.hidden / layout.tensor
     logits = losses * logit_bytes(setting, model.vocabulary)
+
+    # The table gets a 16-bit buffer of its own size in the cases in which `_buffer_bytes` gives a
+    # layer one: Megatron-LM has a buffer for the gradient, and ZeRO-3 gathers the weights.
     has_table_buffer = layout.framework == "megatron" or layout.sharding == "parameters"
     buffers = logits + only_if(has_table_buffer, COMPUTED_BYTES * table)
+
+    # A chunked loss sums the table's unsharded gradient over its chunks. Where FSDP keeps unsharded
+    # gradients between micro-batches anyway (`accumulates_whole`), `state` has these bytes already.
     if is_in_chunked_loss(layout, "output") and not accumulates_whole(layout):
-        buffers = buffers + layout.recipe.gradient_bytes * table  # Summed over the chunks.
+        buffers = buffers + layout.recipe.gradient_bytes * table
 
     output = _part_costs(setting, passes, state, buffers=buffers)._replace(logits=logits)
     if not predictions:
@@ -343,6 +369,9 @@ def _buffer_bytes(
     # ZeRO-3 holds the gathered weights of this layer and of the next.
     gathered = only_if(layout.sharding == "parameters", 2 * layer.gathered)
 
+    # A gradient is unsharded until it has been reduced. Usually, one layer's gradients are counted.
+    # Megatron-FSDP queues several buckets for reduction, and the bucket that is being filled may be
+    # the embedding's, so the size of the embedding matters too.
     unreduced = layer.trained
     if layout.framework == "megatron" and layout.recipe.reduction_queue:
         unreduced = gradient_buckets(

@@ -5,11 +5,13 @@ that are gathered together: a layer, the embedding or the output layer. Frozen p
 gradient and no optimizer state. "Dense" parameters are all but those of routed experts.
 
 Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao et al. 2023, arXiv
-2304.11277). `shards` is the number of GPUs in the group that divides the state. Under hybrid
-sharding there are several such groups, and the "copies" of a shard are the GPUs that hold it.
-`layout.follows_torchtitan` means the exported recipe of TorchTitan 0.4, and `layout.uses_autocast`
-that trained weights have 32 bits and are cast to 16 for each product. An adapter is a LoRA adapter.
-Values may be arrays; `only_if(condition, value)` is `value` where the condition holds, else 0.
+2304.11277). ZeRO stage 1 divides the optimizer state among a group of `shards` GPUs, stage 2 also
+the gradients, and stage 3 also the weights. Hybrid sharding has several such groups, each with the
+whole state. The GPUs that hold the same shard in different groups are its "copies", and the
+collectives among them are called "outer".
+
+An adapter is a LoRA adapter. Values may be arrays, with one entry per layout;
+`only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
 """
 
 from types import SimpleNamespace
@@ -142,10 +144,14 @@ def bytes_per_parameter(layout: Layout, shards: Values, unit: Unit = "layer") ->
     weight, gradient, _ = layout.byte_widths
     optimizer = _optimizer_bytes(layout, unit)
     if unit != "layer" and recipe.adapter and layout.uses_autocast:
-        # peft widens only the adapters: a trained embedding or output layer stays in 16 bits.
+        # Under autocast, trained weights have 32 bits and are cast to 16 for each product. However,
+        # peft widens only the adapters. A trained embedding or output layer stays in 16 bits, and
+        # so do its moments, unless the optimizer quantises them anyway.
         weight = gradient = COMPUTED_BYTES
         if recipe.optimizer != "adamw_8bit":
             optimizer /= 2
+
+    # Offloading moves the optimizer state to the host, and the gradients too if they are sharded.
     if recipe.offload == "optimizer":
         optimizer = 0.0
         if stage >= 2:
@@ -158,17 +164,20 @@ def bytes_per_parameter(layout: Layout, shards: Values, unit: Unit = "layer") ->
         gradient_shard = gradient / shards if stage == 2 else gradient
         return Memory(weights=weight, gradients=gradient_shard, optimizer=optimizer / shards)
 
-    # FSDP shards all three, but may hold whole gradients and gathered weights beside the shards.
+    # FSDP shards all three. In some layouts, such as PyTorch's pipelines, it `accumulates`: it sums
+    # unsharded gradients over the micro-batches, and reduces them only after the last one.
     accumulates = accumulates_whole(layout)
     unreduced = gradient if accumulates else 0.0
     if layout.follows_torchtitan:
-        # FSDP2 keeps the weight shards in 32 bits and casts them as it gathers them, so the
-        # optimizer needs no 32-bit copy of its own.
+        # The exported recipe of TorchTitan 0.4 uses FSDP2, which keeps the weight shards in 32 bits
+        # and casts them as it gathers them. The optimizer then needs no 32-bit copy of its own.
         if weight == COMPUTED_BYTES and gradient == MASTER_BYTES:
             weight = MASTER_BYTES
             optimizer -= MASTER_BYTES
-        gradient -= unreduced  # A gradient has no shard until it is reduced.
+        # A gradient has no shard until it is reduced, so the unsharded one replaces the shard.
+        gradient -= unreduced
 
+    # Beside its shard, a GPU holds the gathered 16-bit weights if they are not freed after a pass.
     is_gathered = accumulates or stays_gathered(layout, unit)
     return Memory(
         weights=weight / shards,
@@ -182,6 +191,7 @@ def _memory(layout: Layout, weights: Weights, shards: Values, unit: Unit) -> Mem
     """Return the bytes that one GPU holds of some trained and frozen weights."""
     per_parameter = bytes_per_parameter(layout, shards, unit)
     frozen_shards = shards if layout.uses_fsdp and layout.zero_stage > 0 else 1
+    # Frozen weights stay gathered between the passes exactly if trained ones do.
     gathered_frozen = only_if(per_parameter.buffers > 0, weights.frozen)
     return Memory(
         weights=weights.trained * per_parameter.weights + weights.frozen / frozen_shards,
@@ -198,6 +208,7 @@ def host_bytes(layout: Layout, trained: Values, dense: int = 0, routed: int = 0)
     where frozen weights are offloaded.
     """
     recipe = layout.recipe
+    # The host holds the optimizer state and a 32-bit gradient of each trained parameter.
     size = only_if(recipe.offload != "none", trained * (recipe.optimizer_bytes + MASTER_BYTES))
     if recipe.offload_weights:
         size += trained * recipe.parameter_bytes + routed_weights(layout, routed).frozen
@@ -210,7 +221,8 @@ def _update_seconds(setting: Setting, updated: Values) -> Values:
     layout = setting.layout
     recipe = layout.recipe
     if recipe.offload == "none":
-        # In fine-tuning, the memory traffic scales with the bytes of state per parameter.
+        # `update_bytes` was fitted to AdamW. In fine-tuning without a pipeline, outside Megatron-LM
+        # and TorchTitan (`has_moving_peak`), it is scaled to the actual bytes of state.
         scale = sum(layout.byte_widths) / ADAMW_BYTES if layout.has_moving_peak else 1
         return updated * scale * setting.fit.update_bytes / setting.device.memory_bandwidth
 
@@ -265,6 +277,7 @@ def _transfers(
         # FSDP runs separate collectives for every unit, and each pays the latency.
         latency = ring.latency * setting.links.fsdp_latency_factor
         outer_latency = copies.latency * setting.links.fsdp_latency_factor
+        # Among the copies, a GPU exchanges only its own shard: 1 / `shards` of the bytes.
         outer_per_byte = _seconds_per_byte(setting, copies) / shards
         outer_gather = outer_latency + outer_per_byte * gathered_bytes
         outer_reduction = outer_latency + outer_per_byte * reduced_bytes
@@ -330,7 +343,9 @@ def state_of(
     if routed is None:
         return state
 
-    # Routed experts have other groups: the GPUs that compute with the same experts.
+    # Routed experts are sharded among the GPUs that compute with the same experts. The dense shard
+    # groups of all tensor ranks have shards * tensor GPUs together, and every `expert_gpus` of them
+    # compute with one complete set of experts.
     expert_weights = routed_weights(layout, routed)
     expert_shards = layout.shards * layout.tensor / layout.expert_gpus
     experts = _sharded_state(

@@ -189,7 +189,8 @@ def _mixer_width(matrices: list[Tensor]) -> int:
     width = 0
     for tensor in matrices:
         if tensor.kind in ("linear_attention", "mamba") or tensor.name.endswith("attention.gate"):
-            # Only the last matrix of a block is divided by columns; its inputs are inside it.
+            # Count the side of each matrix that lies inside the block. That is the outputs, except
+            # for the block's last matrix, which is the only one that is divided by columns.
             outputs, inputs = tensor.shape
             width += inputs if tensor.cut == COLUMNS else outputs
     return width
@@ -208,6 +209,7 @@ def _further_norm_width(model: Transformer, attention: Attention | None) -> int:
 
 def _attention(model: Transformer, *, has_window: bool) -> Attention:
     """Return the attention of the model's layers with a window, or of those without."""
+    # Layers with full attention may have other heads than those with a window, as in Gemma 4.
     if not has_window:
         model = model.with_full_heads()
 

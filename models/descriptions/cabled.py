@@ -72,6 +72,8 @@ class Cabled:
             for cable in cables:
                 offered[cable.switch] += min(cable.rate, nic_rate)
 
+        # A job needs no uplinks if all its servers are on the same leaves, one per rail. If traffic
+        # between rails crosses the spines, that holds only for a job on a single switch.
         switches_without_uplinks = 1 if self.changes_rail else rails
         if len(offered) <= switches_without_uplinks:
             return {}
@@ -236,6 +238,7 @@ def _uplinks(fabric: _LeafSpine) -> dict[str, float]:
         for plane in failed_planes:
             failed[failure.leaf, failure.spine, plane] += failure.links or math.inf
 
+    # A leaf is named if it has hosts, an overridden link or a failed link.
     leaves = {*fabric.hosts, *(leaf for leaf, _ in overrides), *(leaf for leaf, _, _ in failed)}
     uplinks = {}
     for leaf in leaves:

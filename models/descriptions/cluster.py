@@ -159,7 +159,8 @@ class Pool(Record):
     def fit(self) -> Calibration:
         """`calibration`, or the default for the GPU."""
         if self.calibration is None and validation_notes(self.gpu):
-            # Such a GPU (the MI250X) has its own constants; an A100's are far too fast for it.
+            # A GPU has validation notes if its constants rest on only a few runs, as for the
+            # MI250X. They are used all the same, since an A100's are far too fast for it.
             return shipped(self.gpu, "megatron")
         return self.calibration or default_calibration(self.gpu.peak, self.gpu.link)
 
@@ -279,7 +280,8 @@ class Cluster(Record):
         if switches is None:
             return None
 
-        # The fabric does not list its hosts, so all nodes on it fill its leaves in order.
+        # The fabric does not list its hosts, so all nodes on it fill its leaves in order. They are
+        # all assumed to have the NICs of the node with the most bandwidth.
         wired = [(pool, nic) for pool in self.pools for nic in pool.nics if nic.fabric == fabric]
         working_nics = [nic for pool, nic in wired if pool.nodes]
         fastest = max(working_nics, key=lambda nic: nic.node_bandwidth)

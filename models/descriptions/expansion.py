@@ -283,6 +283,7 @@ def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
     nics = cluster.nics_on(nic.fabric)
     shares = cabled.shares({host: host_nic.bandwidth for host, host_nic in nics.items()})
     cut_off = [switch for switch, share in shares.items() if not share]
+    # A fabric without any spines gets a more specific error from `network_of`.
     if cut_off and fabric.spines != 0:
         message = f"the job has nodes on `{cut_off[0]}`, which has no working uplink"
         fix = "Select other nodes with `hosts`, or restore a link."

@@ -83,6 +83,8 @@ class Fabric(Record):
     @property
     def irregular(self) -> list[str]:
         """The given fields about single links, which `switches` or `cabled` ignores."""
+        # Failed ports of planes are always reported, and the other fields only without listed
+        # hosts.
         planes = getattr(self, "planes", None)
         given = {} if self.lists_hosts else dict(self.model_extra or {})
         if isinstance(planes, dict):

@@ -98,6 +98,7 @@ def _aliases(key: str, entry: Mapping[str, Any]) -> list[str]:
     aliases = list(entry.get("aliases", ()))
     if key.endswith("G"):
         aliases.append(f"{key}B")
+    # The short name belongs to the usual model of a GPU, not to its variants.
     if not entry.get("is_variant"):
         aliases.append(key.partition("-")[0])
     return aliases
@@ -426,6 +427,7 @@ class Nic(Preset):
     @property
     def fsdp_latency_factor(self) -> float:
         """Time of a step of FSDP's rings, as a multiple of the latency."""
+        # Only Slingshot has a fitted time per step, and a latency given by the user overrides it.
         is_fitted = self.protocol == "slingshot" and self.latency is None
         return SLINGSHOT_RING_STEP / LATENCY[self.protocol] if is_fitted else 1.0
 

@@ -60,6 +60,7 @@ def read_hf_config(data: Mapping[str, Any]) -> tuple[Fields, list[str]]:
 
 def _note_suspicious_keys(config: Config, fields: Fields) -> None:
     """Add a note for each unused key that looks misspelt, or that suggests unread experts."""
+    # `asked` has every key that the readers have looked up, whether or not the file has it.
     absent_keys = config.values.asked.difference(config.inner)
     unused_keys = config.inner.keys() - config.values.asked
     for key in sorted(unused_keys):

@@ -91,6 +91,7 @@ class _Draft:
             error = errors.errors()[0]
             path = ".".join(part for part in error["loc"] if isinstance(part, str))
             key, value = self.origins.get(path, (path, error["input"]))
+            # Keep only the first clause of pydantic's "should be ..., unable to parse ...".
             reason = error["msg"].partition(", unable")[0].lower()
             raise invalid(key, value, f"valid ({reason})") from None
 
@@ -247,6 +248,7 @@ def _read_window_rope(settings: _Draft, config: Config, parameters: object) -> N
     section = "rope_parameters.sliding_attention"
     rope = _mapping(section, parameters)
     settings.put("window_rope_base", f"{section}.rope_theta", rope.pop("rope_theta", None))
+    # Beside the base, only `rope_type: default` is acceptable; any other entry means scaling.
     if any(value != "default" for value in rope.values()):
         config.unsupported.append(section)
 

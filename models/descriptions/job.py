@@ -123,6 +123,7 @@ class Adapter(Record):
     @property
     def named_targets(self) -> tuple[str, ...] | str | None:
         """`target_modules`, unless `targets` overrides it."""
+        # The default of `targets` lists every target, so any other value is the user's choice.
         if self.targets != get_args(AdapterTarget):
             return None
         if self.target_modules == "all-linear":

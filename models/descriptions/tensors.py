@@ -141,6 +141,7 @@ def _attention(block: _Block, model: "Transformer") -> Iterator[Tensor]:
     if model.key_value_rank:
         yield from _latent_projections(block, model, model.key_value_rank)
     else:
+        # Outside latent attention, queries, keys and values all have the same size per head.
         keys = model.effective_key_value_heads * model.effective_head_size
         yield from block.matrix("query", values, model.hidden, ROWS)
         yield from block.matrix("key", keys, model.hidden, ROWS)

@@ -140,6 +140,7 @@ class Transformer(Variants, _Dense):
     @property
     def moe_layers(self) -> tuple[int, ...]:
         """Indices of the layers with experts."""
+        # A model without experts has no letter `E`, so this returns no layers for it.
         if self.blocks or not self.experts:
             return self._layers_with_letter("E")
         return self._all_but(self.dense_layers or ())

@@ -114,8 +114,9 @@ class StartSlots(ArrayForm):
 
         labels = zip(template.row.tolist(), template.repetition.tolist(), strict=True)
         self.axes = {"repetition": [(specs[row].name, number) for row, number in labels]}
-        # `work_size` is the larger of one plan's table of pools by slots and its list of holds.
+        # In cyclic time, a demand's last period may reach into the second hyperperiod.
         self.limits = (-1, 2 * view.hyperperiod - 1)
+        # A plan's largest array is its table of pools by slots, or its list of qubit reservations.
         self.work_size = max(len(view.pools) * view.hyperperiod, len(template.held.pool))
 
     def _add_lightest_protocols(self) -> None:
@@ -134,7 +135,7 @@ class StartSlots(ArrayForm):
         view = self._view
         template = self._template
         admitted = self._admitted(plans)  # (plans, rows)
-        ends = plans + template.end
+        ends = plans + template.end  # The template starts in slot 0, so its ends are lengths.
 
         # Every mandatory demand must be admitted.
         admitted_mandatory = (admitted & self._mandatory[template.demand]).sum(axis=1)
@@ -147,9 +148,13 @@ class StartSlots(ArrayForm):
         is_served = self._is_valid & in_periods & (timing.start_jitter <= self._max_jitter)
         feasible &= (is_served | ~admitted).all(axis=1)
 
-        # The peak use of qubits must fit each pool, and the qubit budget if there is one.
+        # The peak use of qubits, (plans, pools), must fit each pool. Plans that have failed already
+        # are left out of this step.
         peak = self._peaks(plans, admitted & feasible[:, None])
         feasible &= (peak <= view.capacity).all(axis=1)
+
+        # Under a qubit budget, each node's capacity includes all spare qubits, since any one node
+        # could get them. The nodes' peaks must therefore also fit the budget together.
         if view.network.spare:
             feasible &= view.network.affords(peak[:, COMMUNICATION_POOLS])
 
@@ -210,7 +215,9 @@ class StartSlots(ArrayForm):
         held = self._template.held
         pools = len(self._view.pools)
 
-        # List the template's qubit reservations once for each plan that admits their row.
+        # `held` lists the intervals in which the template reserves a qubit, relative to the start
+        # of their repetition. Take each interval once for each plan that admits its row: entry i of
+        # the following arrays is the interval `index[i]` in the plan `plan[i]`.
         plan, index = np.nonzero(admitted[:, held.row])
         row = held.row[index]
         repetition = held.repetition[index]
@@ -247,6 +254,7 @@ class StartSlots(ArrayForm):
             raise CapabilityError(
                 f"the plan does not fit the instance: {parsed.violations[0].where}"
             )
+        # Rigid tasks have no protocols, so their mapping is empty.
         return parsed.rows, dict(zip(plan.demand.tolist(), parsed.protocols, strict=False))
 
 
@@ -321,6 +329,8 @@ class RouteMemories(ArrayForm):
     def array(self, plan: object) -> IntArray:
         """Return the memories of a plan with the same routes and settings."""
         if isinstance(plan, ReservationPlan):
+            # Reservations of size 1 are equal if their demand, route and link settings are. Every
+            # reservation of the plan must match a different one of `_routes`.
             sizes = {_resized(route, 1): route.memories for route in plan.reservations}
             known_routes = sizes.keys() & self._routes
             if len(known_routes) == len(plan.reservations):

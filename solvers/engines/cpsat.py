@@ -124,6 +124,7 @@ class _ScaledObjective:
         # Looking at an objective that is not there would create an empty one.
         self.exists = model.proto.has_objective()
         self._scale = scale
+        # CP-SAT stores a maximisation as a minimisation with a negative scaling factor.
         self._is_maximised = self.exists and model.proto.objective.scaling_factor < 0
 
     def value(self, native: float) -> float:
@@ -226,6 +227,7 @@ def _outcome(
 
     objective = relay.objective.value(response.objective_value)
     bound = relay.objective.bound(response.best_objective_bound)
+    # `grade` calls the solution optimal only if the bound closes the gap, whatever CP-SAT claims.
     graded, stopped_by = grade(status, objective, bound, gap=run.budget.gap)
 
     # CP-SAT reports OPTIMAL once it meets the requested gap, so FEASIBLE means an early stop.
@@ -242,6 +244,7 @@ def _stopped_by(response: Any, parameters: Any, run: Run) -> StopReason:
     if reason is not None:
         return reason
 
+    # If CP-SAT cannot have caught a Ctrl-C, the stop is attributed to time, however early it came:
     # CP-SAT may give up well before its limit if its steps are long.
     if not parameters.catch_sigint_signal:
         return "time"

@@ -112,6 +112,8 @@ def _solve(problem: Any, run: Run, options: Mapping[str, Any], blank: Outcome) -
     blank = replace(blank, stopped_by=stopped_by, log=native.log)
 
     if status is Status.UNBOUNDED:
+        # Backends also call some infeasible problems unbounded. A solve without the objective tells
+        # the two apart.
         return settle_unbounded(blank, _without_objective(problem, run, backend))
     if status is Status.INFEASIBLE:
         return replace(blank, status=status)
@@ -189,6 +191,7 @@ def _clarabel(data: Any, run: Run, options: Mapping[str, Any]) -> _NativeResult:
     if remaining is not None:
         requested["time_limit"] = remaining
     try:
+        # The first argument is `verbose`; the output goes to the buffer that is read below.
         settings = clarabel_conif.CLARABEL.parse_solver_opts(True, requested)
     except TypeError as error:
         raise BackendError(f"Clarabel rejects a setting: {error}") from error

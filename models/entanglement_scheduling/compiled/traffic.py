@@ -104,11 +104,12 @@ class Traffic:
         _, self.first = np.unique(self.caller, return_index=True)
 
         self.use = _memories_per_size(self.routes, list(paths))
-        has_role = self.use[..., None] == (1, 2)  # (R, n, 2): is an end, and swaps.
+        # (R, n, 2): whether the router is an end (its use is 1), and whether it swaps (2).
+        has_role = self.use[..., None] == (1, 2)
         self.roles = csr_array(has_role.reshape(len(groups), -1), dtype=float)
 
         # Sizes are uniform within each stream's range.
-        size_range = np.array([group.size for group in groups])  # (R, 2)
+        size_range = np.array([group.size for group in groups])  # (R, 2): smallest, largest.
         self.smallest, largest = size_range.T[..., None]  # Both (R, 1).
         all_sizes = np.arange(largest.max() + 1)
         is_in_range = (self.smallest <= all_sizes) & (all_sizes <= largest)
@@ -123,6 +124,8 @@ class Traffic:
         self.retry = np.array([group.retry for group in groups])
         destinations = np.bincount(self.caller)[self.caller]  # (R,): of each stream's caller.
         self.arrivals = np.array([group.arrival_rate or 0 for group in groups]) / destinations
+
+        # A caller without Poisson arrivals gets one grant per cycle if it is never refused.
         self.offered = np.where(self.arrivals, self.arrivals, 1 / (self.cycle * destinations))
 
         # `erlangs` (R, S) is the mean number of active reservations. If that number is Poisson,
@@ -144,7 +147,8 @@ class Traffic:
         rarely_exceeded = self.load + TAIL * deviation + 2 * largest_request
         self.ample = np.ceil(np.minimum(peak, rarely_exceeded)).astype(np.int64)
 
-        # The loss model tabulates for every router each number of busy memories.
+        # The loss model tabulates for every router each number of busy memories. It needs these up
+        # to the most memories that a router can have and use, plus one largest request.
         occupancy_levels = np.minimum(self.ample, network.communication).max() + self.need.max()
         self.work_size = int(max(self.share.size, len(paths) * occupancy_levels))
 

@@ -1,8 +1,10 @@
 """Choice of the demands' periods, by exhaustive search over the hyperperiod.
 
-This applies where rates count delivered pairs. A demand runs an integer number of lanes (parallel
-attempts of its protocol) once per period, so a period in which it needs 1.2 attempts wastes 0.8.
-A longer period wastes less, but needs more qubits at once. `_period_costs` weighs both effects.
+This applies where a demand's rate counts delivered pairs, so that failed attempts must be made up
+for. Once per period, a demand runs an integer number of lanes, which are parallel attempts of its
+protocol. If its rate needs 1.2 attempts per period, it must run 2 lanes, which wastes 0.8 of
+a lane. In a period five times as long it runs exactly 6 lanes and wastes none, but it holds three
+times as many qubits at once. `_period_costs` weighs both effects.
 
 `reference_for` first picks one protocol per demand. `choose_periods` then tries every hyperperiod,
 the time after which the schedule repeats, and gives each demand its cheapest divisor as the period.
@@ -71,6 +73,8 @@ def select_reference(
         shape = candidate.shape
         success = candidate.quality.success
         lane_limit = _affordable_lanes(shape, network)
+        # Back to back, the period equals the protocol's length. `lanes` returns `None` if the rate
+        # then needs more lanes than the limit.
         if request.lanes(success, shape.length, lane_limit) is None:
             continue
 
@@ -82,14 +86,18 @@ def select_reference(
 def _affordable_lanes(shape: Shape, network: Network) -> int:
     """Return the most lanes that fit every pool and, summed over the nodes, the qubit budget."""
     lane_limit = max_lanes(shape, network.capacity)
-    if not network.spare:
+    if not network.spare:  # There is no budget with qubits left to distribute.
         return lane_limit
 
-    # `communication` is one lane's peak use at each node; these pools have the even indices. The
-    # position of the first unaffordable count in 1, 2, ... equals the largest affordable count.
-    communication = peak_use(shape, len(network.capacity))[::2]
+    # Each node's capacity includes all spare qubits of the budget, since any one node could get
+    # them. `affords` checks that they suffice for all nodes together. It takes the use of
+    # communication qubits by node, and these are the pools with even indices.
+    lane_use = peak_use(shape, len(network.capacity))[::2]
+
+    # Bisect for the first count that is too large. If that is 4, say, its index in 1, 2, ... is 3,
+    # which is also the largest affordable count.
     counts = range(1, lane_limit + 1)
-    return bisect_left(counts, True, key=lambda lanes: not network.affords(lanes * communication))
+    return bisect_left(counts, True, key=lambda lanes: not network.affords(lanes * lane_use))
 
 
 def choose_periods(
@@ -103,7 +111,8 @@ def choose_periods(
     """
     demands_with = Counter(reference for reference in references if reference is not None)
 
-    # Search far enough for each protocol's length, and for each demand's time between two pairs.
+    # Search far enough for each protocol's length, and for each demand's slots between two pairs.
+    # `rate` is in pairs per second, and `slot` in seconds.
     needed_slots = [
         max(reference.length, 1 / (reference.request.rate * reference.request.slot))
         for reference in demands_with
@@ -177,8 +186,10 @@ def cheapest_period(reference: ReferenceProtocol, periods: IntArray) -> int | No
 def _period_costs(reference: ReferenceProtocol, periods: IntArray) -> FloatArray:
     """Return the cost of each period, which is 1 at best, and infinite if the protocol cannot fit.
 
-    A period that needs a attempts runs ceil(a) lanes. Its cost is the larger of two ratios: lanes
-    over needed attempts (waste), and lanes over those of the shortest period (qubits held at once).
+    The cost is the larger of two ratios. The first measures waste: the lanes, which are the needed
+    attempts rounded up, over these attempts. The second measures the qubits held at once: the lanes
+    over `fewest_lanes`, those of the shortest possible period, which is the protocol's length.
+    With 1.2 attempts and `fewest_lanes` of 1, the cost is max(2 / 1.2, 2 / 1) = 2.
     """
     attempts = reference.request.attempts(reference.success, periods)
     fits = (periods >= reference.length) & (attempts <= reference.max_lanes)
@@ -212,6 +223,7 @@ def reference_for(view: View, demand: DemandSpec, rules: Protocols) -> Reference
     Under a qubit budget, a protocol that works with the budget spread evenly over the nodes is
     preferred, so that this even allocation is a fair baseline.
     """
+    # `even` is the network with that even allocation; it is `None` without spare qubits.
     networks = [view.network]
     if view.network.even is not None:
         networks = [view.network.even, view.network]

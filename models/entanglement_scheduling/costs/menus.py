@@ -1,17 +1,17 @@
 """Candidate periods for each demand, and the length of the time slot in which they are counted.
 
 A demand runs its protocol once per period, in one or more parallel copies (lanes). Demands share
-qubits best if their periods divide one another, so a search takes all periods from one menu: for an
-odd base b, the periods of b 2^i and 3 b 2^i slots. `Menus` prepares that search in three steps:
+qubits best if their periods divide one another, so a search takes all periods from one menu. The
+menu of an odd base b has the periods of b 2^i and 3 b 2^i slots; for the base 5 these are 5, 10,
+15, 20, 30, 40, 60 and so on. `Menus` prepares that search in three steps:
 
-1. It samples each demand's protocols to find its range of useful periods, in seconds. A protocol is
-   useful if it takes at most twice the least qubit time per delivered pair.
+1. It samples the protocols of each demand, and calls one useful if it takes at most twice the least
+   qubit time per delivered pair. These give the demand's range of useful periods, in seconds.
 2. Unless the slot is fixed, it chooses one that is short enough to resolve these periods.
-3. For a given base, `Menus.options` takes the menu's periods within a demand's range, and returns
-   protocols whose generation times are fitted to each period.
+3. For a given base, `Menus.options` takes the menu's periods within a demand's range. For each, it
+   returns protocols whose links generate for just long enough to reach the rate in that period.
 
-A rate guarantee asks that every time window of a given length brings its pairs with a given
-probability. The numeric factors in this module are tuning values, unless a reason is given.
+The numeric factors in this module are tuning values, unless a reason is given.
 """
 
 from collections.abc import Iterable
@@ -40,14 +40,16 @@ PROTOCOL_SLOTS = 4
 TYPICAL_PROTOCOL_SLOTS = 25
 """Fewest slots wanted in the median of those protocols."""
 SHORT_PERIOD = 32
-"""Up to this many slots, where rounding matters most, a period need not be a multiple of the base.
-It only has to divide the menu's longest period."""
+"""Periods of up to this many slots are tried even if they are no multiple of the base, since
+rounding matters most there. They must still divide the menu's longest period."""
 SPREAD = 16
-"""The periods of a slow demand are limited to about this multiple of `Menus.fast`, the period of a
-typical fast demand. The slow demand then makes shorter attempts more often."""
+"""A demand's periods are limited to about this multiple of the period of a typical fast demand,
+`Menus.fast`. A demand with a low rate thus makes short attempts often, instead of a rare long one.
+"""
 WINDOW_PERIODS = 6
-"""Fewest periods in the time window of a rate guarantee. A window that begins in the middle of a
-period loses one of them."""
+"""Fewest periods in the time window of a rate guarantee, which asks that every such window brings
+its pairs with a given probability. A window that begins in the middle of a period loses that
+period, so it should contain several."""
 DENSE_PERIODS = 6
 """A demand tries this many of its longest periods, and every second one of the rest."""
 
@@ -93,6 +95,8 @@ class Menus:
     def __init__(self, instance: Fields, demands: Iterable[int], refinement: int = 1) -> None:
         hardware = instance.hardware
         is_slot_free = has_free_slot(instance)
+        # If the slot is fixed, it is the shorter of the input's `slot` and its optional
+        # `fine_slot`.
         slot = min(hardware.slot, hardware.fine_slot or hardware.slot)
 
         # If the slot is still to be chosen, sample in the shortest one, which rounds least.
@@ -133,19 +137,22 @@ class Menus:
         view = self.view
         useful = self.ranges[demand]
 
-        # The cycle is the menu's longest period: 3 * base, doubled as often as the limit allows.
+        # The cycle is the menu's longest period, which all others divide: 3 * base, doubled as
+        # often as the limit on the hyperperiod allows. For the base 5 and a limit of 100 slots, it
+        # is 60.
         limit = view.instance.limits.hyperperiod
         cycle = 3 * base if 3 * base <= limit else min(base, limit)
         doublings = (limit // cycle).bit_length() - 1
         cycle <<= doublings
 
-        # The range to try, in seconds, reaches a little beyond the sampled range at both ends.
-        # `SPREAD` caps its upper end, but never below four times the demand's shortest protocol.
+        # The upper end of the range to try, in seconds, lies 25 % beyond the longest useful period.
+        # `SPREAD` caps that period, but never below four times the demand's shortest protocol.
         spread_limit = max(SPREAD * self.fast, 4 * useful.shortest)
         longest = 1.25 * min(useful.longest, spread_limit)
         longest = min(longest, cycle * view.slot)
 
-        # Omit periods that are short both for this demand and for the fastest one.
+        # The lower end lies 20 % below the shortest protocol. It is raised to omit the periods that
+        # are far below both this demand's upper end and the fastest demand's longest period.
         short_for_both = min(longest / 6, self.fastest / 3)
         shortest = max(0.8 * useful.shortest, short_for_both)
 
@@ -174,17 +181,20 @@ def _range_of(view: View, index: int) -> PeriodRange | None:
     demand = view.demands[index]
     sampled = survey(view.network, demand, view.instance.protocols)
 
-    # Let a protocol run back to back, in as many lanes as fit. Its margin is its success
-    # probability divided by the one that the rate then needs, so a margin of 1 meets the rate. A
-    # better protocol may lie between two samples, so a margin of 0.99 is accepted too.
+    # The arrays of `sampled` have one entry per protocol. A protocol delivers most if it runs back
+    # to back, so that its period is its length, in as many lanes as the qubits allow.
+    # `least_success` is the success probability that the rate needs in that case, and `margin` is
+    # the protocol's own probability divided by it. A margin of 1 thus meets the rate. A better
+    # protocol may lie between two samples, so 0.99 is accepted too.
     slots = np.rint(sampled.length / view.slot).astype(np.int64)
     margin = sampled.success / demand.request.least_success(slots, sampled.lanes.astype(np.int64))
     reaches_rate = margin >= 0.99
     if not reaches_rate.any():
         return None
 
-    # With m lanes of success s, the rate R is met in periods of up to m s / R. Each protocol takes
-    # the smallest m for which that period is at least its length, or else all lanes that fit.
+    # Find the period of each of these protocols. One lane with the success probability s meets the
+    # rate R in periods of up to s / R, and m lanes in periods m times as long. A period must hold
+    # the whole protocol, so take the fewest lanes for which it does, but no more than fit.
     length = sampled.length[reaches_rate]
     one_lane_period = sampled.success[reaches_rate] / demand.requested_rate
     lanes = np.minimum(np.ceil(length / one_lane_period), sampled.lanes[reaches_rate])
@@ -217,7 +227,9 @@ def _slot_for(instance: Fields, ranges: list[PeriodRange], refinement: int) -> f
         float(np.median(protocol_lengths)) / TYPICAL_PROTOCOL_SLOTS,
     )
 
-    # In too short a slot, periods and operations would exceed the limits on numbers of slots.
+    # Durations are limited in slots, so the slot must not be too short. The limit on the
+    # hyperperiod must hold each demand's shortest protocol six times, and a swap or a distillation
+    # must fit into `MAX_PERIOD` slots.
     hardware = instance.hardware
     shortest_allowed = max(
         6 * max(useful.shortest for useful in ranges) / instance.limits.hyperperiod,

@@ -17,8 +17,9 @@ Two corrections shorten the rounds:
 
 - Pooling. With several memories, a pair can be swapped with the pair of any other memory. This
   evens out the waits, which is modelled as a smaller variance.
-- Working ahead. A span's finished pair blocks only its first and last link. Its inner links already
-  generate for the next pair, which therefore comes sooner; see `_Span`.
+- Working ahead. A span's finished pair occupies memories only at the span's two ends, so it blocks
+  only the first and the last link. While it waits for the next swap, the inner links already
+  generate for the following pair, which therefore comes sooner; see `_Span`.
 
 A swap takes messages: the repeater asks both ends, has their replies, and sends them the outcome.
 These are the `SWAP_MESSAGES`. All times are in seconds.
@@ -70,8 +71,10 @@ class Delivery(NamedTuple):
 class _Span(NamedTuple):
     """Consecutive hops: the time that one memory takes for a pair across them, and its state.
 
-    The three savings say how much sooner the pair is ready if some links have a pair from the
-    outset, compared with a start in which no link has one. They are zero for a single hop.
+    The three savings say how much sooner the pair is ready if some links have theirs from the
+    outset, compared with a cold start, in which no link has one. Working ahead earns
+    `inner_saving`; the other two serve only to compute that of a longer span. All three are zero
+    for a single hop, and `inner_saving` also for two hops, which have no inner link.
     """
 
     mean: float
@@ -115,6 +118,8 @@ def _survival(span: _Span, cutoff: float) -> float:
     The total wait is treated as one exponential time. This is cautious, since waits overlap and a
     link replaces an expired pair at once.
     """
+    # The messages of a swap use up part of the cutoff. The result is the probability that the wait
+    # is shorter than the rest: 1 - exp(-allowed_wait / mean_wait).
     allowed_wait = max(cutoff - SWAP_MESSAGES * span.delay, 0)
     mean_wait = max(span.wait, _TINY * cutoff)
     return max(-math.expm1(-allowed_wait / mean_wait), _TINY)
@@ -141,22 +146,26 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     delay = max(left.delay, right.delay)
     swap_time = max(hardware.swap, SWAP_MESSAGES * delay)
 
-    # Pooling: another memory counts for the share of the time in which it is not in a swap.
+    # Pooling. Each of the other memories alternates between waiting for its pairs, for about
+    # `slower_mean`, and swapping them. It is available only while it waits, so it counts with that
+    # share of the time.
     slower_mean = max(left.mean, right.mean)
     other_memories = (memories - 1) * slower_mean / (slower_mean + swap_time)
     pooling = 1 + POOLING * other_memories
 
-    # The wait for both pairs: first from a cold start, then with the savings of working ahead.
+    # The mean wait until both sides have a pair. The savings of working ahead depend on this wait,
+    # so it is first computed without them, and then once more with them.
     both_ready, round_variance = _later_of(left, right, pooling)
     savings = [_expected_saving(side, both_ready, swap_time, success) for side in (left, right)]
     if any(savings):
         both_ready, round_variance = _later_of(left, right, pooling, savings)
 
-    # The number of rounds is geometric. For the success p and a round of length T, the total has
-    # the mean E[T] / p and the variance Var[T] / p + (1 - p) mean^2. The result must describe one
-    # memory without pooling, since the next swap applies its own. `round_variance` is therefore
-    # multiplied by the factor that `_later_of` divided by.
+    # Rounds repeat until a swap succeeds, so their number is geometric. Let p be the success
+    # probability and T the length of a round. The total time then has the mean E[T] / p, and the
+    # variance Var[T] / p + (1 - p) mean^2.
     mean = (both_ready + swap_time) / success
+    # A span describes one memory without pooling, since the next swap applies its own. `_later_of`
+    # has divided the variances by `pooling`, so that is undone here.
     variance = pooling * round_variance / success + (1 - success) * mean**2
 
     # The mean time that pairs are idle before the swap, added up over both sides.
@@ -166,13 +175,15 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
         idle = both_ready - side.mean + saving
         wait += idle
         if side.hops > 2:
-            # The pairs that inner links make ahead are idle too. As an estimate, there is one per
-            # two hops, and it becomes part of the side's next pair if two swaps succeed.
+            # A side of three or more hops has inner links, and the pairs that they make ahead are
+            # idle too, until this swap has ended. As an estimate, there is one such pair per two
+            # hops, and it becomes part of the side's next pair only if two swaps succeed.
             wait += (side.hops // 2) * success**2 * (idle + swap_time)
 
-    # Both qubits of a pair decay, so the factor is the mean of exp(-2 W / lifetime) over the wait
-    # W. This wait is taken as gamma distributed: exponential for one memory, and more regular in a
-    # queue. For the shape k, E[exp(-s W)] = (1 + s E[W] / k)^-k.
+    # Both qubits of a pair decay at the rate 1 / lifetime, so a wait W multiplies the Werner
+    # parameter by exp(-s W), with s = 2 / lifetime. W is taken as gamma distributed: exponential
+    # (shape 1) for one memory, and more regular with more memories. For the shape k, the mean of
+    # that factor is (1 + s E[W] / k)^-k.
     lifetime = depolarising_time(hardware)
     wait_shape = 1 + other_memories
     decay = (1 + 2 * wait / (wait_shape * lifetime)) ** -wait_shape
@@ -181,9 +192,11 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     # wait `swap_time` for the outcome.
     decay *= math.exp(-2 * (2 * delay + swap_time) / lifetime)
 
-    # The savings of the joined span. If only its leftmost link has to generate, the right side is
-    # ready, so the wait falls from `both_ready` to `left.mean - left.left_saving`; likewise on the
-    # right. If both end links have to generate, the wait is the later of these two times.
+    # Each saving of the joined span is `both_ready` less the wait that remains in its case.
+    # - Only the leftmost link has to generate: the right side is ready, and the left side takes
+    #   `left.mean - left.left_saving`.
+    # - Only the rightmost link has to generate: the same with the sides exchanged.
+    # - Both have to generate: the wait is the later of these two times, `ends_ready`.
     ends_ready, _ = _later_of(left, right, pooling, (left.left_saving, right.right_saving))
     return _Span(
         mean=mean,
@@ -218,9 +231,17 @@ def _later_of(
 
     Each span's mean is first reduced by its saving, and its variance is divided by `pooling`.
 
-    For independent gamma times X and Y with shapes a and b, E[max(X, Y)^k] is the sum of
-    E[X^k; X > Y] = E[X^k] I_x(b, a + k) and the same term with X and Y exchanged. Here I is the
-    regularised incomplete beta function, and x is the scale of X over the sum of both scales.
+    Let X and Y be independent gamma times, with the shapes a and b. The k-th moment of their
+    maximum has one term for each of them being the later:
+
+        E[max(X, Y)^k] = E[X^k; X > Y] + E[Y^k; Y > X].
+
+    Weighting the density of X by X^k gives a gamma density of shape a + k, so that
+
+        E[X^k; X > Y] = E[X^k] I_x(b, a + k).
+
+    Here I is the regularised incomplete beta function, and x is the scale of X over the sum of both
+    scales.
     """
     from scipy.special import betainc
 
@@ -231,6 +252,7 @@ def _later_of(
         gammas.append((side.mean * remaining, side.shape * pooling * remaining**2))
 
     first_moment = second_moment = 0.0
+    # Each side takes the role of X once.
     for (mean, shape), (other_mean, other_shape) in (gammas, gammas[::-1]):
         # The scale is mean / shape, and E[X^2] = mean^2 (1 + 1 / shape).
         x = mean * other_shape / (mean * other_shape + other_mean * shape)
