@@ -4,12 +4,20 @@
 hooks of `base.instance.Instance`:
 
 1. On loading, `corrected` fills in dependent defaults, and `cross_check` validates the input.
-2. Before solving, `_prepared` chooses each demand's period, and the timing if that is still open.
-   The timing is the length of a time slot and of each generation (an attempt to entangle a link).
-   Generations are either fitted to each demand's period, or uniform: all have the same success
-   probability. These choices take a search, and are stored with the result.
+2. Before solving, `_prepared` chooses each demand's period and the timing, unless the input gives
+   them. These choices take a search, and are stored with the result.
 3. To evaluate a given plan, `_prepared_as` restores the choices of its result, since a timetable
    has a meaning only with its own slot and periods.
+
+The timing is the length of a time slot, and the length of each generation (an attempt to entangle
+a link). The field `hardware.link_success` decides the latter:
+
+- A number gives all generations this success probability.
+- With `fitted`, each generation is as long as its demand's rate and period require.
+- With `uniform` or `auto`, the timing is still open. `_prepared` replaces `uniform` by a number,
+  and `auto` by `fitted` where that applies. `_is_fitted` is true both before and after that step.
+
+`_with_fields` and `_with_chosen` return a copy with other values of top-level or nested fields.
 """
 
 import functools
@@ -107,6 +115,7 @@ class EntanglementScheduling(Fields):
         if rates != self.limits.rates:
             update["limits"] = self.limits.model_copy(update={"rates": rates})
 
+        # Goodput counts successful attempts, which throughput does too if rates count pairs.
         if has_protocols and rates == "delivered" and self.objective == "goodput":
             update["objective"] = "throughput"
         return self.model_copy(update=update) if update else self
@@ -139,8 +148,9 @@ class EntanglementScheduling(Fields):
         if self._has_cached_view and self._has_open_timing:
             return cast("Self", self.view.instance)  # Building the view has made the choices.
 
-        # With given periods, fitted generations need no search. If the timing was still open, the
-        # protocols may then use further routes and distillation, which `widened` allows.
+        # With given periods, fitted generations need no search. That search would also decide on
+        # `widened`, which lets protocols take further routes and distil. It is switched on here
+        # unless `link_success` is `fitted` already, as it is in a stored result.
         has_periods = self.limits.periods is not None
         if self._is_fitted and has_periods:
             if not self._has_open_timing:
@@ -148,6 +158,7 @@ class EntanglementScheduling(Fields):
             fitted = self._with_chosen("hardware", link_success="fitted")
             return fitted._with_chosen("protocols", widened=True)
 
+        # A rate of attempts implies its period, but a rate of delivered pairs leaves a choice.
         needs_periods = self.limits.rates == "delivered" and not has_periods
         if needs_periods or self._is_fitted or self._has_open_timing:
             return self._prepared_by_solver(is_over)
@@ -182,7 +193,9 @@ class EntanglementScheduling(Fields):
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
         """Yield the instances that a plan without a result may be made for, the likeliest first.
 
-        Some methods choose their own timing, and their timetables count in its slots.
+        A timetable counts in the slots of the timing for which it was made. Where the other methods
+        fit their generations, `published` and `operations` use a uniform timing, and `strict`
+        chooses its own slot and periods.
         """
         yield self
         if self._is_fitted and self._has_open_timing and isinstance(plan, EntanglementPlan):
@@ -194,6 +207,7 @@ class EntanglementScheduling(Fields):
         `stored` is the data of the result's instance. Each recursive call adopts one more choice:
         the slot, the length of generations, the wider set of protocols, and finally the periods.
         """
+        # Reservations have no timetable, so the mode is the only choice to adopt.
         if self._allows_reservations and "reservations" in (self.mode, stored.get("mode")):
             return self._with_fields(mode="reservations")
 

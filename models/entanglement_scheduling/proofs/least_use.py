@@ -36,14 +36,20 @@ Bounds on a distillation
 ------------------------
 - If BBPSSW is the only scheme, all states are Werner states, and its own formula is used. It grows
   with both fidelities above 1/2.
-- DEJMPS gives at most M1 M2 / (M1 M2 + (1 - M1)(1 - M2)) for heights of 1/2 or more. To see this,
-  note that it groups the four Bell states into two parities, and succeeds if those of the inputs
-  agree. Let p >= q be an input's probabilities of one parity. Each resulting probability is at most
-  (p1 p2 + q1 q2) / ((p1 + q1)(p2 + q2) + (1 - p1 - q1)(1 - p2 - q2)). Numerator and denominator are
-  linear in each q, so the maximum has q = 0 or q = 1 - p. The four cases give
-  p1 p2 / (p1 p2 + (1 - p1)(1 - p2)), p1, p2 and p1 p2 + (1 - p1)(1 - p2); the first is the largest.
 - EPL takes two fresh single-click pairs, and waiting only lowers its result. It thus counts as one
   generation with the slots of both.
+- DEJMPS gives at most M1 M2 / (M1 M2 + (1 - M1)(1 - M2)) for heights of 1/2 or more.
+
+The bound on DEJMPS follows in four steps:
+
+1. DEJMPS groups the four Bell states into two parities, and succeeds if those of its inputs agree.
+   Take one parity, and let p >= q be an input's probabilities of its two states. The success
+   probability is then N = (p1 + q1)(p2 + q2) + (1 - p1 - q1)(1 - p2 - q2).
+2. The larger of the two output probabilities that come from this parity is (p1 p2 + q1 q2) / N.
+3. Numerator and denominator are linear in each q. The quotient is therefore monotone in each q,
+   and greatest at an end of its range: q = 0 or q = 1 - p.
+4. With E = p1 p2 + (1 - p1)(1 - p2), the four cases give p1 p2 / E, p1, p2 and E. The first is the
+   largest, and grows with p1 and p2, which are at most the heights M1 and M2.
 
 By the same quotient, a pair of height 1/2 or less improves no other pair, and two of them give no
 height above 1/2. They are therefore ignored for a target above 1/2. For a target up to 1/2, the
@@ -123,6 +129,7 @@ def _fresh_pairs(network: Network, links: tuple[int, ...], schemes: tuple[str, .
     settings = [setting for link in links for setting in network.settings[link]]
     pairs = {(setting.slots, setting.fidelity) for setting in settings}
     if "epl" in schemes:
+        # Only single-click settings have a bright-state population, `bright`.
         single_click = {setting for setting in settings if setting.bright is not None}
         pairs |= {_epl(first, second) for first in single_click for second in single_click}
     return tuple(sorted(pairs))
@@ -153,8 +160,9 @@ def _slots_at_cut(
     if target <= 0.5:
         return _slots_at_end(left, schemes, target) + _slots_at_end(right, schemes, target)
 
-    left_height = _end_heights(left, schemes, 1.0, size)
-    right_height = _end_heights(right, schemes, 1.0, size)
+    # The swap lowers the height, so the tables of both sides must go beyond `target`.
+    left_height = _end_heights(left, schemes, target=1.0, size=size)
+    right_height = _end_heights(right, schemes, target=1.0, size=size)
     useful_right = _useful_slots(right_height)
 
     # swapped[u] is the greatest height of one swap at the node, of pairs that take u slots in all.
@@ -164,6 +172,7 @@ def _slots_at_cut(
         heights = _swap_bound(float(left_height[left_slots]), right_height[right_slots], schemes)
         np.maximum.at(swapped, right_slots + left_slots, heights)
 
+    # A table that misses the target gives `MAX_SLOTS`, so the recursion ends at that size.
     slots = _first_reach(_close_under_distillation(swapped, schemes, target), target)
     if slots <= size:
         return slots
@@ -204,6 +213,7 @@ def _close_under_distillation(
     `undistilled[u]` is the height of an input pair that takes u slots, or 0 if there is none. The
     computation stops once it reaches `target`.
     """
+    # The formula of BBPSSW needs Werner states, which the other two schemes do not produce.
     distil = _dejmps_bound if "dejmps" in schemes or "epl" in schemes else _bbpssw
     height = np.maximum.accumulate(undistilled)
     entangled = np.flatnonzero(height > 0.5)
@@ -237,6 +247,7 @@ def _close_under_distillation(
 def _bbpssw(first: FloatArray, second: FloatArray) -> FloatArray:
     """Return the fidelities after BBPSSW distillation of Werner states with these fidelities."""
     # b and c are the probabilities of each of the three wrong Bell states, in the two inputs.
+    # The denominator is the success probability, (first + b)(second + c) + (2 b)(2 c), expanded.
     b, c = (1 - first) / 3, (1 - second) / 3
     return np.asarray(
         (first * second + b * c) / (first * second + first * c + second * b + 5 * b * c)

@@ -2,11 +2,17 @@
 
 A demand has two targets: a rate of entangled pairs, and a minimum fidelity. If it is rejected, the
 user wants to know what to change. `attainable` builds instances that contain only this demand, and
-bisects on its targets. It also tries other settings: the other mode (a timetable or standing
-reservations), DEJMPS distillation, and other periods, generation times or slots. Such a change is
-called an override, and is written as the argument of `--set`. `in_words` phrases the findings.
+bisects on its targets. It also tries other settings:
 
-An instance is fitted if the duration of each generation is adapted to its demand's period.
+- the other mode, that is, standing reservations instead of a timetable or vice versa;
+- DEJMPS distillation in addition to BBPSSW;
+- other periods, generation times or slots.
+
+Such a change is called an override, and is written as the argument of `--set`. `in_words` phrases
+the findings.
+
+A generation is an attempt to entangle a link. An instance is fitted if the duration of each
+generation is adapted to its demand's period, so that its protocols differ from period to period.
 Instances are immutable: `_with_fields` and `_with_chosen` return copies with some fields changed.
 """
 
@@ -95,8 +101,10 @@ def _is_served(view: View, demand: DemandSpec, instance: Fields, targets: _Targe
         workload=Demands.model_construct(kind="demands", demands=(entry,))
     )
 
-    # A fitted timetable without given periods chooses its own period, and perhaps its slot.
+    # A fitted timetable without given periods chooses its own, so `serves_alone` tries many.
     if instance.mode != "reservations" and alone._is_fitted and not alone.limits.periods:
+        # The planner may also choose the slot if `fine_slot` has its default value. That default
+        # depends on the workload, so it is derived again for the single demand.
         fine_slot = instance.hardware.fine_slot
         if has_free_slot(instance):
             fine_slot = derived_slot(alone, FINE_RESOLUTION)
@@ -107,11 +115,13 @@ def _is_served(view: View, demand: DemandSpec, instance: Fields, targets: _Targe
     if targets.rate * alone.hardware.slot * MAX_PERIOD < 1:
         return False
 
+    # The demand, which now has the index 0, is served if it has any candidate.
     alone_view = compile_view(alone)
     if instance.mode == "reservations":
         return bool(candidates_of(alone_view, 0))
     if alone_view.counts_pairs and not alone.limits.periods:
-        # The period is still open, so a protocol in any period will do.
+        # A rate of delivered pairs does not fix the period, so a protocol in any period will do.
+        # `reference_for` returns such a protocol if there is one.
         return reference_for(alone_view, alone_view.demands[0], alone.protocols) is not None
     return bool(alone_view.candidates_of(0))
 
@@ -129,7 +139,11 @@ def is_served_under(view: View, demand: DemandSpec, rules: Protocols) -> bool:
 
 
 def _timing_overrides(instance: Fields) -> Iterator[tuple[str, Fields]]:
-    """Yield overrides that free the periods, generation times or slot, each with its instance."""
+    """Yield overrides that free the periods, generation times or slot, each with its instance.
+
+    They apply only to timetables whose generations can be fitted. If the user has given the
+    periods, the only override is to remove them.
+    """
     if instance.mode == "reservations" or not instance._allows_fitting:
         return
     if instance.limits.periods:
@@ -140,6 +154,7 @@ def _timing_overrides(instance: Fields) -> Iterator[tuple[str, Fields]]:
         fitted = instance._with_chosen("hardware", link_success="fitted")
         yield "hardware.link_success=fitted", fitted
 
+    # Suggest a shorter slot, unless a `fine_slot` already offers the planner one.
     slot = derived_slot(instance, FINE_RESOLUTION)
     if slot < instance.hardware.slot and not instance.hardware.fine_slot:
         finer = instance._with_chosen("hardware", slot=slot)
@@ -147,7 +162,10 @@ def _timing_overrides(instance: Fields) -> Iterator[tuple[str, Fields]]:
 
 
 def _variants(view: View, instance: Fields) -> dict[str, Fields]:
-    """Return the instance and its variants in the other mode or with DEJMPS, by override."""
+    """Return the instance and its variants in the other mode or with DEJMPS, by override.
+
+    DEJMPS is added only to a fitted instance whose one distillation scheme is BBPSSW.
+    """
     variants = {"": instance}
     if not instance._against_reservations():  # No setting rules reservations out.
         other_mode = "timetable" if instance.mode == "reservations" else "reservations"
@@ -218,6 +236,7 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
     requested = _requested(demand)
     instance = _without_chosen_periods(view, demand)
     if not is_thorough(view):
+        # To save time, search only the shortest route, and only for protocols without distillation.
         instance = instance._with_chosen(
             "protocols", routes=1, reservation_routes=None, distillation=()
         )

@@ -129,17 +129,18 @@ def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[
     source, sink, fidelity = demand.ends_and_fidelity
     target = Target(fidelity, rules.fidelity == "decohered")
 
-    # Despite its name, `reservation_routes` overrides `routes` for fitted protocols too.
+    # `count` is a number of shortest routes, or `auto` for a few diverse ones. Despite its name,
+    # `reservation_routes` overrides `routes` for fitted protocols too.
     count = (rules.reservation_routes or rules.routes) if rules.widened else 1
 
     # A qubit budget lets the plan distribute spare qubits over the nodes. `network` then counts all
     # of them at every node, which no plan can afford everywhere. Each route is therefore also tried
-    # on `network.even`, in which they are spread evenly.
+    # on `network.even`, in which they are spread evenly. Without spare qubits, `even` is `None`.
     allocations = [network] if network.even is None else [network, network.even]
 
     for rank, path in enumerate(routes_of(network, source, sink, count)):
         links = list(path)
-        # With an automatic number of routes, long routes after the first get no distillation.
+        # Searching for distillations on many links is slow, so the detours of `auto` go without.
         is_long_detour = count == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
         schemes = rules.distillation if rules.widened and not is_long_detour else ()
         for allocated in allocations:
@@ -151,7 +152,9 @@ def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[
 
 def survey(network: Network, demand: DemandSpec, rules: Protocols) -> Survey:
     """Sample the protocols that reach a demand's fidelity, whatever its rate."""
-    surveys = [Survey(*np.zeros((4, 0)))]  # The result if there is no route.
+    # A `Survey` is a tuple of four arrays with one entry per protocol, so `hstack` joins several
+    # field by field. The first is empty, and is the result if there is no route.
+    surveys = [Survey(*np.zeros((4, 0)))]
     for route in _routes(network, demand, rules):
         surveys.append(survey_swaps(route.chain, route.target))
         if route.distillation:
@@ -201,9 +204,13 @@ def _swap_fits(
 ) -> list[_SwapFit]:
     """Return up to `limit` swap-only protocols for each period, with their lanes.
 
-    A layout is a choice of link settings, link order and storage. A case is a pair of a period and
-    a number of lanes. Every layout is fitted to every case.
+    A layout fixes everything about a protocol but its durations: the setting of each link, the
+    order of the links, and which qubits move to storage. A case is a pair of a period and a number
+    of lanes, which determine the success probability that a lane needs. For every case and every
+    layout, `fit` computes the durations that give this probability.
     """
+    # `layout` has one row per layout, and `layout.lanes` is the most lanes that each has qubits
+    # for. Try these numbers, and the values of `LANES` below the largest.
     layout = layouts(chain, target)
     lane_counts = {count for count in LANES if count < layout.lanes.max()}
     lane_counts.update(layout.lanes.tolist())
@@ -230,6 +237,7 @@ def _swap_fits(
 
     swap_fits = []
     for winners in _winners_by_period(layout, fitted, period, lanes, cases, layout_indices):
+        # One protocol may win by several criteria, and then counts once.
         for winner in list(dict.fromkeys(winners))[:limit]:
             case, index = cases[winner], layout_indices[winner]
             by_link = zip(
@@ -255,16 +263,18 @@ def _winners_by_period(
 ) -> list[list[int]]:
     """Return for each period the best feasible protocol by each of six criteria.
 
-    The criteria are the least load, the shortest length, a first link that runs after the second,
-    one that runs before the second, the fewest lanes, and the fewest stored qubits.
+    Four criteria are the least load, the shortest length, the fewest lanes and the fewest stored
+    qubits. The other two concern the order of the links, which decides when each node is busy. One
+    prefers protocols whose first link ends before the second begins, and one prefers the rest.
 
     `period` and `lanes` have one entry per case. Feasible protocol i is the layout
     `layout_indices[i]` fitted to the case `cases[i]`, and the result holds such indices i.
     """
     # The 4-norm stresses the busiest nodes. Rounding makes ties the same on every machine.
-    node_load = fitted.load[cases, layout_indices]
+    node_load = fitted.load[cases, layout_indices]  # (protocols, nodes), of one lane.
     load = (lanes[cases] * np.linalg.norm(node_load, 4, axis=1)).round(6)
 
+    # `precedes[layout, link, side]` says whether a link ends before that neighbour begins.
     first_link_is_early = layout.precedes[layout_indices, 0, RIGHT]
     criteria = (
         load,
@@ -346,6 +356,7 @@ def fitted_candidates(
     options = options_of(network, demand, rules, [demand.period])
     route_of = {option.protocol(network): option.route for option in options}
 
+    # Fitted protocols count as `pareto`, the entry of `protocols.schemes` that allows them.
     candidates = []
     for protocol, route in route_of.items():
         quality = assess(network, protocol, source, target)

@@ -7,11 +7,15 @@ swap at all repeaters at once. A link of rate r that tries for the time d succee
 A layout fixes everything but the durations: each link's setting (its fidelity and rate), which of a
 repeater's two links runs first, which qubits move to storage, and a weight w for each link.
 `layouts` lists V of them. `fit` then minimises the sum of d / w over the links, such that all links
-succeed with a given joint probability. With a Lagrange multiplier u, the optimum is
+succeed with a given joint probability.
 
-    d = ln(1 + r w / u) / r,
+In logarithms, this constraint limits the sum of the links' losses, -ln(1 - exp(-r d)). A link's
+loss falls with d at the slope r / (exp(r d) - 1). At the optimum, that slope is u / w for every
+link, where u is a common Lagrange multiplier. Solving for d gives
 
-and Newton's method finds u, for all V layouts and N probabilities at once.
+    d = ln(1 + r w / u) / r.
+
+Newton's method finds the u that meets the constraint, for V layouts and N probabilities at once.
 
 A node generates pairs with its communication qubits, and may move a finished pair to a storage
 qubit. A link is early if it must end before a neighbouring link begins, because the two take turns
@@ -108,8 +112,8 @@ def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list
 
     An upgrade gives one link a setting of higher fidelity, and upgrades continue until none is
     left. A choice is sufficient if it reaches the target without noise. Noise may call for more, so
-    the result samples the sufficient choices at the positions `UPGRADES`. It always ends with the
-    last choice, which has the highest fidelities.
+    the result has the first sufficient choice, and those 1, 2, 3, ... upgrades later, in the
+    growing steps of `UPGRADES`. It always ends with the choice of the highest fidelities.
     """
     chosen = [
         max(settings, key=lambda setting: (setting.rate, setting.fidelity))
@@ -121,7 +125,9 @@ def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list
         if np.prod([parameter(setting.fidelity) for setting in chosen]) >= target.werner:
             sufficient.append(indices)
 
-        # Rank the upgrades by their extra weighted time per relative gain in the Werner parameter.
+        # Rank the upgrades by their cost per gain. The cost is the rise in the link's mean time per
+        # pair, 1 / r, divided by its weight. The Werner parameters of the links multiply, so what
+        # counts is the relative rise of this link's parameter, to which `gain` is proportional.
         time_per_gain = {}
         for link, old in enumerate(chosen):
             for new in chain.settings[link]:
@@ -184,6 +190,7 @@ def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> lis
     is_unclaimed = unclaimed_storage[node] > 0
 
     # Otherwise the qubit goes to the slower of the repeater's links, and in a tie to the left one.
+    # `roll` wraps around at the chain's end nodes, but there `has_storage_for_all` alone decides.
     is_slower_than_left = rate < np.roll(rate, 1)
     is_slower_than_right = rate <= np.roll(rate, -1)
     is_slower = np.stack([is_slower_than_left, is_slower_than_right], axis=1)  # (h, 2)
@@ -213,9 +220,10 @@ def layouts(chain: Chain, target: Target) -> Layouts:
         late_weights = LATE_WEIGHTS if is_early.any() else (1.0,)
         storage_choices = _storage_choices(chain, precedes, rate)
 
-        # Weights grow with a power of the link's rate. With the power 0, `fit` minimises the qubit
-        # time. The power 2 lengthens the fast links and shortens the slow ones, which shortens the
-        # protocol.
+        # Weights grow with a power of the link's rate. With the power 0 the rate does not count,
+        # and equal weights make `fit` minimise the total time of the generations. The power 2
+        # lengthens the fast links, so that the slow ones can be shorter. As the slow links decide
+        # the length of the protocol, this shortens it.
         for late_weight, power in itertools.product(late_weights, (0, 2)):
             weight = np.where(is_early, 1, late_weight) * (rate / rate.min()) ** power
             setting_choices = _upgraded_settings(chain, weight, target)
@@ -317,8 +325,10 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
     waiting_noise = (pair_decay * wait).sum(axis=2)  # (N, V)
     noise = waiting_noise + end_decay * swap_slots + physics.swap_noise * swaps
     if physics.herald_wait:
-        # A pair arrives at a random time t within its generation, and decays at the rate c =
-        # `pair_decay` for the remaining d - t. With g(x) = (1 - exp(-x)) / x, the mean factor is
+        # With `herald_wait`, a pair decays from the moment t at which it is made, rather than from
+        # the end d of its generation. Given a success, t has the density
+        # r exp(-r t) / (1 - exp(-r d)). The pair then decays at the rate c = `pair_decay` for the
+        # time d - t. With g(x) = (1 - exp(-x)) / x, integration over t gives the mean factor
         #     E[exp(-c (d - t))] = exp(-min(r, c) d) g(|r - c| d) / g(r d).
         # `correction` is the quotient of the two g, and the noise grows by -ln of the factor.
         spread = np.maximum(abs(rate - pair_decay) * duration, 1e-12)
