@@ -6,9 +6,15 @@ There are three kinds of plan, each with its own methods and baselines:
 - standing reservations, in which each admitted demand keeps its own memories;
 - an allocation of memories to routers, for requests that arrive at random.
 
-In each `Method`, `entry` names the function to run, and `opening` a function that gives a quick
-initial solution. `refuses` returns why the method cannot solve an instance, and `fits` why `auto`
-should choose it. `wins_on` names an example instance on which it beats all other methods.
+The fields of a `Method` have these meanings:
+
+- `entry` names the function to run. It runs in a worker process if it is `isolated`, because it
+  calls native code that may not return, or if there is a time limit and `is_quick` is false.
+- `opening` names a function that gives a quick initial solution. With `always_opens`, it is tried
+  even without a time limit.
+- `refuses` returns why the method cannot solve an instance, and `fits` why `auto` should choose it.
+- `follows` says whether `auto` continues with it when an earlier method has left a gap and time.
+- `wins_on` names an example instance on which it beats all other methods.
 
 The published schedulers are those of Skrzypczyk and Wehner, arXiv 2111.13124.
 """
@@ -68,7 +74,7 @@ _ALLOCATING_METHODS = (
         wins_on="long_cycle",
     ),
 )
-"""The methods that can divide `topology.qubit_budget` among the nodes."""
+"""The main searches for a timetable, which can divide `topology.qubit_budget` among the nodes."""
 
 _FIXED_POOL_METHODS = (
     Method(
@@ -226,8 +232,9 @@ METHODS = (
 def variants(instance: EntanglementScheduling, method: str) -> dict[str, EntanglementScheduling]:
     """Return the variants of an instance that a method should solve, by the name of their mode.
 
-    An empty result means that the method solves the instance as it is. In a fitted instance, the
-    duration of each link generation is chosen together with its demand's period.
+    The variants are solved in turn, and the better plan wins. An empty result means that the method
+    solves the instance as it is. In a fitted instance, the duration of each link generation is
+    chosen together with its demand's period.
     """
     if method in ("published", "operations") and instance._is_fitted:
         # They build their own protocols, from generations of one length per link setting.
@@ -237,11 +244,15 @@ def variants(instance: EntanglementScheduling, method: str) -> dict[str, Entangl
     may_reserve = is_auto or any(known.name == method for known in _RESERVATION_METHODS)
     is_search = is_auto or any(known.name == method for known in _ALLOCATING_METHODS)
 
+    # The instance's `mode: auto` leaves the kind of plan open, so reservations need it to be set.
     by_mode = {}
     if may_reserve and instance.mode == "auto" and instance._allows_reservations:
         by_mode["reservations"] = instance._with_fields(mode="reservations")
+
     if is_search and instance._is_fitted and instance.mode != "reservations":
+        # The periods of a fitted instance are chosen to suit the method that will search in them.
         by_mode["timetable"] = instance._for_search(method)
     elif by_mode and is_auto:
+        # The method `auto` compares the reservations with a timetable of the unchanged instance.
         by_mode["timetable"] = instance
     return by_mode

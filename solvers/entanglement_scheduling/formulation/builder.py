@@ -6,6 +6,10 @@ demands and nodes, and supplies a function that decodes a solution into a plan.
 
 Both models only choose among candidates that were computed beforehand, without the user's added
 constraints. If a solution rejects a demand, a warning says how to obtain other candidates.
+
+A job is a demand that has some usable protocol, and its modes are these protocols. An instance is
+fitted if each generation of a pair is as long as its demand's period requires. Its candidates then
+use only swaps on the shortest route, unless `protocols.widened` allows detours and distillation.
 """
 
 from functools import partial
@@ -40,6 +44,8 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
     cp = build_model(jobs, break_symmetry=False)
     admitted = add_admission(cp, view)
 
+    # The keys are a demand's name with the index of a protocol or a repetition. `start` covers all
+    # repetitions, and `start_variable` only those that have a variable of their own.
     protocol: dict[tuple[str, int], Any] = {}
     start_variable: dict[tuple[str, int], Any] = {}
     start: dict[tuple[str, int], Any] = {}
@@ -58,6 +64,8 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
     variables = name_variables(
         {"admitted": admitted, "protocol": protocol, "start": start_variable}
     )
+
+    # Rigid tasks state their own qubit usage, so only for them does the model omit no protocol.
     scope = "every schedule"
     if not view.is_rigid:
         scope += " of the candidate protocols"
@@ -73,6 +81,7 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         scope=scope,
         bound_scope=search_scope(view),
         decode=lambda values: plan_of(view, cp.starts(values)),
+        # The two texts are what this model plans, and the name of the model of the other mode.
         warnings=partial(other_mode_warnings, instance, "a timetable", "reservations"),
         _fixed_choices=partial(_fixed_periods, instance),
     )
@@ -112,7 +121,10 @@ def _protocol_routes(view: View, jobs: JobSet) -> dict[tuple[str, int], tuple[st
 def _fixed_periods(
     instance: EntanglementScheduling, plan: SchedulePlan | None
 ) -> PlanWarning | None:
-    """Warn that a rejected demand may need another period, or a detour that was left out."""
+    """Warn that a rejected demand may need another period, or a detour that was left out.
+
+    `plan` solves the model with the user's constraints; it is `None` if no solution was found.
+    """
     if plan is not None and len(plan.demand) == len(instance.view.demands):
         return None
 
@@ -120,6 +132,7 @@ def _fixed_periods(
         field = "protocols.widened"
         cause = "The model has no detours or distillation, which would make it too large."
     elif instance.limits.periods and not instance._is_written("limits.periods"):
+        # The periods come from the planner, not from the user.
         field = "limits.periods"
         cause = "Periods and routes were chosen before the constraints, and others may serve more."
     else:
@@ -133,6 +146,7 @@ def _fixed_periods(
 
 
 def _refuses(instance: EntanglementScheduling) -> str | None:
+    """Return why the model would have too many intervals or pairs of protocols, if it would."""
     return sizes.refuses_windows(instance) or sizes.refuses_phases(instance)
 
 
@@ -143,6 +157,9 @@ def _with_detours(instance: EntanglementScheduling) -> EntanglementScheduling:
 
     widened = instance._with_chosen("protocols", widened=True)
     view = widened.view
+
+    # The model has an interval variable for each repetition and each entry of a protocol's shape
+    # (a span of time on one qubit), and up to one phase constraint for each pair of protocols.
     intervals = 0
     for demand, shapes in zip(view.demands, view.shapes, strict=True):
         repetitions = view.hyperperiod // demand.period
@@ -155,6 +172,9 @@ def _with_detours(instance: EntanglementScheduling) -> EntanglementScheduling:
     return instance
 
 
+# `CP` also refuses instances that ask for no timetable or have a qubit budget. With `takes_plan`
+# set to "mode", a given plan selects between `CP` and `ILP`. `unpruned` restores the candidates
+# that the preparation of the instance left out, since the user's constraints may need them.
 CP = Builder(
     build=_timetable_formulation,
     refuses=sizes.timetables_only(sizes.refusing_budget(_refuses)),

@@ -99,6 +99,7 @@ def build_model(
     for pool in pools:
         add_energy(cp, pool)
 
+    # Each pool gets one of the constraints 5 to 7. Only 5 can include the `busy` reservations.
     is_strictly_periodic = all(len(starts) == 1 for starts in cp.start)
     if is_strictly_periodic and not busy:
         add_phase(cp, [pool for pool in pools if pool.capacity == 1])
@@ -109,6 +110,7 @@ def build_model(
         else:
             add_capacity(cp, pool, busy.get(pool.pool, ()))
 
+    # The rules of symmetry are derived from the jobs alone, and take no account of `busy`.
     if break_symmetry and not busy:
         _add_symmetry_breaking(cp)
     set_objective(cp)
@@ -137,6 +139,8 @@ def add_window(cp: IntervalModel, index: int) -> None:
 
     for mode, literal in zip(job.modes, cp.admit[index], strict=True):
         for k, start in enumerate(starts):
+            # Without `wraps`, the offset is 0, and the upper bound of the start variable already
+            # keeps the shortest mode within its window. Only longer modes need a constraint.
             latest = (k + 1) * job.period - mode.length
             domain_max = start.proto.domain[1]
             if wraps or domain_max > latest:
@@ -151,6 +155,7 @@ def add_window(cp: IntervalModel, index: int) -> None:
 def add_jitter(cp: IntervalModel, index: int) -> None:
     """(2) Limit the deviation of a job's consecutive starts from its period."""
     job, starts = cp.jobs.jobs[index], cp.start[index]
+    # The windows alone limit the deviation to the slack: the period less the shortest length.
     if len(starts) == 1 or job.jitter is None or job.jitter >= slack_of(job):
         return
 
@@ -189,6 +194,7 @@ def add_capacity(cp: IntervalModel, pool: ScarcePool, busy: Sequence[tuple[int, 
     model = cp.model
     intervals, heights = [], []
     for span in spans_of(cp, pool):
+        # A span that may wrap around has a second begin, one hyperperiod earlier.
         for begin in span.begins:
             intervals.append(
                 model.new_optional_fixed_size_interval_var(begin, span.size, span.literal, "")
@@ -214,6 +220,7 @@ def add_phase(cp: IntervalModel, pools: list[ScarcePool]) -> None:
 
     This takes one variable per job and one domain per pair, however long the hyperperiod is.
     """
+    # For each (job index, mode index), the intervals in which that mode holds each pool.
     usage: dict[tuple[int, int], ModeIntervals] = {}
     for pool in pools:
         for job_mode, spans in pool.held.items():
@@ -231,7 +238,11 @@ def add_phase(cp: IntervalModel, pools: list[ScarcePool]) -> None:
 
 
 def add_assignment(cp: IntervalModel, pool: ScarcePool) -> None:
-    """(7) Assign physical qubits to the intervals; in cyclic time, 5 is not sufficient."""
+    """(7) Assign physical qubits to the intervals; in cyclic time, 5 is not sufficient.
+
+    On a cycle, three intervals can overlap in pairs without a slot that is common to all. They then
+    satisfy 5 for a pool of two qubits, but need three.
+    """
     model = cp.model
     by_qubit: list[list[Any]] = [[] for _ in range(pool.capacity)]
     for span in spans_of(cp, pool):
@@ -279,7 +290,9 @@ def _add_symmetry_breaking(cp: IntervalModel) -> None:
         for literal in cp.admit[second]:
             model.add(cp.start[first][0] <= cp.start[second][0]).only_enforce_if(literal)
 
-    # The jobs of these rules have only one mode.
+    # Jobs of equal qubit usage and longer periods can take over the starts of a job: two of period
+    # 8 replace one of period 4. If these substitutes are worth as much, a rule admits the job only
+    # if too few of them are rejected to replace it. All these jobs have only the mode 0.
     for rule in dominance_rules(jobs, pools):
         admitted = sum(repetitions * cp.admit[other][0] for other, repetitions in rule.substitutes)
         model.add(admitted >= rule.min_repetitions).only_enforce_if(cp.admit[rule.job][0])

@@ -81,12 +81,15 @@ class UsageStates:
         pools = np.unique(windows.table.pools).tolist()
         capacity = windows.view.capacity[pools].tolist()
 
+        # A counter has the bits for the largest capacity, and a top bit that signals an excess.
+        # `shift` is the position of each pool's counter within the bits of one slot.
         counter_bits: int = max(capacity).bit_length() + 1
         top_bit = 1 << (counter_bits - 1)
         shift = {pool: counter_bits * index for index, pool in enumerate(pools)}
         self._slot_bits = counter_bits * len(pools)
 
-        # `_every_slot` has the lowest bit of each slot, so a product repeats a pattern in all.
+        # `_every_slot` has the lowest bit of each slot set. Multiplying it by the counters of one
+        # slot copies them to all slots: with 3 bits per slot, 0b001_001 * 0b100 = 0b100_100.
         longest_shape = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
         is_lowest_bit = np.arange(self._slot_bits) == 0
         self._every_slot = bits_of(np.tile(is_lowest_bit, longest_shape))
@@ -105,6 +108,7 @@ class UsageStates:
             bits_of(windows.shape == shape) for shape in range(len(windows.shapes))
         ]
 
+        # A state takes a fixed overhead, plus a share that grows with the length of its usage.
         self._cache: dict[int, UsageState] = {}
         estimated_state_bytes = 1000 + self._top_bits.bit_length() // 4
         self._cache_limit = CACHE_BYTES // estimated_state_bytes
@@ -183,7 +187,8 @@ BeamEntry = tuple[float, UsageState, int, int, int, int, Any]
 
 It is a plain tuple, because the innermost loop creates them.
 
-- value: its objective if no further demand is rejected, less the multipliers yet to be earned;
+- value: the sum of the demands' surpluses at first. Each start adds the multipliers that it earns,
+  so a demand that has started in all its windows contributes its full value;
 - state: the qubit usage of the protocols that it has started;
 - admitted: the alternatives that have started in all their windows so far;
 - due: the alternatives that have yet to start in their present window;
@@ -244,8 +249,10 @@ class BeamSearch:
         for paths, multipliers, uses_group in groups:
             paths.solve(multipliers, allowed)  # Fills `to_go` for this node.
             self.gain += np.where(uses_group[:, None], multipliers[windows.window], 0.0)
+
+        # The gain is the same in all slots of a window, so a running sum over their first slots
+        # counts each window once. It includes the present window, which is then subtracted.
         gain_once_per_window = np.where(is_first_slot, self.gain, 0.0)
-        # The running sum includes the slot's own window, whose gain is therefore subtracted.
         self.earned = np.cumsum(gain_once_per_window, axis=1) - self.gain
 
         # An optional demand can be rejected, so its surplus is at least zero.
@@ -261,11 +268,13 @@ class BeamSearch:
         self.possible = bits_of(np.isfinite(reduced_value))
         self.siblings = [bits_of(demand == j) for j in demand]
         self.allowed = [bits_of(flags) for flags in allowed.T]
+        # `_blocked` may look at slot H, just after the hyperperiod, in which no window opens.
         self.opens = [bits_of(flags) for flags in is_first_slot.T] + [0]
         self.closes = [bits_of(flags) for flags in is_last_start.T]
 
         # Equivalent demands share a signature; otherwise symmetric schedules would fill the beam.
-        # Each distinct column of `traits` [traits, A] is one class, and gets a random number.
+        # Each distinct column of `traits`, (traits, A), is one class, and gets a random number. A
+        # schedule's signature is the sum of these numbers over its starts, whatever their order.
         kinds = [paths.kind for paths in self.paths]
         traits = np.stack([period, windows.table.value, required[demand], *kinds])
         _, job_class = np.unique(traits, axis=1, return_inverse=True)
@@ -273,6 +282,7 @@ class BeamSearch:
 
     def search(self, width: int, goal: float, run: Run) -> Starts | None:
         """Return the best schedule that a beam of `width` finds, if its value reaches `goal`."""
+        # At first nothing is admitted or skipped, and every possible alternative is due.
         empty: BeamEntry = (self.initial_value, self.states.empty(), 0, self.possible, 0, 0, None)
         beam = [empty]
         for slot in range(len(self.allowed)):
@@ -311,7 +321,7 @@ class BeamSearch:
             beam = _with_new_windows(beam, self.opens[slot])
 
         # Entries appended in this loop are extended in turn, which enumerates the sets of starts.
-        blocked: dict[UsageState, tuple[int, int]] = {}
+        blocked: dict[UsageState, tuple[int, int]] = {}  # Caches `_blocked` for this slot.
         for value, state, admitted, due, skipped, signature, history in beam:
             ready = state.fitting & allowed & due & ~skipped
             if not ready or len(beam) > limit:
@@ -322,7 +332,8 @@ class BeamSearch:
                 shape = self.shape[alternative]
                 after = state.started.get(shape) or self.states.start(state, shape)
                 if after not in blocked:
-                    # With long protocols on many pools, one slot can outlast the whole run.
+                    # Without a cached `later`, `_blocked` has to build new states. With long
+                    # protocols on many pools, that can make one slot outlast the whole run.
                     if after.later is None and run.stopping() is not None:
                         return []
                     blocked[after] = self._blocked(after, slot)
@@ -340,7 +351,8 @@ class BeamSearch:
                     increase += self.reduced_value[alternative]
                     increase -= self.surplus[alternative]
 
-                # Marking the lower alternatives as skipped generates each set of starts only once.
+                # No alternative of this demand is due any more. `bit - 1` is the mask of all lower
+                # alternatives; marking the ready ones as skipped generates each set only once.
                 beam.append(
                     (
                         value + increase,
@@ -397,7 +409,9 @@ class BeamSearch:
                     if due & self.siblings[alternative]:
                         continue
 
-                    # It loses all that it has contributed to the value.
+                    # A required demand makes the schedule infeasible. Any other takes back its
+                    # part of the value: its reduced value and earnings if it has started, and
+                    # otherwise the surplus with which it was counted in `initial_value`.
                     if self.required & bit:
                         value -= np.inf
                     elif admitted & bit:
@@ -407,6 +421,7 @@ class BeamSearch:
                         value -= self.surplus[alternative]
                     admitted &= ~bit
 
+            # Later starts earn at most the sum of the longest paths from the automata's states.
             later = state.later or self.states.tick(state)
             path_indices = later.path_indices
             if path_indices not in future_gain:
@@ -417,6 +432,7 @@ class BeamSearch:
 
             key = (path_indices, signature)
             if bound >= goal and (key not in best or bound > best[key][0]):
+                # What could still have started in this slot need not be tried in the next one.
                 skipped = state.fitting & allowed
                 best[key] = bound, (value, later, admitted, due, skipped, signature, history)
         return list(best.values())

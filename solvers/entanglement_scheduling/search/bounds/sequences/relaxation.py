@@ -11,8 +11,9 @@ then separates into two kinds of subproblem, whose optima add up to an upper bou
 - A group earns a window's multiplier for each start in that window. It earns at most the longest
   path in its collision automaton, whose paths are the sequences of starts that do not collide.
 
-The bound is minimised by lowering the multipliers of the windows in which the paths start, and
-raising those of the demands with a surplus. `proofs.sequences` verifies the result.
+The bound is minimised in alternating steps. Lowering a multiplier reduces a group's earnings once
+for each start that its longest path makes in that window. Raising the multipliers of a demand
+reduces its surplus. `proofs.sequences` verifies the result.
 """
 
 import math
@@ -69,7 +70,8 @@ def pool_groups(windows: WindowModel, run: Run) -> dict[tuple[int, ...], Automat
         if any(seed in group for group in groups):
             continue
 
-        # For each pool, the part of the seed's load whose alternatives also use that pool.
+        # A pool is near the seed if much of the seed's load comes from alternatives that use both.
+        # `shared_load` is that load, per pool. The seed itself sorts first.
         shared_load = use[:, seed] @ (use > 0)
         nearest = sorted(communication, key=lambda pool: (pool != seed, -shared_load[pool]))
 
@@ -101,14 +103,16 @@ class LongestPaths:
             np.flatnonzero(self.kind == kind) for kind in range(len(automaton.forbids))
         ]
 
-        # Per edge, its target's index in `to_go`, relative to the slot of departure.
+        # `to_go` is a table (slots, states), flattened. An edge lasts `automaton.slots`, so in the
+        # part of the table that begins at its slot of departure, it arrives at this index.
         self._arrival = automaton.slots * self.states + automaton.target
         # The edges are sorted by source; those of state s begin at `_first_edge[s]`.
         self._first_edge = np.searchsorted(automaton.source, np.arange(self.states + 1)).tolist()
 
         longest_shape = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
         self.to_go = np.zeros((windows.view.hyperperiod + longest_shape + 1) * self.states)
-        """Value to go at index slot * states + state, for the multipliers of the last `solve`."""
+        """The most that a path can still earn from a slot and state on, under the multipliers of
+        the last `solve`. It is zero after the hyperperiod, where the last edges may arrive."""
 
     def solve(
         self, multipliers: FloatArray, allowed: Flags, temperature: float = 1.0
@@ -121,7 +125,9 @@ class LongestPaths:
         """
         window = self.windows.window  # (A, H)
 
-        # A kind earns the best reward of its alternatives, and a move the sum over its kinds.
+        # A start earns its window's multiplier. One that is not allowed gets a negative reward, so
+        # that no longest path makes it. A kind earns the best reward of its alternatives, and a
+        # move the sum over its kinds, which are the ones in its row of `automaton.moves`.
         forbidden_reward = -1.0 - multipliers.max()
         reward = np.where(allowed, multipliers[window], forbidden_reward)  # (A, H)
         kind_reward = np.stack(
@@ -134,6 +140,7 @@ class LongestPaths:
         slot, kind = np.nonzero(is_started)
 
         # (A, starts): the softmax of each start over the alternatives that could make it.
+        # The best of them has the weight 1, so `maximum` only guards against a start without any.
         competes = (self.kind[:, None] == kind) & allowed[:, slot]
         below_best = reward[:, slot] - kind_reward[kind, slot]
         weight = np.exp(np.where(competes, below_best, -np.inf) / temperature)
@@ -200,7 +207,8 @@ class LagrangianRelaxation:
         self._demand_of_window = np.repeat(np.arange(len(window_count)), window_count)
         self._mean_start_value = float(np.mean(table.value / window_count[table.demand]))
 
-        # A path can start many times in a long window, so its multiplier needs smaller steps.
+        # A path can start about period / mean_length times in one window, and each start lowers
+        # the window's multiplier. Beyond two starts, the step shrinks with their square root.
         mean_length = np.mean([shape.length for shape in windows.shapes])
         damping = np.sqrt(np.minimum(1.0, 2 * mean_length / windows.view.period))
         self._step_scale = self._mean_start_value * damping
@@ -208,9 +216,10 @@ class LagrangianRelaxation:
     def root(self, run: Run) -> DualNode:
         """Return the root node, with the better of two initial guesses of the multipliers.
 
-        In each guess, a demand spreads a total payment evenly over its windows and groups. That is
-        either the mean value of a start in every window, or its cost at the duals of the
-        utilisation LP, and never more than its value.
+        Each guess sets a total payment for each demand, and spreads it evenly over the demand's
+        windows and groups. In the first guess, a demand pays the mean value of a start for each of
+        its windows. In the second, it pays for the qubits of its cheapest alternative, at the duals
+        of the utilisation LP. In neither does it pay more than its own value.
         """
         windows, table = self.windows, self.windows.table
         demands = len(self.demand_value)
@@ -275,7 +284,8 @@ class LagrangianRelaxation:
             if best_bound < goal:
                 break
 
-            # Take a subgradient step on the longest paths, and a proximal step on the demands.
+            # `starts` is a subgradient of the groups' earnings, so step against it. The proximal
+            # step then raises the multipliers of the demands that are left with a surplus.
             demand_step = step_size * self._step_scale
             lowered = multipliers - demand_step[self._demand_of_window] * starts
             multipliers, admitted = self._proximal_step(lowered, demand_step, allowed, required)
