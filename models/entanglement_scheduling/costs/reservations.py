@@ -135,8 +135,9 @@ class Route:
     def most_beside(self, held: IntArray | int) -> int:
         """Return the largest size that fits if each node has `held` memories in use already."""
         network = self.view.network
-        per_size = memories_held(self.view, self.variants[:1])
+        per_size = memories_held(self.view, self.variants[:1])  # All variants hold the same.
         limit = network.communication.max()
+        # `affords` tests whether the nodes have these qubits, or can get them from a qubit budget.
         too_large = _first_true(lambda size: not network.affords(held + size * per_size), limit)
         return too_large - 1
 
@@ -173,7 +174,7 @@ class Route:
         The result is `limit` + 1 if no size up to `limit` does.
         """
         if limit == 0:
-            return 1
+            return 1  # There is no size to try.
 
         fewest = limit + 1
         for variant in range(len(self.variants)):
@@ -243,6 +244,7 @@ def routes_for(view: View, demand: int) -> list[Route]:
     """Return the routes that `protocols.routes` selects, the shortest first."""
     if demand not in view.known_routes:
         source, target, _ = view.demands[demand].ends_and_fidelity
+        # `reservation_routes`, if it is set, replaces `routes` for reservations.
         count = view.instance.protocols.reservation_routes or view.instance.protocols.routes
         is_large = len(view.demands) * len(view.network.ends) > FULL_ROUTING_WORK
         paths = reservation_routes(view.network, source, target, count, is_large=is_large)

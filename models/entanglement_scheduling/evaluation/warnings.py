@@ -68,8 +68,9 @@ class ServedDemand:
     @property
     def share(self) -> float:
         """Share of the requested rate that failed attempts leave."""
-        # The quotient falls below the success probability only if too few attempts are scheduled.
-        # The violation `rate-missed` reports that, so `max` leaves it out of this share.
+        # If fewer attempts are scheduled than pairs are requested, the quotient is below the
+        # success probability. The violation `rate-missed` reports that shortfall, so `max` keeps it
+        # from being blamed on failed attempts.
         return max(self.expected_rate / self.spec.requested_rate, self.quality.success)
 
     @property
@@ -178,6 +179,7 @@ def _main_loss(view: View, served: ServedDemand) -> tuple[str, str]:
         field = "hardware.swap_success"
         return field, f"Most fail at swaps (`{field}`); `limits.rates: delivered` adds attempts."
 
+    # Random demands have no entries of their own, and share the fidelity of the workload.
     owner = "workload" if isinstance(view.instance.workload, Random) else served.spec.field
     field = f"{owner}.min_fidelity"
     return field, f"Most fail in distillation; lower `{field}`."

@@ -79,6 +79,7 @@ CLAIMS = {
 Infeasible = UnservedCertificate | ConflictCertificate | OverloadCertificate
 
 
+# Certificates of the kind `memories` bound standing reservations, and go to `check_memories`.
 @by_kind(memories=check_memories)
 def check_certificate(
     instance: EntanglementScheduling, certificate: EntanglementCertificate
@@ -108,6 +109,7 @@ def check_certificate(
         return refused("certificate-kind", where)
 
     violations = tuple(compare_values(instance.objective, certificate.value, value))
+    # Conflict sets were confirmed by a backtracking search, so such a bound rests on enumeration.
     uses_enumeration = isinstance(certificate, BranchingCertificate) and certificate.crowds
     return CheckedBound(
         bounds={instance.objective: value},
@@ -282,6 +284,7 @@ def _check_infeasible(view: View, certificate: Infeasible) -> CheckedBound:
     """Check that mandatory demands cannot all be admitted, and give the user the reasons."""
     oracle = ConflictOracle(view)
     if isinstance(certificate, UnservedCertificate):
+        # The claim is about one period. A certificate that names none refers to the instance's.
         is_same_period = certificate.period in (None, view.demands[certificate.demand].period)
         is_proved = not oracle.usable(certificate.demand) and is_same_period
         reasons = unserved_reasons(view, certificate)

@@ -45,6 +45,7 @@ def forbidden_offsets(
 
     `first_levels[pool][l]` lists the intervals in which the first shape holds more than l qubits.
     """
+    # The shapes overlap in time only for -first.length < d < second.length.
     least = 1 - first.length
     change = np.zeros(first.length + second.length, dtype=np.int64)
     for pool in first_levels.keys() & second_levels.keys():
@@ -237,7 +238,7 @@ def _may_conflict(view: View, demands: list[int], shapes: list[Shape]) -> BoolAr
     freedom = np.minimum(slack[:, None], slack[None, :])
     if any(spec.jitter == 0 for spec in view.demands):
         # Strictly periodic demands conflict if every reachable residue is forbidden. They reach
-        # min(gcd of the periods, sum of the slacks + 1) residues or more.
+        # at least min(gcd of the periods, sum of the slacks + 1), and `if_periodic` is one less.
         if_periodic = np.minimum(np.gcd.outer(period, period) - 1, slack[:, None] + slack[None, :])
         freedom = np.minimum(freedom, if_periodic)
 

@@ -116,6 +116,8 @@ class _SwapSchemeSearch:
         self, begin: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
     ) -> ProtocolTree | None:
         """Return the fastest tree found for the links from node `begin` to node `end`."""
+        # The search is limited by the free `storage`, but a tree is mapped on all `qubits` of its
+        # nodes, so the result depends on both.
         nodes = slice(begin, end + 1)
         qubits = self.chain.communication[nodes], self.chain.storage[nodes]
         key = (self.link_type[begin:end], qubits, storage[nodes], fidelity, rate)
@@ -137,6 +139,7 @@ class _SwapSchemeSearch:
 
         # The pivots that remain lie `low` to `high` - 1 links from `begin`. Each step tries the
         # middle one, rounded down. Unlike a bisection, it then drops only one pivot from the range.
+        # On six links, for example, it begins with the pivots 1 to 5, and tries 3.
         low, high = 1, end - begin
         while low < high:
             pivot = begin + (high + low + 1) // 2 - 1
@@ -179,13 +182,17 @@ class _SwapSchemeSearch:
             side_storage = storage_for_swap
             side_rate = rate
             if rounds:
-                # Pumping takes rounds + 1 swapped pairs, so the rate asked of each side grows by
-                # that factor, divided by twice the pivot's communication qubits. Both ends also
-                # need a storage qubit for the pumped pair.
+                # Pumping takes rounds + 1 swapped pairs, so each side must be that much faster. The
+                # two divisors are those of the published code, which assumes that the sides share
+                # the pivot's communication qubits.
                 side_rate = rate * (rounds + 1) / self.chain.communication[pivot] / 2
+                # Both ends need a storage qubit for the pair that is being pumped.
                 side_storage = _reserve_storage(_reserve_storage(storage_for_swap, begin), end)
+
+            # An end that lacks storage rules out this pivot, and its candidates so far too.
             if min(side_storage[begin], side_storage[end]) < 0:
                 return None
+            # Longer chains are ranked by their estimated rates, which `is_slower` can bound.
             if end - begin > 2 and self.is_slower(begin, pivot, end, rounds, candidates):
                 break
 
