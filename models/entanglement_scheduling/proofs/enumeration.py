@@ -87,9 +87,11 @@ def _has_few_choices(view: View) -> bool:
         choices: int = 2 ** len(view.demands)
         return choices <= MAX_CHOICES
 
+    # Estimate each demand's alternatives by `protocols.most`, which limits its candidates.
     alternatives = view.instance.protocols.most
     if view.instance.topology.qubit_budget:
-        # Under a budget, the candidates of two allocations are combined.
+        # A budget lets the plan distribute spare qubits over the nodes. Candidates are then
+        # searched twice: with all spare qubits at each node, and with them spread evenly.
         alternatives *= 2
     options = (alternatives if demand.mandatory else alternatives + 1 for demand in view.demands)
     return math.prod(options) <= MAX_CHOICES
@@ -185,7 +187,8 @@ class _StartTimeSearch:
 
             new_usage = usage + self._usage_by_start(mode)[start % view.hyperperiod]
             peak = new_usage.max(axis=1)
-            # A qubit budget must cover the communication qubits, which are the even pools.
+            # If a budget has `spare` qubits, some distribution of them must cover the peak use of
+            # the communication qubits, which are the even pools.
             is_affordable = not view.network.spare or view.network.affords(peak[::2])
             if is_affordable and (peak <= view.capacity).all():
                 yield from self._placements(mode, is_first, [*starts, start], new_usage)

@@ -154,7 +154,7 @@ class WindowModel:
     def _blocking(self, demand: int) -> Flags:
         """Return the starts (shapes, H) that collide with every start in a window of a demand."""
         period = int(self.view.period[demand])
-        zero_offset = self.collide.shape[2] // 2
+        zero_offset = self.collide.shape[2] // 2  # L, the index of the offset d = 0.
 
         # The pattern repeats with the period. A start must block each alternative of the demand.
         blocks_all = np.ones((len(self.shapes), period), bool)
@@ -168,7 +168,8 @@ class WindowModel:
             collisions_in_run: IntArray = prefix[:, width:] - prefix[:, :-width]
             shape, before = np.nonzero(collisions_in_run == width)
 
-            # A start in slot s blocks a window that opens in slot s + opens_after. Windows open at
+            # The run begins at the index `before` + 1, which is the offset `opens_after`. A start
+            # in slot s thus blocks a window that opens in slot s + opens_after. Windows open at
             # multiples of the period, so the blocking starts are s = -opens_after modulo it.
             opens_after = before + 1 - zero_offset
             blocks = np.zeros_like(blocks_all)
@@ -203,8 +204,9 @@ class WindowModel:
         if np.isinf(surplus).any():
             return -math.inf
 
-        # Allow for the rounding errors of all sums. `round_down` then lowers the bound to a
-        # multiple of the gcd of the values, as every objective value is such a multiple.
+        # Allow for rounding errors: `upper` adds one ulp of `magnitude` for each of the estimated
+        # `operations` in the sums above. `round_down` then lowers the bound to a multiple of the
+        # gcd of the values, as every objective value is such a multiple.
         magnitude = earned + float(multipliers.sum() + np.abs(table.value).sum())
         operations = multipliers.size + self.view.hyperperiod + 2 * len(reduced_value) + 16
         rounding_margin = upper(magnitude, operations) - magnitude

@@ -149,8 +149,9 @@ def all_candidates(
     raise_if_stopped()
     candidates: list[CandidateProtocol] = []
     for rank, path in enumerate(routes_of(network, source, target, rules.routes)):
-        # Under `routes: auto`, long alternative routes get swaps only, which saves time. Every
-        # route after the first is an alternative, except the second if the first gave no protocol.
+        # Under `routes: auto`, long alternative routes get swaps only, which saves time. The main
+        # route is the first, or the second if the first gave no protocol; all later ones are
+        # alternatives. Only the search `pareto` can be told not to distil.
         schemes = rules.schemes
         distillation = rules.distillation
         is_alternative = rules.routes == "auto" and (rank > 1 or bool(candidates))
@@ -263,14 +264,14 @@ def assessed(
         if length_of(protocol) > MAX_PERIOD:
             continue
 
-        quality = assess(network, protocol, 0, chain.hops)
+        quality = assess(network, protocol, source=0, target=chain.hops)
         if not isinstance(quality, Quality):  # The protocol is invalid.
             continue
         fidelity = quality.decohered if fidelity_model == "decohered" else quality.fidelity
         if not reaches(fidelity, min_fidelity):
             continue
 
-        shape = shape_of(network, protocol, 0, chain.hops)
+        shape = shape_of(network, protocol, source=0, target=chain.hops)
         if (peak_use(shape, len(capacity)) <= capacity).all():
             accepted.append(ChainCandidate(protocol, shape, quality, scheme))
     return tuple(accepted)

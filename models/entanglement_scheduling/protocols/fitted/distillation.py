@@ -73,9 +73,10 @@ def _longest_wait(chain: Chain) -> float:
 
 
 def _resampled(chain: Chain, slots_per_wait: int) -> Chain:
-    """Return a chain whose slot is a fraction of `_longest_wait`, with no minimum for generations.
+    """Return the chain with a new slot, of which `_longest_wait` takes `slots_per_wait`.
 
-    The new slot depends only on the links, so chains in different slots can share cached results.
+    Each setting's least duration becomes one slot, so a generation may have any length. The new
+    slot depends only on the links, so chains in different slots can share cached results.
     """
     old = chain.physics
     slot = _longest_wait(chain) / slots_per_wait
@@ -218,8 +219,9 @@ def distilling_protocols(
     screening_chain = _resampled(chain, SCREENING_SLOTS)
     chains = [screening_chain]
     if serial:
-        # With more qubits, the search finds many small templates first. They can use up
-        # `MAX_SCREENED` before a good one comes, so a chain with one qubit per node is added.
+        # With several communication qubits per node, the search yields many small templates first,
+        # and the screening may reach `MAX_SCREENED` before a good one comes. A copy of the chain
+        # with one communication qubit per node is therefore screened too.
         chains.append(replace(screening_chain, communication=(1,) * (chain.hops + 1)))
 
     # Each scheme is also screened alone, so that the templates of another cannot crowd it out.

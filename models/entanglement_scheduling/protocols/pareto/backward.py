@@ -228,6 +228,7 @@ class _BackwardScheduler:
 
         # The pool that holds a half needs a free qubit all the way from generation to release.
         # Going back from the release, the first full slot thus limits how early the start can be.
+        # As time runs backwards, `earliest_start` is an upper limit on `end + duration`.
         earliest_start = min(
             self.next_full_slot(left_pool + 1 if left_stored else left_pool, left.release),
             self.next_full_slot(right_pool + 1 if right_stored else right_pool, right.release),
@@ -253,7 +254,8 @@ class _BackwardScheduler:
         left_input, right_input = _inputs(self.tasks, task)
 
         # A swap measures the two inner halves, at the node where its inputs meet. It does not act
-        # on the outer halves `left` and `right`, so it need only end by their earlier release.
+        # on the outer halves `left` and `right`, so it need not end before they are `ready`, but
+        # only by the time that either is released. In backward time, the maximum is the earlier.
         end = max(left.release, right.release)
         while self.trials_left > 0:
             self.end_slot[index] = end
