@@ -5,7 +5,9 @@ If `protocols.routes` is a number k, the routes are the k shortest loopless path
 
 These paths tend to share most of their repeaters. `protocols.routes: auto` therefore uses the
 penalty method: find the cheapest path, raise the cost of the links at its repeaters, and search
-again. This is done for each of four link costs: length, noise, generation time and hops.
+again. This is done for each of four link costs: length, noise, generation time and hops. The
+option `ring_detours` makes it find the other way round a ring too, by a stronger penalty and by
+accepting longer detours.
 
 `routes_of` gives the routes for timetables, and `reservation_routes` those for standing
 reservations, in which a demand keeps its own qubits along the route.
@@ -111,6 +113,7 @@ def reservation_routes(
         routing = _routing(_IdentityKey(network))
         paths = _diverse_routes(routing, source, target, banned, rounds) + tied
 
+    # The shortest route comes first even if it passes a banned node.
     return list(dict.fromkeys(shortest_paths(network, source, target, 1) + paths))
 
 

@@ -156,7 +156,7 @@ class _Tracer:
     def __init__(self, network: Network, protocol: Protocol) -> None:
         self.network = network
         self.gates = network.physics_on(op.link for op in protocol.operations if op.kind == "link")
-        """The durations of swaps and distillations on the links of this protocol."""
+        """The durations of swaps and distillations, allowing for message delays on these links."""
         self.steps: list[Step | None] = []
         self.halves: list[Half] = []
         self.used: set[int] = set()

@@ -149,7 +149,7 @@ def find_random_issues(instance: Fields) -> Iterator[Issue]:
         )
         return
     try:
-        count_demands(instance)
+        count_demands(instance)  # This draws the demands, which may fail.
     except UnreachableLoad as error:
         yield Issue(
             code="load-unreachable",
@@ -223,6 +223,9 @@ def _rate_issues(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
     # The period in slots, exactly from the decimal numbers that the user wrote.
     slots = 1 / (Fraction(repr(demand.rate)) * Fraction(repr(slot)))
     slot_text = readable(slot, DURATION)
+
+    # If rates count delivered pairs, parallel copies of a protocol can exceed one pair per slot.
+    # Under `fitted`, the planner chooses the period, so it need not be as long as 1 / rate.
     if slots < 1 and not counts_pairs:
         most = limit(1 / slot, FREQUENCY, upper=True)
         yield Issue(

@@ -47,7 +47,7 @@ class Labels:
     right_slots: IntArray
     """(k,): slots taken at the last node."""
     load: IntArray
-    """(k,): estimated slots that the busiest node needs, with all its communication qubits."""
+    """(k,): an estimate of the slots taken at the busiest node, per communication qubit."""
     total_slots: IntArray
     """(k,): slots of all generations together."""
     generations: IntArray
@@ -79,7 +79,14 @@ def link_labels(chain: Chain) -> Labels:
     settings = chain.settings[0]
     slots = np.array([setting.slots for setting in settings], dtype=np.int64)
     trees = tuple(
-        ProtocolTree("link", 1, setting.fidelity, setting.rate, 1.0 / setting.rate, setting=index)
+        ProtocolTree(
+            kind="link",
+            hops=1,
+            fidelity=setting.fidelity,
+            rate=setting.rate,
+            path_time=1.0 / setting.rate,
+            setting=index,
+        )
         for index, setting in enumerate(settings)
     )
     return Labels(

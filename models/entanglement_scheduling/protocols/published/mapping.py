@@ -144,7 +144,8 @@ class _ListScheduler:
                 order.append(index)
                 continue
 
-            # The input with the longer critical path is pushed last, so it is popped first.
+            # The input with the longer critical path is pushed last, so it is popped first. The
+            # tasks' unique names break ties.
             stack.append((index, True))
             inputs = [(self.tasks[i].path_time, self.tasks[i].name, i) for i in task.inputs]
             stack += [(i, False) for _, _, i in sorted(inputs)]
