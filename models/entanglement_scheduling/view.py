@@ -2,7 +2,8 @@
 
 Evaluators, bounds and solvers all read an instance through its `View`, in which nodes are indices
 and times are slots. An admitted demand runs one of its candidate protocols once per period, in one
-or more parallel copies (lanes). A protocol's shape says when it holds qubits of which pool.
+or more parallel copies (lanes). A protocol consists of generations, which are attempts to entangle
+a link, and of swaps and distillations. Its shape says when it holds qubits of which pool.
 
 A pool is a set of interchangeable qubits: pool 2v is the communication qubits of node v, and pool
 2v + 1 its storage qubits. A workload of rigid tasks has no protocols. Each task instead names the
@@ -87,6 +88,7 @@ class View:
     @functools.cached_property
     def has_shortened_periods(self) -> bool:
         """Whether the planner chose or shortened periods, so that other periods may admit more."""
+        # A rate of delivered pairs implies no period, so any period is a choice among several.
         return self.counts_pairs or any(
             demand.period < demand.longest_period for demand in self.demands
         )
@@ -139,11 +141,11 @@ class View:
         request = demand.request if self.counts_pairs else None
         query = *demand.ends_and_fidelity, demand.period, rules, request
         candidates = find_candidates(self.network, *query)
-        if self.network.even is None:
+        if self.network.even is None:  # There are no spare qubits to distribute.
             return candidates
 
         # Under a qubit budget, `network` gives each node all spare qubits, and its protocols may
-        # generate many pairs in parallel. Add those that work with the budget spread evenly.
+        # generate many pairs in parallel. Add those of `even`, which spreads the budget evenly.
         even_candidates = find_candidates(self.network.even, *query)
         distinct = {candidate.protocol: candidate for candidate in (*candidates, *even_candidates)}
         return tuple(sorted(distinct.values(), key=lambda candidate: candidate.shape.length))

@@ -10,13 +10,18 @@ of pool q. With x_ja as the fraction of demand j that alternative a serves:
                 sum_a x_ja <= 1                    for each demand (= 1 if mandatory)
                 sum_{j in K, a} x_ja <= 1          for each clique K of conflicting demands
 
-Two demands conflict if no schedule has both. The duals of the pools, which certificates call
-`price`, also suggest two further bounds. The knapsack bound admits demands integrally on one pool.
-The node-use bound charges each demand the least qubit time that any protocol needs, so it is not
-limited to the candidates. `table` is always the `Alternatives` of all demands, one per LP column.
+Two demands conflict if no schedule has both. Throughout, `table` lists the alternatives of all
+demands, one per column of the LP. Certificates call the duals of the pools `price`.
 
-The *root* bound is the one that needs no branching. The objective `latency` is minimised, and takes
-its bounds from the shortest candidates or from any route (`chain_bound`) instead of the LP.
+`root_bound` returns the best of three bounds that need no branching:
+
+- the LP's own bound;
+- the knapsack bound, which admits demands integrally, but considers only one pool of a high dual;
+- the node-use bound, which charges each demand, at multiples of the duals, for the least qubit time
+  that any protocol needs. It is therefore not limited to the candidates.
+
+The objective `latency` is minimised, and does not use the LP. Its bound adds up, over the demands,
+either the shortest candidate or the least length of a protocol on any route (`chain_bound`).
 """
 
 from collections.abc import Iterator
@@ -207,10 +212,14 @@ def solve_pool_lp(
     """Minimise `cost` over non-negative x, for a sparse `matrix` whose first rows are the pools.
 
     An instance may have a qubit budget: S spare qubits that may go to any of the n nodes.
-    `view.capacity` counts all S at every node, which is too generous. The LP therefore gets a
-    column 0 <= w_v <= S for the spare qubits that node v does not receive, which count as used.
-    The nodes receive sum_v (S - w_v) <= S in all, which is the row sum_v w_v >= (n - 1) S. These
-    columns and this row are removed from the outcome.
+    `view.capacity` counts all S at every node, which is too generous, so the LP is extended:
+
+    - A column 0 <= w_v <= S stands for the spare qubits that are withheld from node v. They count
+      as used in the row of its communication qubits.
+    - Node v thus receives S - w_v qubits, and all nodes together at most S. This is the additional
+      row sum_v w_v >= (n - 1) S.
+
+    These columns and this row are removed from the outcome.
     """
     from scipy import sparse
 

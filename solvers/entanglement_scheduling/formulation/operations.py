@@ -2,9 +2,10 @@
 
 A demand generates one entangled pair on each link of its route, and swaps at each inner node. Each
 of the pair's two qubits (halves) waits at its node until it is swapped or delivered, and decoheres
-meanwhile. The protocol repeats strictly periodically, with one lane (no parallel copies). The
-constraints have no names, as no user receives this model. A *herald* is the signal that a link has
-generated its pair, which may come at any time during the generation.
+meanwhile. A *herald* is the signal that a link has generated its pair, which may come at any time
+during the generation. With `herald_wait`, the pair decoheres from then on, and otherwise only from
+the end of the generation. The protocol repeats strictly periodically, with one lane (no parallel
+copies).
 
 Fidelity F is tracked by the Werner parameter w = (4 F - 1) / 3. Swaps multiply it, so the loss
 -ln w is a sum over links, waits and swaps, and its limit is a linear constraint.
@@ -31,6 +32,8 @@ Constraints
     4. success       the product of the success probabilities delivers the rate on one lane
     5. capacity      the reservations of pool q never hold more than C_q qubits
     6. one route     sum_r u_r <= 1, with equality for a mandatory demand
+
+The constraints have no names in CP-SAT, as no user receives this model.
 """
 
 import math

@@ -197,7 +197,7 @@ class QubitMapper:
             qubits = sorted(
                 self._qubits_of_pool[pool], key=lambda qubit: (-self._utilisation[qubit], qubit)
             )
-            if self._balances:
+            if self._balances:  # The least utilised qubits are at the end of the list.
                 qubits = qubits[-len(tracks) :]
 
             for track, qubit in zip(tracks, qubits, strict=False):

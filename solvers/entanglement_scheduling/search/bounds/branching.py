@@ -192,12 +192,15 @@ def _solve_node_lp(tree: BranchAndCutTree, node: Node) -> tuple[Leaf | None, dic
     row_lower = np.full(len(row_upper), -np.inf)
     row_lower[pools + np.flatnonzero(is_required)] = 1.0
 
-    # The columns are the alternatives, and a slack in the row of each demand.
+    # The columns are the alternatives, and a slack in the row of each demand; these rows begin
+    # after those of the pools. The penalty exceeds the value of all alternatives together.
     usage = pool_matrix(view, table, (*tree.cliques, *tree.conflict_sets))
     slacks = sparse.eye_array(usage.shape[0], demands, k=-pools)
     matrix = sparse.hstack([usage, slacks], format="csc")
     penalty = 2.0 * float(np.abs(table.value).sum()) + 1.0
     cost = np.concatenate([-table.value, np.where(is_required, penalty, 0.0)])
+    # An upper bound of 0 removes the alternatives of rejected demands, and the slacks of optional
+    # ones. All other columns have the bound 1.
     column_upper = np.concatenate([is_allowed, is_required]).astype(np.float64)
 
     outcome = solve_pool_lp(view, cost, matrix, (row_lower, row_upper), column_upper, tree.run)
