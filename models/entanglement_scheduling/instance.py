@@ -14,8 +14,10 @@ a link). The field `hardware.link_success` decides the latter:
 
 - A number gives all generations this success probability.
 - With `fitted`, each generation is as long as its demand's rate and period require.
-- With `uniform` or `auto`, the timing is still open. `_prepared` replaces `uniform` by a number,
-  and `auto` by `fitted` where that applies. `_is_fitted` is true both before and after that step.
+- With `uniform` or `auto`, the timing is still open. `_prepared` replaces `auto` by `fitted` where
+  that applies, and otherwise chooses a number.
+
+`_is_fitted` says that `link_success` is `fitted`, or is an `auto` that will become `fitted`.
 
 `_with_fields` and `_with_chosen` return a copy with other values of top-level or nested fields.
 """
@@ -148,9 +150,9 @@ class EntanglementScheduling(Fields):
         if self._has_cached_view and self._has_open_timing:
             return cast("Self", self.view.instance)  # Building the view has made the choices.
 
-        # With given periods, fitted generations need no search. That search would also decide on
-        # `widened`, which lets protocols take further routes and distil. It is switched on here
-        # unless `link_success` is `fitted` already, as it is in a stored result.
+        # With given periods, fitted generations need no search. If `link_success` is `fitted`
+        # already, as in a stored result, nothing is left to choose. Otherwise the search would have
+        # decided whether protocols may take further routes and distil (`widened`), so allow that.
         has_periods = self.limits.periods is not None
         if self._is_fitted and has_periods:
             if not self._has_open_timing:

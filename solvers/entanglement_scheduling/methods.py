@@ -244,7 +244,7 @@ def variants(instance: EntanglementScheduling, method: str) -> dict[str, Entangl
     may_reserve = is_auto or any(known.name == method for known in _RESERVATION_METHODS)
     is_search = is_auto or any(known.name == method for known in _ALLOCATING_METHODS)
 
-    # The instance's `mode: auto` leaves the kind of plan open, so reservations need it to be set.
+    # With `mode: auto`, an instance allows both kinds of plan; reservations get their own variant.
     by_mode = {}
     if may_reserve and instance.mode == "auto" and instance._allows_reservations:
         by_mode["reservations"] = instance._with_fields(mode="reservations")

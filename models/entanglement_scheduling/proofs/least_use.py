@@ -48,8 +48,8 @@ The bound on DEJMPS follows in four steps:
 2. The larger of the two output probabilities that come from this parity is (p1 p2 + q1 q2) / N.
 3. Numerator and denominator are linear in each q. The quotient is therefore monotone in each q,
    and greatest at an end of its range: q = 0 or q = 1 - p.
-4. With E = p1 p2 + (1 - p1)(1 - p2), the four cases give p1 p2 / E, p1, p2 and E. The first is the
-   largest, and grows with p1 and p2, which are at most the heights M1 and M2.
+4. With E = p1 p2 + (1 - p1)(1 - p2), the four cases give p1 p2 / E, p1, p2 and E. For p1 and p2
+   from 1/2 on, the first is the largest. It grows with both, and they are at most M1 and M2.
 
 By the same quotient, a pair of height 1/2 or less improves no other pair, and two of them give no
 height above 1/2. They are therefore ignored for a target above 1/2. For a target up to 1/2, the

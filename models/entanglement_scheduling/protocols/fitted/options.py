@@ -114,6 +114,7 @@ def _swap_protocol(chain: Chain, generations: list[Generation]) -> Protocol:
         Link(link=link, **generation._asdict()) for link, generation in enumerate(generations)
     ]
     swap_start = builder.length
+    # A pair is the index of the operation that makes it, so the pair of link i has the index i.
     left_pair = 0
     for link in range(1, len(generations)):
         left_pair = builder.swap(left_pair, link, swap_start)
@@ -140,7 +141,7 @@ def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[
 
     for rank, path in enumerate(routes_of(network, source, sink, count)):
         links = list(path)
-        # Searching for distillations on many links is slow, so the detours of `auto` go without.
+        # Searching for distillations on many links is slow, so long detours of `auto` get none.
         is_long_detour = count == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
         schemes = rules.distillation if rules.widened and not is_long_detour else ()
         for allocated in allocations:

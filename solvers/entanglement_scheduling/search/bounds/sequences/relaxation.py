@@ -208,7 +208,7 @@ class LagrangianRelaxation:
         self._mean_start_value = float(np.mean(table.value / window_count[table.demand]))
 
         # A path can start about period / mean_length times in one window, and each start lowers
-        # the window's multiplier. Beyond two starts, the step shrinks with their square root.
+        # the window's multiplier. Beyond two starts, the step falls as 1 / sqrt(starts).
         mean_length = np.mean([shape.length for shape in windows.shapes])
         damping = np.sqrt(np.minimum(1.0, 2 * mean_length / windows.view.period))
         self._step_scale = self._mean_start_value * damping
