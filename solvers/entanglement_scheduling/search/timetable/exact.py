@@ -65,7 +65,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.patience import (
 STRICT_SHARE, STRICT_SECONDS = 0.25, 4.0
 """Share of a component's time, and most seconds, for its strictly periodic warm start."""
 BRIEF_SHARE, BRIEF_SECONDS = 0.1, 3.0
-"""Share of the time, and most seconds, for CP-SAT before the Lagrangian search."""
+"""Share of the time, and most seconds, for the short run of step 3. Unrelated to `is_brief`."""
 ADMISSION_SHARE, ADMISSION_SECONDS = 0.2, 5.0
 """Share of the remaining time, and most seconds, for admitting rejected demands one by one."""
 LAGRANGIAN_SHARE, LAGRANGIAN_SECONDS = 0.65, 120.0
@@ -84,7 +84,9 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
     incumbent = ScheduleIncumbent(view, run, proof, starts)
     components = independent_components(jobs)
 
-    # If the Lagrangian search may follow, the first pass of CP-SAT is kept short.
+    # If the Lagrangian search may follow, the first pass of CP-SAT is kept short. That search
+    # starts from the value of a feasible schedule, so all mandatory demands must be admitted. Its
+    # bound, the sequence bound, is valid and affordable only for some instances.
     uses_lagrangian = (
         not (strict or is_brief(instance, run))
         and admits_mandatory(view, incumbent.starts)
@@ -104,6 +106,7 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
             share /= 2
         incumbent.run_lagrangian(run.part(share, LAGRANGIAN_SECONDS), components)
         if incumbent.is_closed():
+            # The bound may hold only for the candidate protocols, so try to prove it for all.
             proof = widen_scope(view, incumbent.starts, incumbent.proof, run)
             return answer_for(
                 view, incumbent.starts, proof, deterministic=False, backends=backends_of(results)
@@ -118,6 +121,7 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
         return infeasible_answer(instance, results[-1], exact=covers_all_schedules)
     complete = len(results) == len(components) and covers_all_schedules
     answer = final_answer(instance, incumbent, jobs, results, complete=complete, certify=certify)
+    # At the default effort the answer is marked as final, so that no other method follows.
     return concluded(instance, run, answer)
 
 
@@ -212,6 +216,7 @@ def _run_model(
     from planner.solvers.engines.cpsat import solve_cpsat
     from planner.solvers.engines.outcome import Status
 
+    # The cliques, which come with the LP's bound, are sets of demands that exclude one another.
     cp = build_model(component, strict=strict, conflicts=incumbent.proof.cliques)
     if hint is not None:
         cp.hint(hint)

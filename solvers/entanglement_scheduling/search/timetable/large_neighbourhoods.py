@@ -96,16 +96,18 @@ def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -
             patience.renew()
     stopped_by = None if search.is_closed else patience.stopping()
 
-    # If one round has solved all jobs together, the schedule is optimal, but has no certificate.
-    # The exact method `windows` can then soon supply one. The automatic choice of methods (`auto`)
-    # may skip `windows` from `LNS_MIN_DEMANDS` demands upwards, so it is called here, and only when
-    # needed. If `auto` ran it after every search instead, it would always take half of the time.
+    # If one round has solved all jobs together, the schedule is optimal but has no certificate,
+    # which the exact method `windows` can then soon supply. From `LNS_MIN_DEMANDS` demands upwards,
+    # the planner may have chosen this search instead of `windows`, so that method is called here.
     has_gap = not search.is_closed and run.stopping() is None
     may_have_skipped = len(view.demands) >= LNS_MIN_DEMANDS and refuses_windows(instance) is None
     if search.exhausted and has_gap and may_have_skipped:
         answer = run.better(windows(instance, run, certify=certify), proof.bound)
         return replace(answer, deterministic=False)
 
+    # The LP's bound may hold only for the candidate protocols; `widen_scope` tries to prove the
+    # schedule optimal among all protocols. At the default effort, `concluded` marks the answer as
+    # final, so that no other method follows.
     answer = answer_for(
         view,
         search.schedule.starts,
@@ -282,6 +284,7 @@ class NeighbourhoodSearch:
         intervals = 0
         for index in order[: self.size]:
             job = self.jobs.jobs[index]
+            # For each pool, `mode.held` lists the intervals in which one run holds a qubit.
             per_repetition = sum(len(spans) for mode in job.modes for _, spans in mode.held)
             intervals += per_repetition * (self.jobs.hyperperiod // job.period)
             if intervals > MAX_ROUND_INTERVALS and chosen:

@@ -1,17 +1,24 @@
 """Ruin-and-recreate search over the admissions, periods and protocols of one menu of periods.
 
-A menu is a set of periods that mostly divide one another, so that their common cycle is short. An
-option is one way to serve a demand: a period from the menu, a protocol, and a number of lanes
-(parallel copies of the protocol). The search gives as much value as possible an option and a start
-in each period, without overfilling any pool of qubits.
+A demand asks for entangled pairs between two nodes, and an admitted demand runs a protocol once per
+period. A menu is a set of periods that mostly divide one another, so that their common cycle is
+short. An option is one way to serve a demand: a period from the menu, a protocol, and a number of
+lanes (parallel copies of the protocol).
+
+The search chooses the demands to admit, an option for each, and a start in each of its periods. It
+maximises the value of the admitted demands, without overfilling any pool of qubits.
 
 It begins with greedy insertion. Each round then draws a few rejected demands, removes some admitted
 ones that use the same congested pools, and inserts all of them again in a random order. An
 insertion takes the cheapest option that fits, where the cost is qubit time weighted by congestion.
 A round that loses value is undone.
 
-A demand's starts *alternate* if it runs early in one period and late in the next, which joins two
-gaps into one. A *qubit budget* has `spare` qubits, by which an insertion may enlarge the pools.
+An insertion normally takes the earliest free start in each period. In some rounds the starts
+*alternate* instead: every second period takes its latest start, so that the idle slots of two
+periods join into one long gap.
+
+The pools usually have fixed sizes. Under a *qubit budget*, each node has only a minimum, and the
+remaining `spare` qubits go to the pools in which an insertion needs them.
 
 Demands are identified by their index j. Starts are bitsets, in which bit t stands for slot t.
 """
@@ -92,6 +99,7 @@ class AdmissionSearch:
 
         self.occupancy = Occupancy(view.network, math.lcm(*self.menu))
         self.placed: dict[int, Placement] = {}
+        # Only under a qubit budget is there a network `even`, with the spare qubits spread evenly.
         self.pool_size = np.maximum((view.network.even or view.network).capacity, 1)
         pool_count = len(self.pool_size)
         self.busy = np.zeros(pool_count)
@@ -99,6 +107,7 @@ class AdmissionSearch:
         self._rng = random.Random(0)
         self._holds: dict[tuple[int, int], list[Hold]] = {}  # A cache, by demand and option.
 
+        # `_menu_index[j]` gives, for each option of j, the position of its period in `menu`.
         # `wanted` is the use of each pool if every demand had its option of least qubit time.
         self.pools, self.option_use, self._menu_index = {}, {}, {}
         wanted = np.zeros(pool_count)
@@ -143,6 +152,8 @@ class AdmissionSearch:
             shapes = [options[k].shape.with_lanes(options[k].lanes) for k in usable[j]]
             modes[j] = Modes(periods[j], shapes)
 
+        # EDF returns one start per period of its own cycle, which may be shorter than the menu's.
+        # `tiled` repeats these starts until they fill the menu's cycle.
         placed = {}
         for j, scheduled in tuned_edf(self.view, modes).items():
             starts = sum(1 << start for start in scheduled.starts)
@@ -151,7 +162,11 @@ class AdmissionSearch:
         return placed
 
     def try_edf(self) -> None:
-        """Continue from `edf_timetable` if it is better: insertion never moves admitted demands."""
+        """Continue from `edf_timetable` if it is better.
+
+        It can be, because it schedules all demands together, whereas an insertion never moves the
+        demands that are already placed.
+        """
         scheduled = self.edf_timetable()
         if admission_score(self.view, scheduled) > self.score:
             self.restart_from(scheduled)
@@ -218,9 +233,13 @@ class AdmissionSearch:
 
     def _draw_rivals(self, wanted: FloatArray) -> list[int]:
         """Draw admitted demands, favouring those that fill the `wanted` qubits, (pools,)."""
+        # A pool is contended if the new demand wants a large share of it, and it is nearly full. A
+        # demand's overlap is its use of the pools, weighted by their contention.
         contention = wanted * (self.busy / self.pool_size) ** 2 / self.pool_size
         # The small constant puts the demands without any overlap into random order too.
         overlap = self.placed_use @ contention + 1e-9
+
+        # Scale each overlap by a random factor, and take the demands with the highest results.
         rivalry = {j: overlap[j] * self._rng.random() ** 3 for j in self.placed}
         count = self._rng.randint(1, MAX_REMOVED)
         return sorted(rivalry, key=rivalry.__getitem__)[-count:]
@@ -230,6 +249,8 @@ class AdmissionSearch:
 
     def is_strict(self, demand: int, option: Option) -> bool:
         """Return whether an option must repeat strictly periodically to keep the jitter limit."""
+        # A run that ends within its period can start at any offset from 0 to period - length. Free
+        # starts are therefore safe only if the jitter limit allows that whole range.
         jitter = self.view.demands[demand].jitter
         return jitter is not None and jitter < option.period - option.shape.length
 
@@ -239,6 +260,8 @@ class AdmissionSearch:
         `wanted` (pools,) is the expected use of the pools, and `noise` the largest random surcharge
         on a period, as a fraction of its cost.
         """
+        # The weight of a pool is the cost of holding one of its qubits. It rises with the cube of
+        # the utilisation, which steers demands away from the fullest pools.
         utilisation = wanted / self.pool_size
         pool_weight = (utilisation + BASE_UTILISATION * utilisation.max()) ** 3 / self.pool_size
 
@@ -246,10 +269,12 @@ class AdmissionSearch:
         period_factor = np.array(
             [(1 + noise * self._rng.random()) / period**LONG_PERIOD_BIAS for period in self.menu]
         )
+        # In some rounds, double the costs of all periods except a random one and its double.
         if noise and self._rng.random() < HARMONIC_SHARE:
             common = self._rng.choice(self.menu)
             period_factor *= [1 if period in (common, 2 * common) else 2 for period in self.menu]
 
+        # The cost of an option is its weighted use of the pools, times the factor of its period.
         return {
             j: self.option_use[j] @ pool_weight[self.pools[j]] * period_factor[self._menu_index[j]]
             for j in demands
@@ -264,6 +289,8 @@ class AdmissionSearch:
         may_fit = (self.option_use[j][by_cost] <= available).all(axis=1)
         order = by_cost[may_fit][:MAX_TRIED].tolist()
 
+        # First try the pools at their present sizes. Only if that fails may the insertion spend the
+        # spare qubits of a budget to enlarge them.
         if self._place_first_fit(j, order, alternates=alternates, may_spend=False):
             return
         if self.occupancy.spare:

@@ -36,7 +36,7 @@ from planner.solvers.entanglement_scheduling.search.timing.occupancy import (
 
 # All constants, including those of the random choices in `Annealing`, are tuning values.
 MIN_ADMITTED = 20
-"""Admitted demands from which mixed periods are annealed; with fewer, CP-SAT can replan most."""
+"""Fewest admitted demands for annealing a mix of periods. With fewer, CP-SAT can replan most."""
 DUAL_STEPS, FULL_LOAD = 40, 0.9
 """Subgradient steps, and the utilisation at which they count a pool as full."""
 MIN_DUAL_SHARE = 0.02
@@ -74,7 +74,8 @@ def suits_annealing(
 ) -> bool:
     """Return whether a timetable can be annealed.
 
-    It needs fixed pools (no qubit budget), all mandatory demands, and `min_admitted` of some value.
+    The pools must have fixed sizes, so there must be no `spare` qubits of a qubit budget. The
+    `admitted` demands must include all mandatory ones, and `min_admitted` with a positive value.
     """
     with_value = np.count_nonzero(demand_values(view)[list(admitted)])
     if view.network.spare or with_value < min_admitted:
@@ -100,7 +101,8 @@ def pool_duals(search: AdmissionSearch) -> FloatArray:
         excess = np.minimum(busy / search.pool_size - FULL_LOAD, 1)
         duals *= np.exp(excess / math.sqrt(step))
 
-    # The even pools are the communication qubits, which every option uses, so no cost is zero.
+    # Pools with an even index hold communication qubits, and the others storage qubits. Every
+    # option uses communication qubits, so this surcharge keeps all costs positive.
     duals[::2] += MIN_DUAL_SHARE * duals.max()
     return duals
 
@@ -187,6 +189,7 @@ class Annealing:
             value = math.fsum(search.value[j] for j in self.placed)
             if value > best_value:
                 best_value = value
+                # The search's cycle is a multiple of this one; `tiled` repeats the starts over it.
                 cycle = self.occupancy.cycle
                 search.placed = {
                     j: Placement(choice.position, search.occupancy.tiled(starts, cycle))
@@ -255,6 +258,7 @@ class Annealing:
                 choice.option, choice.holds, is_strict=choice.is_strict, may_spend=False
             )
             if feasible:
+                # Alternating between early and late starts joins two periods' idle slots.
                 period = choice.option.period
                 alternates = not choice.is_strict and occupancy.cycle <= MAX_ALTERNATING * period
                 starts = occupancy.one_per_period(feasible, period, alternates=alternates)

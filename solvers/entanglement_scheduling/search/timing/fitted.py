@@ -1,10 +1,16 @@
 """Choice of the slot length and the periods, by admission searches on several menus of periods.
 
-With fitted generations, each link generates for just as long as its demand's period and rate need,
-so the protocols depend on the periods. Both are therefore chosen by building timetables. A menu is
-a set of periods that mostly divide one another, and is identified by a base b: it has b 2^i and
-3 b 2^i slots. A `Menus` object holds the slot length and the useful periods (`ranges`) of the
-demands that can be served at all. An `AdmissionSearch` builds a timetable from one menu.
+An admitted demand runs its protocol once per period. Here the protocols are *fitted*: each link
+attempts entanglement generation for just as long as the demand's period and rate need. The
+protocols thus depend on the periods, and both are chosen together by building trial timetables.
+
+Demands share qubits best if their periods divide one another, so each trial takes all its periods
+from one *menu*. The menu with the base b has periods of b 2^i and 3 b 2^i slots; for example, base
+5 gives 5, 10, 15, 20, 30, 40, 60 and so on. An `AdmissionSearch` builds a timetable from one menu.
+
+A `Menus` object prepares these trials for a list of demands. It chooses the slot length, and finds
+each demand's range of useful periods. A demand that no protocol can serve, even alone in the
+network, is missing from its dictionary `ranges`.
 
 `fitted_timing` runs these stages, and keeps the best timetable if the time runs out:
 
@@ -44,7 +50,10 @@ ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
 FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 20, 400
 """Further rounds on each of the two best menus."""
 SCREENING_ROUNDS, ANNEALING_ROUNDS = 400, 3_000
-"""Annealing rounds on each menu and on the best one. With many demands, they replace the above."""
+"""Annealing rounds on each menu, and then on the best one.
+
+If many demands are admitted, these rounds replace those of the admission search.
+"""
 COMMON_ROUNDS = 40
 """Rounds of the admission search on each common period."""
 MAX_FITTED = 400
@@ -123,9 +132,12 @@ class _Trials:
             else:
                 search = self.run(menus, base, _rounds(menus))
             searches.append(search)
+            # Stop if one more menu would exceed the limit on the work.
             if (len(searches) + 1) * len(menus.ranges) > MAX_FITTED:
                 break
 
+            # A demand has no option if none of this menu's periods suits it. Queue a menu whose
+            # base is derived from a period that does.
             for demand in menus.ranges:
                 if demand not in search.options:
                     tailored_base = menus.own_base(demand)
@@ -143,6 +155,8 @@ class _Trials:
                 leader.improve(rounds)
                 self.best = max(self.best, *searches, key=_BY_RANK)
 
+        # Annealing needs many admitted demands. If the winner has too few, still anneal the
+        # timetable in which all demands share one period.
         best_mixed = max(leaders, key=_BY_RANK)
         winner = max(best_mixed, self.best_common, key=_BY_SCORE)
         if suits_annealing(menus.view, winner.placed):
@@ -193,6 +207,7 @@ def _screen(search: AdmissionSearch, rounds: int) -> None:
         Annealing(search).run(SCREENING_ROUNDS)
         return
 
+    # Earliest deadline first cannot allocate the `spare` qubits of a qubit budget.
     if not view.network.spare:
         search.try_edf()
     search.improve(rounds)
@@ -201,18 +216,21 @@ def _screen(search: AdmissionSearch, rounds: int) -> None:
 def _demand_order(view: View) -> list[int]:
     """Return the demands: mandatory ones first, then by route length, whatever the input order."""
     demands = [view.demands[j] for j in view.canonical_order]
-    ends = [demand.ends_and_fidelity[:2] for demand in demands]
+    ends = [demand.ends_and_fidelity[:2] for demand in demands]  # (source, target)
     positions = search_order(view.network, ends, [demand.mandatory for demand in demands])
     return [view.canonical_order[position] for position in positions]
 
 
 def fitted_timing(instance: Fields) -> Timing:
     """Return the best timing that is found before Ctrl-C or `protocols.time_limit` ends it."""
+    # Two copies of the instance: with simple protocols only, and with detours and distillation.
     narrow = instance._with_chosen("protocols", widened=False)
     wide = instance._with_chosen("protocols", widened=True)
+    # `is_wide` says whether the returned instance allows the latter.
     is_wide = instance.protocols.widened
     stopped_by: Literal["time", "interrupt"] | None = None
 
+    # Begin with the empty timetable, which has no demands.
     trials = _Trials(Menus(narrow, ()))
     order = _demand_order(trials.best.view)
     with stop_when(lambda: False):  # There must be some timetable, whatever the deadline.
@@ -228,12 +246,15 @@ def fitted_timing(instance: Fields) -> Timing:
         if len(trials.best.placed) < len(order):
             # Stage 2. The demands that no simple protocol serves are added in batches too.
             unservable = [j for j in order if j not in simple.ranges]
+            # Skip a batch if even the wider protocols serve none of its demands.
             for batch in _batches(unservable, 1):
                 if Menus(wide, batch).ranges:
                     trials.run(Menus(wide, [*simple.ranges, *batch]), BASES[0])
 
             widened = Menus(wide, order)
             trials.run_common(widened)
+            # `samples` counts the sampled protocols that reach their demand's rate. If widening has
+            # added none, the simple menus suffice, and the search of the first one is reused.
             has_new_protocols = widened.samples > simple.samples
             if has_new_protocols:
                 trials.run_menus(widened, None)
