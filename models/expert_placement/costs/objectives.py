@@ -237,6 +237,7 @@ def layer_costs(
         return peaks(routing.weights, placed, view.speed, shares_of(view, placed, shares))
 
     if objective == "distance":
+        # `detour` [L, G] is the length of a token's path if its expert is on a given GPU.
         loads = slot_loads(routing.loads, placed).sum(axis=-1)
         return np.asarray((loads * view.detour).sum(axis=-1))
 
@@ -269,7 +270,8 @@ def gpu_loads(
     shares = shares_of(view, placed, shares)
     loads: FloatArray = slot_loads(routing.loads, placed, shares).sum(axis=2)
 
-    # Under `affinity`, tokens take the nearest replica from the second layer on.
+    # Under `affinity` with replicas (`fills_slots`), tokens take the nearest replica from the
+    # second layer on. Their split among the replicas then depends on the layer before.
     if view.fields.objective == "affinity" and view.fills_slots:
         locations = token_locations(view, placed[0])
         for layer, counts in enumerate(routing.transitions, start=1):
@@ -333,4 +335,7 @@ def _traced_dispatch(view: View, layer: int, slots: IntArray) -> FloatArray:
     to_node = np.pad(tokens_reaching(chosen, view.node[gpu_of]), (0, gpus))[view.node]
     node_size = np.bincount(view.node)[view.node]
     same_node = view.node[:, None] == view.node
+
+    # Within a node, each GPU forwards an equal part of the tokens for a target. Between nodes, each
+    # GPU sends 1 / G of the tokens for a node, and divides them equally among that node's GPUs.
     return np.asarray(np.where(same_node, to_gpu, to_node / gpus) / node_size)

@@ -95,6 +95,8 @@ def measure(
         metrics["gpus_per_token"] = float(fan_out(view.profile, gpu_of).mean() / tokens)
         metrics["nodes_per_token"] = float(fan_out(view.profile, view.node[gpu_of]).mean() / tokens)
 
+    # The balance of a step follows from fixed shares. These are unknown for a traffic objective
+    # with replicas (`fills_slots`), where a token's replica depends on where the token comes from.
     if view.profile.step_count > 1 and (view.fields.balances or not view.fills_slots):
         metrics["step_balance"] = step_balance(view, placed, shares_of(view, placed, plan.shares))
 
@@ -128,7 +130,11 @@ def balance_with(
 
 
 def resident_slots(view: View, placed: IntArray) -> IntArray:
-    """Count [G] the slots of all layers that take memory; empty ones do, except for `distance`."""
+    """Count [G] the slots of all layers that take memory.
+
+    An empty slot counts too, except under the objective `distance`, as for
+    `limits.experts_per_gpu`.
+    """
     takes_memory = (placed >= 0) | (view.fields.objective != "distance")
     return np.asarray(takes_memory.sum(axis=-3).sum(axis=-1))
 
@@ -198,6 +204,8 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
     Those are the replicas on the GPU itself, else those in its node, else all. This is the result
     of `objectives.dispatch` for equal demands, without building its tables [G, G].
     """
+    # `gpu`, `node` and `cluster`, each [G, 1], number the place of a GPU at three levels. The whole
+    # cluster is a single place.
     layer = np.arange(view.layers)[:, None, None]
     gpu = np.arange(view.gpus)[:, None]
     node = view.node[:, None]
@@ -210,15 +218,19 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
         bins = (layer * (place.max() + 1) + place) * (view.experts + 1) + placed + 1
         return np.asarray(np.bincount(bins.ravel(), amounts.ravel())[bins], dtype=np.float64)
 
-    # Count how many GPUs send to each slot [L, G, c], by their distance. A GPU that divides its
-    # tokens among r replicas counts 1 / r for each, so a sum over those replicas counts it once.
+    # Count how many GPUs send to each slot [L, G, c]. A GPU that divides its tokens among r
+    # replicas counts 1 / r for each. First, a GPU that holds the expert uses its own replicas.
     ones = np.ones(placed.shape)
     from_own_gpu = 1 / sum_within(gpu, ones)
 
+    # The node's other GPUs share the replicas in the node. `from_own_gpu` sums to 1 on each GPU
+    # that holds the expert, so its sum over the node counts these GPUs.
     node_replicas = sum_within(node, ones)
     gpus_with_replica = sum_within(node, from_own_gpu)
     from_own_node = (node_size - gpus_with_replica) / node_replicas
 
+    # The GPUs of the nodes without a replica share all replicas. By the same device,
+    # `node_size / node_replicas` sums to the size of each node that holds the expert.
     gpus_in_nodes_with_replica = sum_within(cluster, node_size / node_replicas)
     from_other_nodes = (view.gpus - gpus_in_nodes_with_replica) / sum_within(cluster, ones)
 
@@ -292,6 +304,9 @@ def _time_metrics(
     model = view.model
     metrics: dict[str, Metric] = {}
 
+    # The compute times come from a roofline model of one forward pass, if the instance gives all
+    # that it needs. Counting FLOPs alone is the method of older stored results, which lack the flag
+    # `timed_by_pass`.
     compute_times = None
     has_flop_count = topology.gpu_compute and model.hidden and model.intermediate
     if workload.tokens_per_pass and not missing_fields(view):
@@ -301,6 +316,7 @@ def _time_metrics(
         if view.fields.has_all_to_all:
             metrics["layer_time"] = pass_times.mean
 
+        # Scale one pass up to all tokens of the profile. Loads count a token once per expert.
         trace = view.profile.trace
         tokens = load.sum(axis=1) / (model.experts_per_token or 1) if trace is None else len(trace)
         compute_times = pass_times.experts * tokens / workload.tokens_per_pass
@@ -329,6 +345,9 @@ def _arithmetic_times(view: View, load: FloatArray) -> FloatArray:
 
     # An expert has three weight matrices, and a token costs two FLOP per weight.
     seconds_per_token = 6 * model.hidden * model.intermediate / gpu_compute
+
+    # Each GPU also runs the shared experts on its own tokens. It has 1 / G of the tokens, which is
+    # the mean load divided by the routed experts per token.
     shared_load = load.mean(axis=1) * (model.shared_experts or 0) / (model.experts_per_token or 1)
     return np.asarray(seconds_per_token * ((load + shared_load[:, None]) / view.speed).max(axis=1))
 

@@ -106,6 +106,8 @@ def find_warnings(
     yield from _irregular_topology(view)
     yield from _assumed_values(view, metrics)
     yield from _partial_recording(view)
+
+    # `node_groups` is non-zero if the groups could stay on nodes, and `groups` if they must.
     if view.fields.balances and view.node_groups and not view.groups:
         yield from _spread_groups(view, plan)
     if view.fields.objective == "activated_experts" and view.has_replicas:
@@ -169,6 +171,8 @@ def _ineffective_objective(view: View) -> Iterator[PlanWarning]:
 def _uncapped_load(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
     """Warn if a plan for traffic overloads a GPU, and a load cap could prevent that."""
     fields = view.fields
+    # A cap cannot be combined with replicas (`fills_slots`). With one slot per GPU, the heaviest
+    # expert already has a GPU to itself.
     could_cap = (
         fields.objective in ("affinity", "max_link", "fan_out")
         and fields.limits.peak_to_average is None
@@ -283,7 +287,8 @@ def _remote_nodes(view: View, experts: IntArray) -> float:
         # [nodes, experts]: the chance that a remote token for an expert goes to a node.
         replicas = by_expert(experts[layer].reshape(nodes, -1), view.experts)
         hit_chance = replicas / replicas.sum(axis=0)
-        if view.fields.split == "nearest":  # Only the nodes without a replica send.
+        if view.fields.split == "nearest":
+            # Of the `nodes - 1` other nodes, only those without a replica send their tokens away.
             hit_chance *= (replicas == 0).sum(axis=0) / (nodes - 1)
 
         if trace is None:
@@ -295,6 +300,7 @@ def _remote_nodes(view: View, experts: IntArray) -> float:
             token_miss = expert_miss.prod(axis=2, where=chosen >= 0)  # [nodes, tokens]
             miss_chances.append(token_miss.mean())
 
+    # A token can reach each of the nodes other than its own.
     return float((nodes - 1) * (1 - np.mean(miss_chances)))
 
 

@@ -213,7 +213,8 @@ def _from_wide_table(
     # Select the columns of the array, and put them in order.
     is_square = path.endswith(("transitions", "distance"))
     candidates = [name for name in headings if name.lower() not in _ROW_LABELS]
-    names = labels.array_columns(candidates, len(content.lines) if is_square else experts)
+    expected_columns = len(content.lines) if is_square else experts
+    names = labels.array_columns(candidates, expected_columns)
     if not names:
         raise InvalidFieldError(
             "sidecar-array", path, f"the columns are {', '.join(headings[:9])}", _LAYOUTS
@@ -250,10 +251,12 @@ def _from_wide_table(
 
 def _column_order(names: list[str], path: str) -> list[int]:
     """Return the order of a wide table's columns; refuse headings that do not fit the field."""
-    # Host names that are not sorted stand in the user's order of ranks.
+    # A distance matrix may be headed by host names instead of GPU numbers. If these names are not
+    # sorted, their order is taken to be the user's order of ranks, and is kept.
     if path.endswith("distance") and not labels.is_index(names[0]) and names != sorted(names):
         return list(range(len(names)))
 
+    # The form of a heading has `#` for each number, so that `Layer_3` has the form `layer#`.
     needs_experts = path.endswith(("loads", "transitions"))
     if needs_experts and {labels.form_of(name) for name in names} <= {"l#", "layer#"}:
         message = f"`{names[0]}` names a layer, but the columns must be experts"
@@ -371,6 +374,8 @@ def _unambiguous(content: SidecarContent, values: NDArray[Any], path: str) -> ND
     `6.100` beside `800` is refused. If all counts have three decimals they are accepted, because
     the two readings then differ only in scale, and give the same plan.
     """
+    # `points` describes the table's numbers that are written like `6.100`, and `count` is how many
+    # there are. If the non-zero values outnumber them, some counts are written without a point.
     points = content.ambiguous
     if points is None or not path.endswith(("loads", "transitions")):
         return values

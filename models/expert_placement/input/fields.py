@@ -90,14 +90,16 @@ class Model(NamedRecord):
     @field_validator("name")
     @classmethod
     def _in_catalog(cls, name: str | None) -> str | None:
-        # Stored results are read without tables; there the name is only a label for exports.
+        # While a stored result is read, the catalog is empty, because the result holds all sizes
+        # itself. The name is then only a label for exports, and is not checked.
         if name is None:
             return None
         catalog = model_catalog()
         if not catalog:
             return name
 
-        # An unknown name should get only mixture-of-experts models as suggestions.
+        # An unknown name should get only mixture-of-experts models as suggestions. A variant of
+        # another model names that model as its `base`, whose entry shows whether it has experts.
         moe_models = {}
         for model_name, entry in catalog.items():
             base_entry = catalog.get(entry.get("base", model_name), {})
