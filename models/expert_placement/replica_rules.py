@@ -5,8 +5,11 @@ rule of SGLang, and `ByRank` that of vLLM-Ascend. All ranks are assumed to send 
 to an expert, so a replica's share is the fraction of the ranks that choose it.
 
 Placements are arrays [n, G, c] of expert ids, or -1: n independent layers, G GPUs, c slots per GPU.
-`Replicas` lists all replicas in flat, sorted arrays. The replicas of one expert, or those of one
-expert on one node, are then a *run* of consecutive entries, which a mask of its start identifies.
+
+To vectorise the rules, `Replicas` lists all replicas in flat arrays, sorted by expert and GPU. The
+replicas of one expert, or those of one expert on one node, then form a *run* of consecutive
+entries. Runs are described by a mask of their starts: for the experts [3, 3, 3, 7, 7] it is
+[1, 0, 0, 1, 0], and `run_totals` of the amounts [1, 2, 3, 4, 5] is then [6, 6, 6, 9, 9].
 """
 
 import math
@@ -145,7 +148,10 @@ class Nearest(ReplicaRule):
         return np.bincount(self.node)
 
     def pinned(self, replicas: Replicas) -> FloatArray:
-        """Return, for each replica, the number of ranks that use only this replica."""
+        """Return, for each replica, the number of ranks that send it all their expert's tokens.
+
+        The other ranks choose a replica at random. This is unrelated to the input field `pin`.
+        """
         node = self.node[replicas.gpu]
         is_first_on_gpu = replicas.first_in(replicas.gpu)
         is_first_on_node = replicas.first_in(node)
@@ -188,12 +194,17 @@ class Nearest(ReplicaRule):
         node_size = int(self.node_sizes.max())
         has_equal_nodes = nodes * node_size == len(self.node)
 
-        # In these cases the shares are equal in every placement.
+        # In these cases the shares are equal in every placement. Two replicas, for example, each
+        # get their own rank if they share a node, or else their own node, and half of the rest.
         if nodes == 1 or count == 1 or (has_equal_nodes and count == 2):
             return 1 / count, 1 / count
 
         # Every replica gets its own rank, and its part of the ranks on nodes without a replica.
         smallest = (1 + max(self.ranks - count * node_size, 0) / count) / self.ranks
+
+        # The largest share is at least the mean. No more can be said if the replicas fit into one
+        # node, or one into each node, since their shares can then be equal. The stronger bound
+        # below needs equal nodes.
         if count <= max(nodes, node_size) or not has_equal_nodes:
             return 1 / count, smallest
 

@@ -78,6 +78,7 @@ class Routing:
     @functools.cached_property
     def loads(self) -> FloatArray:
         """[L, E] routed tokens."""
+        # With one batch as long as the recording, a trace is counted in a single step.
         length, layers = self.records.shape[:2]
         return np.array([self.by_step(layer, batch=length).sum(axis=0) for layer in range(layers)])
 
@@ -166,6 +167,7 @@ def _split_in_time(recording: Routing) -> TemporalSplit | None:
     share = fields.workload.held_back
     if share is None:
         if fields.objective == "step_load":
+            # This objective holds steps out only for a trial, and its real plan uses all of them.
             is_long_enough = recording.step_count > 1
         else:
             is_long_enough = length >= MIN_LENGTH_TO_SPLIT["tokens" if is_trace else "steps"]

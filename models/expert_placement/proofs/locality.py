@@ -12,16 +12,19 @@ slots. The tokens that stay are <C, Y>, the sum of the entrywise product. There 
   layer. It is the Lagrangian dual of that b-matching problem.
 - `eigenvalue_bound` is the spectral bound of Donath and Hoffman (1973), projected onto the balance
   constraints. With multipliers added to C, it is the dual of a semidefinite relaxation.
+A certificate has one `Window` record for each window, and its fields select the bound. If it has
+`prices`, these are the duals of the subgraph bound. Otherwise the eigenvalue bound applies, with
+the record's `multipliers`, if it has any, multiplied by its `scale` and added to C.
 
-A certificate's `Window` selects the bound: `prices` are the duals of the first, and `multipliers`,
-in units of `scale`, are added to C in the second. With neither, the plain spectral bound applies.
+The two entry points turn these bounds into bounds on an objective:
 
-The objective `affinity` is the total cost of the tokens that change GPU between layers. `max_link`
-sums the cost on the worst link after each layer, and `fan_out` counts the parts that tokens reach.
+- `chain_bound` adds up the windows. It serves `affinity`, the total cost of the tokens that change
+  GPU between layers, and `max_link`, which sums the cost on the worst link after each layer.
+- `fan_out_bound` serves `fan_out`, which counts the parts that the tokens reach. It applies the
+  same two bounds to the pairs of experts that a token chooses within one layer.
 
-`chain_bound` adds up the windows for the objectives `affinity` and `max_link`. `fan_out_bound`
-applies the same two bounds to the pairs of experts that a token chooses within one layer.
-`lower(x, k)` rounds x down by the error of k floating-point operations.
+Bounds must hold despite rounding: `lower(x, k)` rounds x down by the error of k floating-point
+operations.
 """
 
 import math
@@ -146,8 +149,13 @@ def deflated(matrix: FloatArray, width: int) -> FloatArray:
 def eigenvalue_bound(matrix: FloatArray, level: Level) -> float:
     """Return an upper bound on the off-diagonal terms of <M, Y>, for a symmetric `matrix` M.
 
-    With J for the all-ones matrix, Y - J / P is m s times a projection of rank P - 1 that is
-    orthogonal to the layers' indicator vectors. Ky Fan's inequality therefore gives
+    Each part has m s slots in the window, so Y / (m s) is the projection onto the indicator vectors
+    of the P parts. Let J be the all-ones matrix. Subtracting J / P removes the direction of the
+    all-ones vector, so Y - J / P is m s times a projection of rank P - 1. Every part has s slots of
+    every layer, so that projection is orthogonal to the layers' indicator vectors.
+
+    By Ky Fan's inequality, the product of a matrix with a projection of rank P - 1 is at most the
+    sum of its P - 1 largest eigenvalues. Therefore
 
         <M, Y> <= sum(M) / P + m s (sum of the P - 1 largest eigenvalues of the deflated M).
 
@@ -171,8 +179,9 @@ def window_bound(counts: FloatArray, level: Level, window: Window) -> float:
     if window.multipliers is None:
         return eigenvalue_bound(matrix, level)
 
-    # The bound stays valid for M = C + N + Diag(u), with any u and any N >= 0, because Y >= 0.
-    # The multipliers are u alone, or the upper triangle of N + Diag(u).
+    # The bound stays valid for M = C + N + Diag(u), with any vector u and any matrix N >= 0. Only
+    # off-diagonal terms are bounded, so u does not change the quantity, and N can only raise it,
+    # because Y >= 0. The multipliers are u alone, or the upper triangle of N + Diag(u).
     multipliers = window.multipliers * window.scale
     if len(multipliers) == len(matrix):
         matrix += np.diag(multipliers)
@@ -226,6 +235,7 @@ def crossing_bound(view: View, level: Level, windows: Sequence[Window]) -> float
         counts = level.padded(transitions[first_layer:last_layer])
         bound = max(lower(float(counts.sum()), 64) - window_bound(counts, level, window), 0.0)
 
+        # If all counts are integers, so is the number of tokens that leave.
         is_integral = (counts == np.rint(counts)).all()
         leaving += math.ceil(bound) if is_integral else bound
         first_layer = last_layer
@@ -241,6 +251,8 @@ def chain_bound(view: View, gpus: Sequence[Window], nodes: Sequence[Window]) -> 
         else:
             level_bounds.append(0.0)
 
+    # For `affinity` the node level has only the extra cost of changing the node, so the two bounds
+    # add up. For `max_link` each level bounds the same worst link, so the larger one holds.
     total = math.fsum(level_bounds) if view.fields.objective == "affinity" else max(level_bounds)
     return total if total.is_integer() else lower(total, view.layers + 64)
 
@@ -248,9 +260,15 @@ def chain_bound(view: View, gpus: Sequence[Window], nodes: Sequence[Window]) -> 
 def fan_out_bound(view: View) -> float:
     """Return the lower bound on `fan_out`, the number of parts that the tokens are sent to.
 
-    Take a token with k experts, of which p pairs share a part. It reaches at least k / s parts, at
-    least k - p parts, and by the Cauchy-Schwarz inequality at least k^2 / (k + 2 p). The last two
-    bounds also hold for the sums of k and p over all tokens of a layer.
+    Take a token with k experts, of which p pairs share a part. It reaches at least
+
+    - k / s parts, because a part holds only s experts;
+    - k - p parts, because each expert that adds no new part adds at least one pair;
+    - k^2 / (k + 2 p) parts, by the Cauchy-Schwarz inequality, because the numbers of its experts in
+      the parts sum to k, and their squares sum to k + 2 p.
+
+    The last two bounds also hold for the sums of k and p over all tokens of a layer, so an upper
+    bound on the sum of p is all that is needed.
     """
     total = 0.0
     for layer in range(view.layers):
@@ -278,8 +296,9 @@ def _colocated_pairs_bound(co_occurrence: FloatArray, level: Level) -> float:
     if level.size == 1:
         return 0.0
 
-    # Each slot shares its part with s - 1 others. Move its dual halfway towards the smallest of
-    # the s - 1 entries that its row would take.
+    # Each slot shares its part with s - 1 others. The best dual of a row is the smallest of the s -
+    # 1 entries that it would take. The matrix is symmetric, so one vector serves as the duals of
+    # both rows and columns, and each update moves it halfway towards these values.
     neighbours = level.size - 1
     duals = np.zeros(len(co_occurrence))
     for _ in range(_DUAL_ITERATIONS):

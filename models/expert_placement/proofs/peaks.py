@@ -1,19 +1,20 @@
 """Combinatorial lower bounds on the peak GPU load, as for makespan on parallel machines.
 
-There are L layers of E experts, and G GPUs with c slots per layer. An expert's *weight* is its
-load, which its replicas divide. A layer's *peak* is the maximum over the GPUs of load / speed.
+There are L layers of E experts, and G GPUs with c slots per layer. A layer thus has G c slots
+(`view.width`), of which G c - E are *spare* and can hold extra replicas of experts. An expert's
+*weight* is its load, which its replicas divide. They take equal shares, unless the plan chooses the
+shares or the serving engine's rule (`view.planning_rule`) sets them. A layer's *peak* is the
+maximum over the GPUs of load / speed.
 
 The *counting bound* says that the peak is at least the mean load, and at least the heaviest replica
 plus the lightest replicas that can fill the other slots of its GPU. Three functions build on it:
 
-1. `peak_bounds` strengthens it if groups of experts must stay on nodes, or experts are pinned.
-2. `layer_bounds` applies it to each time step, if the objective sums the peaks of several steps.
+1. `peak_bounds` strengthens it if each group of consecutive experts must stay on one node, or if
+   *pins* restrict experts to some GPUs.
+2. `layer_bounds` applies it to each *step*, a recorded batch or time window, if the objective sums
+   the peaks of several steps.
 3. `load_bound` adds up the layers, and accounts for a price or a limit on *moves*. A move copies an
    expert to a GPU that does not hold it in the current placement.
-
-A layer's *spare* slots are the G c - E slots (`view.width` is G c) that can hold extra replicas. A
-*step* is one recorded batch or time window. A *pin* restricts an expert to some GPUs. Replicas take
-equal shares, unless the plan chooses them or the serving engine's `view.planning_rule` sets them.
 """
 
 import math
@@ -63,11 +64,18 @@ def counting_bound(view: View, weights: FloatArray, speed: FloatArray) -> FloatA
 
     The experts and their replicas fill all slots of the GPUs with these speeds.
 
-    Each round of greedy replication gives a spare slot to the expert whose replicas are heaviest.
-    Let h[j] be the heaviest replica after j rounds. Suppose that a placement has the replicas of
-    the first j rounds, but not that of the next. It then has a replica of at least h[j], and only
-    the remaining spare slots can lighten the c - 1 other replicas on that replica's GPU. This
-    bounds the load of that GPU. As j is unknown, the bound is the minimum over all j.
+    The bound compares a placement with greedy replication, in which each round gives one spare slot
+    to the expert whose replicas are heaviest:
+
+    1. Let j be the last round after which the placement still has at least as many replicas of
+       every expert as greedy replication has.
+    2. The expert that the next round would choose then has exactly its greedy number of replicas.
+       So one of them is at least as heavy as the heaviest replica after j rounds.
+    3. The same GPU holds c - 1 other replicas. As j spare slots are accounted for, only the
+       remaining ones can make these lighter.
+
+    This bounds the load of that GPU for a given j. As j is unknown, the bound is the minimum over
+    all j, and each pass of the loop handles one.
     """
     slots = view.slots
     distinct_gpus = view.fields.limits.distinct_gpus
@@ -109,6 +117,7 @@ def _unreplicated_bound(weights: FloatArray, speed: FloatArray, slots: int) -> F
     descending = ascending[:, ::-1]
     fastest_first = np.sort(speed)[::-1]
     if slots == 1:
+        # With one expert per GPU, it is optimal to give heavier experts to faster GPUs.
         return np.asarray((descending / fastest_first).max(axis=1))
 
     # For each k from 1 to G, some k GPUs hold the k heaviest experts and k (c - 1) others. Their
@@ -120,9 +129,11 @@ def _unreplicated_bound(weights: FloatArray, speed: FloatArray, slots: int) -> F
     load_of_k_gpus = descending.cumsum(axis=1)[:, last_heavy] + light_sums[:, last_light]
     bound = (load_of_k_gpus / fastest_first.cumsum()).max(axis=1)
 
-    # The k heaviest experts have k (c - 1) neighbours, unless two of them share a GPU. Either way,
-    # one of them shares its GPU with an expert at least as heavy as the k (c - 1)-th lightest. The
-    # other c - 2 slots of that GPU hold at least the lightest experts.
+    # A second bound looks at one GPU. If the k heaviest experts are on different GPUs, k (c - 1)
+    # other experts share these GPUs, and the heaviest of those weighs at least as much as the k (c
+    # - 1)-th lightest expert. If two of the k share a GPU, each has a partner that is at least that
+    # heavy too. So some GPU holds one of the k heaviest experts and such a partner. Its other c - 2
+    # slots hold at least the c - 2 lightest experts.
     gpu_load = (descending[:, last_heavy] + ascending[:, last_light]).max(axis=1)
     if slots > 2:
         gpu_load = gpu_load + light_sums[:, slots - 3]
@@ -250,12 +261,16 @@ def layer_bounds(view: View) -> FloatArray:
 
 def _work_per_step(view: View) -> int:
     """Estimate the work of one call of `peak_bounds`, in the unit of `STEP_WORK`."""
+    # If groups stay on nodes, the counting bound runs for each set of groups that a node can hold.
+    # Otherwise `view.groups` is 0, and the whole layer is the only set.
     nodes = view.nodes if view.groups else 1
     group_sets = min(math.comb(view.groups, view.groups // nodes), MAX_ASSIGNMENTS)
 
     # The counting bound passes over the weights once per spare slot, and a few more times.
     passes = max(view.width - view.experts, 0) // nodes + 3
     elements = passes * view.layers * group_sets * view.experts // nodes
+
+    # The pins add a bound for each set of GPUs that they name, in every layer.
     calls = passes + group_sets + view.layers * min(len(view.fields.pin), view.gpus)
     return elements + CALL_WORK * calls
 
@@ -298,8 +313,9 @@ def _bound_with_moves(view: View, bounds: FloatArray) -> float:
     forced_moves, _ = needed_moves(view)
     budget = view.fields.limits.moves
 
-    # costs[l, m] bounds the cost of layer l with m moves beyond the forced ones. The bounds from
-    # the current placement hold only in layers without forced moves.
+    # costs[l, m] bounds the cost of layer l with m moves beyond the forced ones. `_peaks_by_moves`
+    # gives a second bound on the peak, from the loads of the current placement. It holds only in
+    # layers without forced moves.
     current_bounds = np.where(forced_moves[:, None] == 0, _peaks_by_moves(view), 0.0)
     costs = np.maximum(bounds[:, None], current_bounds)
     costs += view.price * (forced_moves[:, None] + np.arange(costs.shape[1]))
@@ -329,7 +345,9 @@ def _peaks_by_moves(view: View) -> FloatArray:
     assert current is not None
     bounds = np.zeros((view.layers, view.gpus + 1))
 
-    # The argument fails if the slots change, or if load can shift between replicas without a move.
+    # The argument fails if the number of slots changes, or if load can shift between replicas
+    # without a move. That can happen if their shares are unequal, or if a GPU may fill more or
+    # fewer of its slots with an expert that it already holds.
     has_spare_slots = view.width > view.experts
     can_shift_load = has_spare_slots and not (
         view.fields.limits.distinct_gpus and view.splits_evenly
@@ -346,7 +364,8 @@ def _peaks_by_moves(view: View) -> FloatArray:
         max_holders = holders.max(axis=1)
         relieved_per_move = 1 + max_holders if has_spare_slots else 1
 
-        # To relieve the k busiest GPUs takes k / relieved_per_move moves, rounded up.
+        # To relieve the k busiest GPUs takes k / relieved_per_move moves, rounded up. It also takes
+        # at least as many as for any smaller k, hence the running maximum.
         moves_to_relieve = np.maximum.accumulate(-(-k // relieved_per_move))
 
         # For each m, find the busiest GPU that m moves cannot reach; the 0 applies if none is left.

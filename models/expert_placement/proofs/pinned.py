@@ -183,8 +183,9 @@ def group_nodes(view: View, layer: int) -> BoolArray:
 def feasible_assignments(view: View, assignments: IntArray) -> BoolArray:
     """Return [L, A]: false where an assignment violates the pins in every order of the nodes.
 
-    `assignments` is [A, nodes, groups per node]. Two groups that are each pinned to one node must
-    be assigned together if and only if it is the same node.
+    `assignments` is [A, nodes, groups per node]. It may list only one of several assignments that
+    differ just in the order of the nodes, so the test does not use the nodes' numbers: two groups
+    that are each pinned to one node must be assigned together if and only if it is the same node.
     """
     # Sorting finds the position of each group in an assignment, and thus its node [A, groups].
     groups_per_node = assignments.shape[2]
@@ -240,9 +241,9 @@ def _load_range(
     free_slots = max(int(gpus.sum()) * view.slots - confined_count, 0)
     max_load = confined_load + float(optional_weights[::-1][:free_slots].sum())
 
-    # The load is lowest with the lightest optional experts. The layer has only `spare_slots` more
-    # slots than experts, so at least `forced_count` optional experts must be on these GPUs.
-    # For example, if 5 slots are free and only 2 can hold extra replicas, 3 need further experts.
+    # The load is lowest with the lightest optional experts. Of the free slots, at most
+    # `spare_slots` can be empty or hold extra replicas, because the layer has only that many more
+    # slots than experts. With 5 free and 2 spare slots, 3 optional experts are thus forced here.
     spare_slots = view.width - view.experts
     forced_count = max(free_slots - spare_slots, 0)
     if not view.has_replicas:
