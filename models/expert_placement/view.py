@@ -166,7 +166,8 @@ class View:
     def can_steady(self) -> bool:
         """Whether the option `steady` applies, which also lowers the peaks of the single steps."""
         # `steady` gives up a little of the objective `load` to suit future traffic. It judges that
-        # from the variation between the recorded steps, of which it requires at least three.
+        # from the variation between the recorded steps, so it needs three records or more. These
+        # are steps, or the tokens of a trace.
         if self.fields.objective != "load" or self.fields.split == "uneven":
             return False
         return not self.counts_moves and len(self.profile.records) > 2
@@ -272,6 +273,8 @@ class View:
     def _are_interchangeable(self, one: int, other: int) -> bool:
         """Return whether two GPUs have the same speed, pins and role in the objective."""
         fields = self.fields
+        # Under `distance`, a GPU's cost depends on where it is relative to the attention GPUs, and
+        # no two GPUs are treated as interchangeable.
         if self.speed[one] != self.speed[other] or fields.objective == "distance":
             return False
         if self.allowed is not None and (self.allowed[:, one] != self.allowed[:, other]).any():
@@ -326,10 +329,15 @@ def compile_view(fields: Fields) -> View:
             groups = model.groups
 
     # `slots_per_gpu` takes precedence. Otherwise the experts and their redundant copies are spread
-    # over all GPUs, failed ones included; `extra_slots` applies only without `redundant_experts`.
+    # over all GPUs, failed ones included, so that a failure does not change the slots of the
+    # others. `extra_slots` applies only without `redundant_experts`.
     needed_slots = experts + (limits.redundant_experts or 0)
     extra_slots = limits.extra_slots if limits.redundant_experts is None else 0
     slots = limits.slots_per_gpu or (math.ceil(needed_slots / topology.gpus) + extra_slots)
+
+    # A load objective fills all spare slots with replicas. A traffic objective leaves them empty,
+    # unless the instance asks for redundant experts.
+    fills_slots = fields.balances or needed_slots > experts
 
     view = View(
         fields=fields,
@@ -339,7 +347,7 @@ def compile_view(fields: Fields) -> View:
         layers=layers,
         experts=experts,
         slots=slots,
-        fills_slots=fields.balances or needed_slots > experts,
+        fills_slots=fills_slots,
         working=working,
         node=node,
         speed=np.array(topology.speeds or [1.0] * topology.gpus)[working],

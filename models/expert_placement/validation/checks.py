@@ -191,6 +191,9 @@ def _expert_count_issues(view: View) -> Iterator[Issue]:
 
     # If groups are kept on nodes, a GPU can hold only the experts of its own node.
     eligible = experts // view.nodes if view.groups else experts
+
+    # To fill more slots than that, a GPU must repeat an expert. This is accepted only for a load
+    # objective (`balances`) with `distinct_gpus` switched off.
     needs_distinct_experts = view.fields.limits.distinct_gpus or not view.fields.balances
     if view.slots > eligible and needs_distinct_experts:
         message = f"a GPU has {view.slots} slots for {eligible} different experts"
@@ -205,7 +208,9 @@ def _layer_count_issues(view: View) -> Iterator[Issue]:
         fix = "Give one more than there are layers."
         yield _size_issue("topology.attention_gpus", message, fix)
 
-    # A result lists all dense layers of a named model, even if only its first layers were planned.
+    # A stored result lists all dense layers of a named model, even if only its first layers were
+    # planned, so it is exempt. It holds all sizes itself, and is therefore read with the empty
+    # edition of the model catalog, `none`.
     model = view.fields.model
     is_from_stored_result = model.edition == "none"
     if is_from_stored_result:

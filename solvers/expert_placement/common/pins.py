@@ -40,7 +40,8 @@ def repair_pins(view: View, placed: IntArray) -> IntArray:
 
     needs_repair = pin_violations(view.allowed, placed).any(axis=(1, 2))
     if view.groups:
-        # Groups that satisfy the pins may leave a GPU too few different experts to fill its slots.
+        # Check every layer, even one that breaks no pin. Its assignment of groups to nodes may
+        # still leave a GPU with too few permitted experts to fill its slots with different ones.
         needs_repair = np.ones(len(placed), dtype=bool)
 
     result = placed.copy()
@@ -98,10 +99,13 @@ def assign_groups(view: View, layer: int, preference: FloatArray) -> BoolArray:
 
 def pinned_group_mask(view: View, layer: int, assignment: IntArray) -> BoolArray:
     """Return the mask [G, E] of an `assignment` [nodes, groups per node], adapted to the pins."""
-    # Match the sets of groups to the nodes so that the fewest groups conflict with their pins.
+    # Keep together the groups that share a node, and match these sets to the nodes so that the
+    # fewest groups conflict with their pins.
     is_excluded = ~group_nodes(view, layer)  # [nodes, groups]
     conflicts = is_excluded[:, assignment].sum(axis=2)  # [nodes, sets of groups]
     reordered = assignment[linear_assignment(conflicts.astype(float))]
+
+    # Then separate the groups where the pins still demand it.
     return assign_groups(view, layer, preference=holdings(reordered, view.groups).astype(float))
 
 

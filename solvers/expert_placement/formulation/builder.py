@@ -69,6 +69,8 @@ def _refuses_cp(instance: ExpertPlacement) -> str | None:
 
 
 def _refuses_load(view: View) -> str | None:
+    # If the engine's rule makes the replicas' shares depend on their GPUs, the program needs a
+    # variable for every set of GPUs that could hold an expert.
     if view.planning_rule and not replica_sets.can_enumerate(view):
         return f"`split: {view.fields.split}` leaves too many ways to place an expert"
 
@@ -123,6 +125,8 @@ def _load_formulation(view: View, library: Library) -> Formulation:
     bounds = np.nan_to_num(layer_bounds(view), posinf=0)
     layers = list(range(view.layers))
     program, counts = build_load_ilp(view, layers, bounds, is_integral=library == "cpsat")
+    # The search for an initial solution drops the rows that only compute the peaks (`cost_rows`).
+    # Those rows imply that every expert has a replica, so this has to be stated separately.
     add_served(program, counts)
 
     # Users number the GPUs including failed ones, while the program has only the working ones.
@@ -236,6 +240,7 @@ def _agreement(
 
 
 LINEAR = Builder(build=_linear, refuses=_refuses_linear, takes_plan="start")
+# With `takes_plan="start"`, a plan that the user passes becomes the solver's warm start.
 CP = Builder(
     build=lambda instance: _load_formulation(instance.view, "cpsat"),
     refuses=_refuses_cp,

@@ -70,7 +70,10 @@ ByReplicas = dict[int, Any]
 """Variables by the number of replicas r."""
 
 PRICING_CONSTRAINTS = ("peak", "replica_count", "replicas", "replica_set", "copies")
-"""The constraints that serve to compute the peaks. Without them, `served` must be added."""
+"""The constraints that serve to compute the peaks.
+
+They also imply that every expert has a replica, so a caller that drops them must add `served`.
+"""
 
 
 def build_load_ilp(
@@ -192,6 +195,7 @@ def add_copies(program: ScaledProgram, counts: list[Any], n: list[Any]) -> None:
 
 def add_peak(program: ScaledProgram, view: View, w: FloatArray, s: list[list[Any]]) -> Any:
     """(5) Return the peak P of a step with the tokens w [E], given the shares s [E][G]."""
+    # No peak exceeds the time of the slowest GPU with all tokens, which bounds the variable.
     peak = program.variable(program.scaled(w.sum() / view.speed.min()) + 1, "Continuous")
     tokens = program.coefficients(w)
 
