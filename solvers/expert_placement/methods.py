@@ -6,6 +6,10 @@ Each `Method` names its entry point, and has predicates on the instance:
 - `fits` returns why `auto` selects the method, or `None` if a later method is better.
 - `follows` says whether `auto` also runs the method after another one has left a gap.
 - `is_quick` says whether it can keep a time limit without a worker process.
+- `isolated` is a plain flag, for a method that always runs in the worker process.
+
+`opening` names a function that reports an initial solution, in case the worker has no plan at the
+time limit. `wins_on` names a shipped instance on which the method beats all others.
 
 The predicates read `instance.view`, in which `slots` are those of one GPU in one layer, and `width`
 those of a whole layer. The limits on sizes are tuning values.
@@ -106,7 +110,8 @@ def _is_small_for_total_load(instance: ExpertPlacement) -> bool:
 def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
     """Return whether `packing` is fast for an objective with one peak per layer and step.
 
-    The limits are tight, because the counting bound seldom spares a layer the exact search.
+    The limits are tight. A layer is spared the exact search if its heuristic plan meets the simple
+    lower bound of `proofs/peaks.py`, and with several steps that seldom happens.
     """
     view = instance.view
     peak_count = view.layers * view.profile.step_count
@@ -123,7 +128,8 @@ def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
 def _may_close_gap(instance: ExpertPlacement) -> bool:
     """Return whether `packing` is likely to prove optimal, or improve, the plan of `balance`."""
     view = instance.view
-    # To suit future traffic, `balance` gives up a little of the objective on purpose.
+    # With several steps, or with its option `steady`, which is on by default if it applies and
+    # tokens are held out, `balance` gives up a little of the objective to suit future traffic.
     plans_for_future = view.sums_steps or (view.evaluation is not None and view.can_steady)
     # With groups on nodes, each node is packed on its own.
     independent_packings = view.nodes if view.groups else 1

@@ -12,8 +12,13 @@ one peak for each step of the recording. The stages are:
 4. `finish_answer`: the price of and limits on *moves*, which are the replicas that GPUs have to
    fetch given the current placement, and the replicas' shares of the tokens.
 
-A *replica rule* is a serving engine's way to choose among replicas, which makes shares unequal.
-*Pins* restrict experts to some GPUs. The constants and the lengths of searches are tuning values.
+Most of the search works on `Subproblems`, a batch of independent packing problems. There is one for
+each layer or, if groups of experts must stay on nodes, one for each node of each layer. A variable
+named `local` is a placement of that batch, in which each problem numbers its own experts from 0.
+
+A *replica rule* (`view.planning_rule`) is a serving engine's way to choose among replicas, which
+makes shares unequal. *Pins* (`view.allowed`) restrict experts to some GPUs. The constants and the
+lengths of searches are tuning values.
 """
 
 from dataclasses import replace
@@ -67,7 +72,10 @@ SEARCH_TIME_SHARE_WITH_MOVES = 0.3
 TOTAL_LOAD_TIME_SHARE = 0.3
 """Share of the search time for balancing the total loads, if each step has its own peak."""
 RULE_GAP = 1e-4
-"""Gap at which a large layer stops under a replica rule (slow iterations), unless `effort` > 1."""
+"""Relative gap at which a large layer stops under a replica rule, where iterations are slow.
+
+It does not apply if the option `effort` is above 1.
+"""
 LARGE_LAYER_SLOTS = 32
 """Slots of a layer above which `RULE_GAP` applies."""
 GROUP_ASSIGNMENTS = 8
@@ -99,7 +107,8 @@ def solve(view: View, run: Run) -> Answer:
 
     initial = quick_placement(view, search_run)
     if view.price:
-        # The longer search may leave no time for the descent that saves moves.
+        # Moves have a price, and the longer search may leave no time for the descent that saves
+        # them. So finish the initial placement now, and report it; `run.better` recalls it below.
         early_answer = finish_answer(view, initial, proof, run, QUICK)
         run.report("search", answer=early_answer, bound=proof.bound)
 
@@ -108,8 +117,9 @@ def solve(view: View, run: Run) -> Answer:
     else:
         best = improve_placement(view, initial, iterations, search_run)
 
-    # The option `steady` trades a little of the objective for lower peaks in the single steps. An
-    # interrupted run keeps the plan with the lowest objective instead.
+    # `best` has the lowest objective, and `placed` is what will be returned. They differ only under
+    # the option `steady`, which trades a little of the objective for lower peaks in the single
+    # steps. A run that is stopped early returns `best`.
     placed = best
     if wants_steady and not search_run.stopping():
         placed = reduce_step_peaks(view, best, initial, search_run)
@@ -133,9 +143,11 @@ def solve(view: View, run: Run) -> Answer:
 
 
 def _short_descent_suffices(view: View, run: Run) -> bool:
-    """Return whether to skip the thorough descents, whose gain barely carries over to later steps.
+    """Return whether one short descent on the peaks of the steps replaces the full search.
 
-    That holds for models too large for restarts, without groups, moves or a replica rule.
+    On a model that is too large for restarts, the thorough descents gain little that carries over
+    to future steps. They are therefore skipped at the default effort, unless the instance has
+    groups on nodes, a price or limit on moves, or a replica rule.
     """
     if not run.budget.is_default_effort or effort(run) > 1:
         return False
@@ -183,12 +195,14 @@ def finish_answer(
     If moves have a price or a limit, a descent of the given `depth` from the current placement
     competes with it. The answer has no plan if neither of them meets the limits.
     """
+    # Renumber interchangeable GPUs so that the placement needs as few moves as possible.
     placed = relabelled(view, placed)
     if view.counts_moves:
         migrated = plan_migration(view, placed, run, depth=depth)
         if migrated is None:
             return Answer(certificate=proof, notes=(_too_few_moves_note(view),))
         assert view.current is not None
+        # An expert that stays on its GPU also keeps its slot there.
         placed = preserve_slots(migrated, view.current)
     return with_shares(view, placed, proof, run)
 
@@ -238,8 +252,9 @@ def quick_placement(view: View, run: Run) -> IntArray:
             local = descend(batch, batch.pack(replica_experts), rounds=3, steps=batch.gpus)
             subproblems.keep_if_better(local, placed)
 
-    # The repairs can make a layer worse than EPLB's, and such layers are searched further. EPLB's
-    # peaks are those with equal shares, which an engine can use if it runs EPLB itself.
+    # The repairs can make a layer worse than EPLB's, and such layers are searched further until
+    # they catch up. This placement is judged under the engine's replica rule. EPLB's is judged with
+    # equal shares, which an engine can use if it runs EPLB itself.
     eplb_peaks = peaks(weights, eplb_placed, view.speed) * (1 + 1e-12)
     worse_layers = np.flatnonzero(split_peaks(view, weights, placed) > eplb_peaks)
     if len(worse_layers):
@@ -257,8 +272,11 @@ def improve_placement(view: View, initial: IntArray, iterations: int, run: Run) 
 
     # A short search suffices: the variation between steps hides a slight imbalance of the totals.
     start = _search_total_loads(view, initial, iterations // 5, run.part(TOTAL_LOAD_TIME_SHARE))
+
+    # If moves count, `finish_answer` descends on the steps from the current placement, so no
+    # descent is needed here. That descent cannot move a group to another node, however.
     if view.counts_moves and not view.groups:
-        return start  # `finish_answer` descends from the current placement.
+        return start
     return minimise_step_load(view, [initial, start], run, restarts=_restarts(view, iterations))
 
 
@@ -289,6 +307,7 @@ def _reassign_groups(
     Each packing is searched for `iterations`, or until it reaches the `target` [L] of its layer.
     """
     assignments, bounds = _promising_assignments(view, target, iterations, run)
+    # Try each layer's most promising assignment, then its second, and so on.
     for rank in range(bounds.shape[1]):
         current_peaks = split_peaks(view, view.profile.weights, placed)
         layers = np.flatnonzero(bounds[:, rank] * (1 + MIN_REGROUPING_GAIN) < current_peaks)

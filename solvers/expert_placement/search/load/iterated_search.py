@@ -21,7 +21,10 @@ from planner.solvers.expert_placement.search.load.packing_batch import PackingBa
 from planner.solvers.expert_placement.search.load.swaps import descend
 
 TRIAL_WORK = 40_000
-"""Pairs of slots per iteration, over all rows; it sets the number of trials per row."""
+"""Budget of an iteration, in pairs of slots to consider for swaps, over all trials of all rows.
+
+The fewer rows are still active, the more trials each of them gets.
+"""
 MAX_TRIALS = 32
 """Maximum number of perturbations of one row per iteration."""
 PEAK_WEIGHT = 0.2
@@ -134,6 +137,8 @@ def _perturb(
 
     if width > experts:
         chances: tuple[float, ...] = REASSIGNMENT_CHANCES
+        # Under a rule, the swap below changes the shares by itself, so fewer slots are reassigned.
+        # Repacking makes no such swap.
         if batch.rule is not None and not repack:
             chances = REASSIGNMENT_CHANCES_UNDER_RULE
         for chance in chances:

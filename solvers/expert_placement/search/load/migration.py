@@ -31,7 +31,10 @@ from planner.solvers.rebalancing.replicas import even_shares
 from planner.solvers.rebalancing.search import THOROUGH, Effort, descend
 
 SOURCES = 4
-"""Number of busiest GPUs among whose changes the descent picks the best. More save moves."""
+"""The descent picks the best change from this many of the busiest GPUs.
+
+A wider choice needs fewer moves for the same gain.
+"""
 DISCOUNT = 0.5
 """Share of a move's price that the descent charges; the knapsack then decides where to stop."""
 CHECKPOINTS = 8
@@ -80,12 +83,16 @@ def plan_migration(
         start = repair_current(view, fresh)
     trajectories = _descend_from(view, start, depth, run)
 
-    # Beside an unfinished descent, `fresh` would win with many moves that are not needed.
+    # If the descent was cut short, `fresh` could beat its candidates, with many moves that a
+    # finished descent would not need. It is left out if moves only have a price. Under a limit it
+    # stays, because it may be the only candidate that meets the limit.
     has_only_price = view.price > 0 and not view.fields.limits_moves
     excludes_fresh = has_only_price and run.stopping() is not None
 
     candidates = []
     for layer, trajectory in enumerate(trajectories):
+        # The candidates are points along the descent, its end, and `fresh`. If `fresh` is excluded,
+        # the end is repeated in its place.
         stride = len(trajectory) // CHECKPOINTS + 1 if view.sums_steps else 1
         placements = [*trajectory[:-1:stride], trajectory[-1]]
         placements.append(trajectory[-1] if excludes_fresh else fresh[layer])
@@ -99,18 +106,29 @@ def plan_migration(
 
 def _descend_from(view: View, start: IntArray, depth: Effort, run: Run) -> list[list[IntArray]]:
     """Return, for each layer, the placements [G, c] that a descent from `start` passes through."""
+    # The descent works on a forecast of the loads: a model fitted to the recorded steps, or else
+    # the total loads without any variation. `state` is its placement, with the limits on changes.
     forecast = step_forecast(view) if view.sums_steps else Forecast.exact(view.profile.weights)
     state = Neighbourhood(forecast, constraints(view, start, view.held), start)
 
+    # The moves that made `start` feasible are already spent.
     budget = view.fields.limits.moves
     if budget is not None:
         budget -= int(moves(view, start).sum())
         if not view.sums_steps:
             budget += SPARE_MOVES * view.layers
 
+    # After each change, `descend` appends the layer's new placement to its trajectory.
     trajectories = [[layer] for layer in start]
     effort = depth._replace(sources=SOURCES)
-    descend(state, effort, budget, DISCOUNT * view.price, run.stopping, trajectories)
+    descend(
+        state,
+        effort,
+        max_moves=budget,
+        price=DISCOUNT * view.price,
+        should_stop=run.stopping,
+        trajectories=trajectories,
+    )
     return trajectories
 
 
@@ -177,16 +195,17 @@ def repair_current(view: View, fresh: IntArray) -> IntArray:
     current = view.current
     assert current is not None
 
+    # `is_feasible` [L] marks the layers that can stay as they are.
     has_every_expert = np.asarray(view.held.any(axis=1)).all(axis=1)
     has_no_empty_slot = current.min(axis=(1, 2)) >= 0
     is_feasible = np.asarray(has_every_expert & has_no_empty_slot)
-    if current.shape != fresh.shape:
+    if current.shape != fresh.shape:  # The number of slots per GPU has changed.
         is_feasible[:] = False
-    if view.fields.limits.distinct_gpus:
+    if view.fields.limits.distinct_gpus:  # Each GPU needs as many different experts as slots.
         is_feasible &= (view.held.sum(axis=2) == view.slots).all(axis=1)
-    if view.groups:
+    if view.groups:  # No node may hold more than its equal share of the groups.
         is_feasible &= (surplus_groups(view, current) <= 0).all(axis=1)
-    if view.allowed is not None:
+    if view.allowed is not None:  # No GPU may hold an expert against its pin.
         is_feasible &= ~(view.held & ~view.allowed).any(axis=(1, 2))
 
     layers = []
@@ -212,8 +231,9 @@ def _repair_layer(view: View, layer: int, fresh: IntArray) -> IntArray:
     costs = _slot_costs(view, weights, can_stay, allowed)
     slots.ravel()[linear_assignment(costs.T)] = np.arange(view.experts)
 
-    # Each other slot takes the expert with the highest load per replica, among those that need no
-    # move if there are any.
+    # Each other slot takes the candidate with the highest load per replica. The candidates are the
+    # experts that the GPU can keep; failing that, further replicas of those that it has just been
+    # given, if that is permitted; and only then experts that cost another move.
     replica_counts = np.ones(view.experts)
     for gpu, slot in np.argwhere(slots < 0):
         is_present = holdings(slots[gpu], view.experts)
@@ -237,13 +257,16 @@ def _slot_costs(
 
     `weights` [E] are the experts' loads. `can_stay` [G, E] marks the experts that a GPU has and may
     keep, and `allowed` [G, E] those that it may hold at all.
+
+    The costs are scaled so that a linear assignment first respects the pins, then the limit on
+    moves per GPU, then saves moves, and only then balances the loads.
     """
     needs_move = ~can_stay.repeat(view.slots, axis=0)
     costs = np.where(needs_move, 1.0, 0.0)
 
-    # A GPU that can keep only 3 experts for 4 slots must fetch one, whichever that is. Its last
-    # slot is therefore nearly free for every expert. A layer has `view.width` slots, so all such
-    # slots together cost at most half a move.
+    # A GPU that can keep only 3 experts for 4 slots must fetch one, whichever that is. Giving its
+    # last slot to an expert thus adds no move, and should be nearly free. A layer has `view.width`
+    # slots, so at 0.5 / `view.width` each, all such slots together cost at most half a move.
     if view.fields.limits.distinct_gpus:
         slots_without_move = can_stay.sum(axis=1)
     else:
@@ -252,13 +275,15 @@ def _slot_costs(
     must_fetch = (np.arange(view.slots) >= slots_without_move[:, None]).ravel()
     costs[must_fetch] = 0.5 / view.width
 
-    # A still smaller term breaks ties, by sending heavy experts to lightly loaded GPUs.
+    # A still smaller term breaks ties. It is proportional to the expert's load times the load that
+    # the GPU keeps, so it sends heavy experts to lightly loaded GPUs.
     replica_loads = weights / np.maximum(can_stay.sum(axis=0), 1)
     gpu_times = can_stay @ replica_loads / view.speed
     tie_break = np.where(needs_move, np.outer(gpu_times.repeat(view.slots), weights), 0.0)
     costs += 0.1 / view.width * tie_break / max(tie_break.max(), 1e-300)
 
-    # With a limit of k moves per GPU, only its last k slots should receive experts.
+    # With a limit of k moves per GPU, only its last k slots should receive experts. A move into an
+    # earlier slot gets a penalty as large as moving an expert into every slot of the layer.
     gpu_limit = view.fields.limits.moves_per_gpu
     if gpu_limit is not None:
         is_beyond_limit = np.tile(np.arange(view.slots) < view.slots - gpu_limit, view.gpus)

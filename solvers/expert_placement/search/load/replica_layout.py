@@ -39,8 +39,10 @@ def swap_ranges(rule: ReplicaRule, placed: IntArray, ids: IntArray | None = None
     another of its expert on a GPU. `ids` [n, E] are the experts' numbers in the model, if they
     differ from those in `placed`.
     """
-    # `replicas` lists the slots of replicated experts, sorted by layer, expert and GPU. For a mask
-    # that marks the start of each run in that list, `run_totals` gives each entry its run's sum.
+    # `replicas` lists the slots of replicated experts in flat arrays, sorted by layer, expert and
+    # GPU. One expert's replicas are thus a run of consecutive entries, whose start `is_first`
+    # marks. `run_totals(replicas.is_first, mask)` tells each replica for how many replicas of its
+    # expert the mask is true.
     replicas = Replicas(placed, ids)
     last_gpu = placed.shape[1] - 1
     if isinstance(rule, Nearest):
@@ -71,7 +73,8 @@ def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
 
     # A node's first replica of an expert also serves the node's ranks that have no replica. If the
     # expert spans several nodes, that replica has to remain the first: it may only move down, and
-    # the node's other replicas must stay above it. `run_heads` gives the start of each entry's run.
+    # the node's other replicas must stay above it. The mask `is_first_in_node` divides the list
+    # into one run per expert and node, and `run_heads` gives the index of each run's first entry.
     is_first_in_node = replicas.first_in(node)
     spans_nodes = run_totals(replicas.is_first, is_first_in_node) > 1
     has_several_in_node = run_totals(is_first_in_node, ~is_first_in_node) > 0
@@ -103,13 +106,19 @@ def out_of_range(ranges: IntArray, target: IntArray) -> BoolArray:
 def replications(rule: ReplicaRule, weights: FloatArray, width: int) -> Iterator[IntArray]:
     """Yield several choices [n, width] of each replica's expert, for the loads `weights` [n, E].
 
-    Under a rule, one more replica can raise an expert's largest share. Each choice therefore
-    replicates greedily, but uses only some replica counts.
+    Under a rule, one more replica can raise an expert's largest share. With `Nearest` on two nodes
+    of 8 GPUs, 8 replicas in one node take 1/8 each. But 9 replicas must span both nodes, and one of
+    them then takes at least 5/16. Each choice therefore replicates greedily, but uses only some
+    replica counts.
     """
+    # For each number of replicas from 1 to G, `largest_share` is a lower bound on the share of the
+    # heaviest replica, whatever the layout.
     counts = np.arange(1, len(rule.node) + 1)
     largest_share, _ = np.array([rule.share_bounds(count) for count in counts.tolist()]).T
 
-    # Each mask over `counts` gives one choice.
+    # Each mask over `counts` selects the replica counts of one choice: those with a lower largest
+    # share than any smaller count, or those that may get equal shares. Under `Nearest`, two more
+    # masks select the counts that fit one of the layouts of `_choose_gpus`.
     best_with_fewer = np.minimum.accumulate(np.append(np.inf, largest_share[:-1]))
     lowers_largest_share = largest_share < best_with_fewer
     has_equal_shares = np.isclose(largest_share * counts, 1)
@@ -175,8 +184,9 @@ def pack_by_node(
     filled = np.zeros((layers, gpus), dtype=np.int64)
     load = np.zeros((layers, gpus))
 
-    # First place the experts with three or more replicas, whose shares depend on the layout. Those
-    # with the most replicas go first, and among them the heaviest.
+    # First place the experts with three or more replicas, whose shares depend on the layout; two
+    # replicas get equal shares anywhere on equal nodes. Those with the most replicas go first, and
+    # among them the heaviest. In each pass, `expert` [n] is the next expert of every layer.
     for expert in np.lexsort((-weights, -unplaced)).T:
         wanted = np.where(unplaced[rows, expert] > 2, unplaced[rows, expert], 0)
         if not wanted.any():
@@ -223,9 +233,13 @@ def pack_by_node(
 def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> BoolArray:
     """Return [n, G]: whether a GPU gets one of the `wanted` [n] replicas of an expert.
 
-    Two layouts favour equal shares: *spread*, with one replica per node, and *compact*, on as few
-    nodes as possible. `finish_time` [n, G] is each GPU's time with a replica added, and infinite
-    if it has no free slot. Such a GPU is never chosen, so some replicas may remain unplaced.
+    Two layouts favour equal shares. In the *spread* layout, each replica has a node to itself, and
+    serves that node's ranks. The *compact* layout uses as few nodes as possible; if that is one
+    node, each replica serves its own rank. In both cases, the remaining ranks divide their tokens
+    equally among all replicas.
+
+    `finish_time` [n, G] is each GPU's time with a replica added, and infinite if it has no free
+    slot. Such a GPU is never chosen, so some replicas may remain unplaced.
     """
     nodes = len(rule.node_sizes)
     node_size = rule.node_sizes.max()
@@ -238,7 +252,8 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
     # Sorting twice gives each GPU's place in its node's order of times, with 0 for the fastest.
     place_in_node = times.argsort(axis=2, kind="stable").argsort(axis=2)
 
-    # Among equally good nodes the emptiest is taken, which keeps both layouts possible.
+    # `crowding` [n, nodes] is the summed time of a node's GPUs, in which a full GPU counts as very
+    # slow. It breaks ties in favour of the emptiest node, which keeps both layouts possible.
     time_if_full = 2 * times[has_free_slot].max(initial=1.0)
     crowding = np.where(has_free_slot, times, time_if_full).sum(axis=2)
 
@@ -259,6 +274,8 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
     spread, spread_makespan = layout(np.clip(wanted, 1, nodes))
     compact, compact_makespan = layout(np.maximum(-(-wanted // node_size), 1))
 
+    # Spreading needs a node for each replica. It is preferred if it finishes no later, or if the
+    # compact layout would need several nodes, which makes the shares unequal.
     can_spread = wanted <= nodes
     prefers_spread = (spread_makespan <= compact_makespan) | (wanted > node_size)
     hosts = np.where((can_spread & prefers_spread)[:, None, None], spread, compact)
