@@ -2,16 +2,18 @@
 
 An upper bound on the tokens that stay in their *part*, a GPU or a node, from one layer to the next
 gives a lower bound on the traffic. GPUs and nodes are two *levels*, which are bounded separately.
-A `Window` has the multipliers that prove such a bound for some consecutive layers, and its *order*
-is the number of slots in those layers. This module finds the windows, and `proofs/locality.py`
-computes the bound from them:
+
+The bound is proved for a few consecutive layers at a time, and a `Window` holds the multipliers of
+one such proof. The *order* of a window is the number of slots in its layers, which is the order of
+its matrix. This module finds the windows, and `proofs/locality.py` computes the bound from them:
 
 1. Each pair of layers gets the better of two cheap windows. The *sub-graph bound* relaxes the
    partition to a b-matching: each expert keeps its tokens to b experts of the next layer, where b
    is the number of slots in a part. The *spectral bound* follows from the eigenvalues of the token
    counts, and needs no multipliers.
 2. `WindowBounds.tighten` improves on these by a semidefinite relaxation of each *span* of several
-   layers. It works in rounds, and gives each round to the level that gains most per unit of work.
+   layers. If that proves more, its one window replaces those of the span's pairs. It works in
+   rounds, and gives each round to the level that gains most per unit of work.
 
 The constants are tuning values.
 """
@@ -70,6 +72,7 @@ class WindowBounds:
         # Nodes go first: with skewed loads, the cheap windows prove next to nothing for few parts.
         unfinished = []
         for candidate in (self.nodes, self.gpus):
+            # With one slot per part, the b-matching is an assignment, and so relaxes nothing.
             can_gain = bool(candidate.spans) and candidate.level.size > 1
             if can_gain and (at_any_size or candidate.entries <= MAX_ENTRIES):
                 unfinished.append(candidate)
@@ -234,6 +237,8 @@ def _matching_duals(counts: FloatArray, degree: int) -> FloatArray:
     """
     transposed = np.ascontiguousarray(counts.T)
     duals = np.zeros(len(counts))
+    # Each inner step turns the duals of one side into those of the other: first the columns' into
+    # the rows', and then back. The two lowest of the b + 1 highest entries give the midpoint.
     for _ in range(DUAL_SWEEPS):
         for table in (counts, transposed):
             highest = np.sort(table - duals, axis=1)[:, -degree - 1 :]  # [n, b + 1], ascending

@@ -143,13 +143,15 @@ class LayerChain:
         return total_change
 
     def align(self, gpu_of: IntArray) -> bool:
-        """Permute the GPUs of all layers after each layer in turn; return whether the cost fell.
+        """Renumber the GPUs beyond each boundary between layers; return whether the cost fell.
 
-        Such a permutation changes only the cost between that layer and the next.
+        If all layers after a boundary undergo the same permutation from `symmetry`, the costs among
+        them stay the same. Only the cost across that boundary changes, and it is minimised.
         """
         has_gained = False
         for layer in range(len(self.counts)):
-            # `costs[g, h]` results if the experts on GPU g in the next layer go to GPU h.
+            # `costs[g, h]` results if the experts on GPU g in the next layer go to GPU h, so the
+            # trace is the cost of the present numbering.
             costs = self.traffic(gpu_of, layer).T @ self.distance
             labels = self.symmetry.best_labels(costs)
             old_cost = costs.trace()
@@ -186,6 +188,7 @@ class LayerChain:
 
             length = int(rng.integers(1, min(MAX_KICK_LAYERS, layers) + 1))
             first = int(rng.integers(layers - length + 1))
+            # GPUs are related by their traffic to the next layer, which the last layer lacks.
             related_gpus = self._related_gpus(gpu_of, min(first, layers - 2), rng)
             gpus = related_gpus[: rng.integers(2, MAX_KICK_GPUS + 1)]
 

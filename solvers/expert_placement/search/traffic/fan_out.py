@@ -69,7 +69,8 @@ def tabu_search(
     tokens = np.where(sample < 0, experts, sample)
     is_chosen = np.ascontiguousarray(holdings(sample, experts).T)  # [n, tokens]
 
-    # The search begins at the best new start even if `gpu_of` is better, so that a repeat can gain.
+    # The search begins at the best of the new, clustered starts, even if `gpu_of` is better, so
+    # that a repeated call explores other solutions. `gpu_of` still competes for the result.
     starts = [gpu_of, *_clustered_starts(view, sample, cap, allowed, rng)]
     costs = [_fan_out(view, sample, start) for start in starts]
     start_index = 1 + int(np.argmin(costs[1:])) if len(starts) > 1 else 0
@@ -207,7 +208,9 @@ class _GainTables:
         """Return [n, n]: the change in this level's cost if two experts change places."""
         part_of_expert = self.part_of_gpu[gpu_of]
 
-        # An expert adds its new part for those of its tokens that do not yet reach that part.
+        # An expert e adds its new part p for those of its tokens that do not yet reach p. All its
+        # tokens reach its old part, so their number is reaching[e, old part] - reaching[e, p]. This
+        # is the rise of the linear cost `-reaching`, which `swap_costs` sums over both experts.
         newly_reached = swap_costs(-self.reaching[:-1], part_of_expert)
 
         # It removes its old part for the tokens with which it was alone there, unless they also

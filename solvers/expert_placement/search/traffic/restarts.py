@@ -5,10 +5,15 @@ on another: `affinity` in total, and `max_link` for the costliest pair of GPUs. 
 the token counts, the distances, the load caps, and the pins that restrict experts to some GPUs.
 A solution `gpu_of` [layers, experts] gives the GPU of each expert.
 
-A *start* comes from graduated assignment (annealing) and a descent. A *round* applies random
-*kicks* to a solution, each followed by a descent. `multi_start_search` runs one round on the best
-of several starts, and `further_rounds` continues if time is left. `effort` is a factor on the
-numbers of starts and kicks. A model's *size* is the number of slots in all its layers.
+The search has two building blocks. A *start* is a new solution, constructed by graduated assignment
+(annealing) and taken to a local optimum by descent. A *round* is one iterated local search: it
+repeatedly perturbs a solution by a random *kick*, and descends again.
+
+`multi_start_search` runs one round on the best of several starts. If time is left, `further_rounds`
+continues with more rounds, either on the best solution or, in a *restart*, on a new start.
+
+The numbers of starts and kicks depend on the model's *size*, the number of slots in all its layers,
+and are multiplied by the factor `effort`.
 
 The constants, and the formulas for the amount of work, are tuning values.
 """
@@ -87,6 +92,9 @@ def further_rounds(view: View, chain: LayerChain, best: IntArray, run: Run) -> I
     """
     rng = run.rng("further")
     cost_of = _objective(view, chain)
+
+    # A model counts as small if a full round has at least half of the kicks that it needs to
+    # recover from accepting worse solutions.
     is_small = RECOVERY_KICKS * view.layers * view.gpus <= 2 * KICKS
     sweeps = FEW_SWEEPS if is_small else SWEEPS
     round_effort = SMALL_ROUND_EFFORT if is_small else 1.0
@@ -141,7 +149,8 @@ def _best_start(
     has_equal_nodes = np.ptp(np.bincount(view.node)) == 0
     is_hierarchical = 1 < view.nodes < view.gpus and has_equal_nodes
 
-    # With nodes or pins there are two kinds of start, and each gets at least one attempt.
+    # With nodes or pins there are two kinds of start, and each gets at least one attempt. Beyond
+    # that, `START_WORK` limits the attempts on a large model, and a tiny model needs only a few.
     min_starts = 2 if is_hierarchical or chain.allowed is not None else 1
     attempts = max(round(effort * min(START_WORK / size, size / 8)), min_starts)
 
@@ -150,6 +159,8 @@ def _best_start(
         if starts and run.stopping():
             break
 
+        # Odd attempts anneal the whole problem, with its pins. Even attempts ignore the pins and,
+        # where there are equal nodes, assign the experts to nodes before GPUs.
         if attempt % 2 == 1:
             gpu_of = chain.anneal(sweeps, rng, run)
         elif is_hierarchical:
@@ -163,7 +174,8 @@ def _best_start(
             _repair_caps(view, chain, gpu_of, feasible)
         starts.append(chain.descend(gpu_of, run))
 
-    # So far the starts minimise the total traffic, even if only the costliest link counts.
+    # So far the starts minimise the total traffic. For `max_link`, continue with a descent on
+    # p-norms of the links' costs, which approach the cost of the costliest link as p rises.
     if view.fields.objective == "max_link":
         norm_sweeps = max(round(effort * min(NORM_DESCENT_WORK / size, NORM_DESCENT_SWEEPS)), 1)
         starts = [norm_descent(chain, start, norm_sweeps, run) for start in starts]
@@ -201,9 +213,12 @@ def _repair_pins(view: View, chain: LayerChain, gpu_of: IntArray) -> IntArray:
     loads = slot_weights(view) + 1
     misplaced = np.zeros((view.gpus, view.gpus))
     np.add.at(misplaced, gpu_of, np.where(chain.allowed, 0.0, loads[:, :, None]))
+
+    # Only GPUs that are alike apart from their pins exchange labels, so the cost stays the same.
     labels = Symmetry.of(replace(view, allowed=None)).best_labels(misplaced)
     gpu_of = labels[gpu_of]
 
+    # Then give each layer in turn its cheapest assignment within the pins.
     for layer, allowed in enumerate(chain.allowed):
         costs = chain.expert_costs(gpu_of, layer, np.arange(view.width), np.arange(view.gpus))
         gpu_of[layer] = balanced_assignment(costs, allowed)

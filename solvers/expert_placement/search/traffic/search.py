@@ -7,10 +7,15 @@ The method places the experts of L layers on G GPUs with c slots per layer, for 
   all layers, and then spectral and semidefinite bounds.
 - `fan_out` counts the GPUs or nodes that a token reaches. It gets a tabu search in each layer.
 
-If a time limit leaves time after that, the search continues. It places every expert once, as
-`gpu_of` [L, experts], with a dummy expert for each empty slot. Replicas are added greedily
-afterwards, to the placement [L, G, c] that holds the expert in each slot. *Pins* restrict experts
-to some GPUs, and the *load cap* limits the tokens of a GPU.
+If a time limit leaves time after that, the search continues.
+
+The searches place every expert exactly once. Their solution `gpu_of` [L, experts] gives the GPU of
+each expert, and a dummy expert without tokens stands for each empty slot. `_full_placement` turns
+it into the placement [L, G, c], which holds the expert in each slot, and greedily adds replicas if
+the instance asks for them (`view.fills_slots`).
+
+There are two optional constraints: *pins* (`view.allowed`) restrict experts to some GPUs, and the
+*load cap* limits the tokens of a GPU.
 
 The constants are tuning values.
 """
@@ -106,6 +111,7 @@ def solve(view: View, run: Run) -> Answer:
 def initial_affinity_placement(view: View, run: Run) -> IntArray:
     """Return a fast placement [L, G, c] for `affinity`, which ignores the load cap and pins."""
     counts = _pad_to_slots(_without_replicas(view), view.profile.transitions)
+    # Graduated assignment uses no symmetries of the GPUs, so none are computed.
     chain = LayerChain(counts, view.distance, Symmetry([]))
     soft = chain.graduated_assignment(
         INITIAL_SOLUTION_SWEEPS, run.rng("draft"), run.part(INITIAL_SOLUTION_SHARE)
@@ -123,6 +129,8 @@ def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: 
     notes = (_DENOISED_NOTE,) if denoises else ()
 
     def answer_with(gpu_of: IntArray) -> Answer:
+        # `relabelled` renumbers interchangeable GPUs to suit the current placement, if there is
+        # one.
         placed = relabelled(view, _full_placement(view, gpu_of))
         return replace(answer_of(view, placed), notes=notes)
 
@@ -141,6 +149,7 @@ def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: 
     has_traffic = view.layers > 1 and view.gpus > 1
     if has_traffic:
         gpu_of = multi_start_search(unreplicated, chain, gpu_of, effort(run), search_run)
+    # `ended_by` also tells if a stage within the search ran out of its own share of the time.
     stopped_by = stopped_by or search_run.stopping() or search_run.ended_by
 
     answer = _add_bound(view, answer_with(gpu_of), sdp_option, run)
@@ -162,6 +171,7 @@ def _add_bound(view: View, answer: Answer, sdp_option: bool | None, run: Run) ->
 
     The semidefinite bound is skipped if `sdp_option` is false, and ignores its size limits if true.
     """
+    # Report the plan with a certificate at once, in case the run ends during the later stages.
     # Given no time, `WindowBounds` proves only the trivial bound.
     trivial_proof = WindowBounds(view, run.part(seconds=0)).certificate()
     run.report("search", answer=replace(answer, certificate=trivial_proof))
@@ -251,15 +261,18 @@ def _solve_fan_out(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run
 
 def _start_within_cap(view: View, run: Run) -> IntArray | Answer:
     """Return a `gpu_of` within the load cap and the pins, or the final answer if none is found."""
+    # If the lower bound on a layer's peak load exceeds its cap, no placement exists.
     min_utilisation = peak_bounds(view) / np.maximum(view.load_cap, 1e-300)
     if min_utilisation.max() > 1 + 1e-9:
         return infeasible_answer(int(min_utilisation.argmax()))
 
-    # Balance the loads until each layer is within the cap.
+    # Balance the loads until each layer is within the cap, with the search of the load objectives.
+    # The dummy experts leave no slot spare, so it adds no replicas.
     speed = np.tile(view.speed, (view.layers, 1))
     batch = PackingBatch(slot_weights(view), speed, view.slots, distinct=False)
     allowed = padded_pins(view)
     if allowed is not None:
+        # The batch takes the pins as [L, G, experts].
         batch = replace(batch, allowed=allowed.swapaxes(1, 2))
     start = batch.greedy()
     iterations = int(CAP_ITERATIONS * effort(run))
@@ -270,7 +283,8 @@ def _start_within_cap(view: View, run: Run) -> IntArray | Answer:
     if not len(overloaded):
         return expert_gpus(placed, view.width)
 
-    # Try to prove the cap infeasible. Failing that, name the cap that the search did meet.
+    # Try to prove the cap infeasible: `overload` returns a reason if it can show that no packing of
+    # a layer meets it. Failing that, name the cap that the search did meet.
     for layer in overloaded.tolist():
         if not run.stopping() and overload(view, layer) is not None:
             return infeasible_answer(layer)
@@ -300,13 +314,14 @@ def _without_replicas(view: View) -> View:
 
     unreplicated = replace(view, slots=-(-view.experts // view.gpus), fills_slots=False)
     if pin_shortage(unreplicated):
-        # The pins need the slots of the replicas on some GPUs.
+        # On so few slots the pinned experts do not fit their GPUs, so keep all slots.
         return replace(unreplicated, slots=view.slots)
     return unreplicated
 
 
 def _pad_to_slots(view: View, counts: FloatArray) -> FloatArray:
     """Return transition counts with a dummy expert, without tokens, for each empty slot."""
+    # The bounds' description of the GPU level knows the number of slots, and does this padding.
     gpu_level, _ = levels(view)
     return gpu_level.padded(counts)
 
