@@ -1,8 +1,9 @@
 """Vectorised evaluation of many routings on a Clos fabric, by sparse incidence matrices.
 
 A routing is an array share[row, route]. There is one row for each flow that uses a link, step by
-step. The routes are numbered by `Routes`: they are the spines, subdivided where there are parallel
-links, planes or core switches. A path is one cell (row, route) of the array.
+step. A route is a way across the fabric, which `Routes` numbers alike for all flows. On a plain
+leaf-spine fabric it is just a spine; on others it also chooses among parallel links, planes or core
+switches. A path is one cell (row, route) of the array.
 
 Link loads are linear in the shares, so one product with a sparse matrix [path, link] gives the
 loads of a whole batch. A step lasts as long as its busiest link or NIC needs, and the objective is
@@ -57,7 +58,8 @@ class SpineShares(ArrayForm):
     quantity = "the share of a flow that takes each spine; a flow's shares sum to 1"
 
     def __init__(self, instance: FlowSplitting) -> None:
-        # Shares cannot express hashing, so no target is left to ECMP.
+        # An instance may let a plan leave some flows to ECMP's hashing. Shares cannot express that,
+        # so this view requires the plan to fix every route.
         self.view = view = instance.view.fully_pinned
         if view.fabric is None:
             raise CapabilityError(
@@ -99,6 +101,7 @@ class SpineShares(ArrayForm):
 
         labels = Labels(instance)
         self.axes = {"flow": list(self._flow_names(labels)), "spine": labels.routes(self.routes)}
+        # The largest temporary array per plan, by which the base class limits the size of a batch.
         self.work_size = max(self.link_loads.shape)
 
     def score(self, plans: FloatArray) -> Scores:

@@ -6,9 +6,12 @@ plan suits the topology and is well formed. Each step is then evaluated by the m
 maximum of load / rate over the links. Constraints that span the steps are checked last.
 
 The time of a step is the larger of theta and the time of its busiest NIC. The completion time is
-the sum over the steps, weighted by their repeats. Where flows are left to ECMP, times are means
-over random hashes. On a graph without hosts or with steady rates, the objective is theta itself.
-In stored keys and codes, subflows are called `parts`.
+the sum over the steps, weighted by their repeats. On a graph without hosts or with steady rates,
+the objective is theta itself. In stored keys and codes, subflows are called `parts`.
+
+ECMP appears in two ways. A plan for which `uses_ecmp` is true leaves some flows to the switches'
+hashing, and its times are means over random hashes. A plan that is marked `hashed` lists one sample
+of such hashing, and is evaluated like any other list of subflows.
 
 The kinds of plan are:
 
@@ -103,6 +106,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
     plan_violations, lazy_outcomes = _outcomes(context, plan)
     if not isinstance(plan, GraphPlan):
         # Keep only each step's busiest link; all loads of thousands of steps would fill the memory.
+        # A graph keeps its loads, from which latency and excess traffic are computed.
         lazy_outcomes = map(_without_loads, lazy_outcomes)
     outcomes = list(lazy_outcomes)
 
@@ -116,6 +120,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
     # Pins (routes that the user has fixed), next hops and subflow budgets are checked in this
     # order. Each check needs an otherwise valid plan, so it runs only if no violation is known.
     violations = violations or pin_violations(context, plan) or _next_hop_conflicts(context, plan)
+    # The objective `max_utilisation` has one step and occurs only on graphs, which have no budgets.
     if context.view.objective == "max_utilisation":
         evaluation = _utilisation_evaluation(instance, context, outcomes[0], violations)
     else:
@@ -123,6 +128,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
             instance, context, outcomes, violations or _over_budget(instance, context, plan)
         )
 
+    # The fluid simulation, with max-min fair sharing, gives the times of single flows and of jobs.
     needs_simulation = instance.workload.fluid or instance.workload.jobs
     if needs_simulation and not violations:
         return _with_fluid_metrics(instance, plan, evaluation)
@@ -142,6 +148,7 @@ def _structural_violations(
         return [Violation(code="plan-kind", constraint="plan.kind", where=where)]
 
     violations = list(shape_violations(plan))
+    # Only the columns of a well-formed plan can be checked against the rules for hashed flows.
     if not violations and uses_ecmp(plan):
         return hashed_violations(context, plan)
     return violations
@@ -165,6 +172,7 @@ def _with_fluid_metrics(
 
 def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Violation, ...]:
     """Return a violation for each switch with two next hops for a target, if that is forbidden."""
+    # Under `per_target`, a switch forwards by destination alone, so it has one next hop per target.
     if not context.view.per_target or not isinstance(plan, FabricPlan):
         return ()
     if is_mod_k(plan):  # Under destination-mod-k, the target alone decides the spine.
@@ -177,6 +185,7 @@ def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Vio
 
     labels = context.labels
     routes = Routes(context.fabric)
+    # Targets are numbered hosts first, and then leaves, for flows that end at no host.
     target_names = [*labels.hosts, *labels.ends]
 
     def where(row: int) -> str:
@@ -197,6 +206,8 @@ def _over_budget(
         field = "limits.parts_per_flow"
         where = f"{plan.queue_pairs} queue pairs per connection"
         return (Violation(code="parts-over-budget", constraint=field, where=where),)
+
+    # The other budgets are checked flow by flow. Validation accepts them only on a fabric.
     if context.view.limits is None or isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):
         return ()
 
@@ -367,6 +378,8 @@ def _utilisation_evaluation(
         "fabric_load_max": busiest.load,
         "alpha_beta_time": None,
     }
+    # The mean latency weights each arc's latency by its load, per unit of traffic. Flows that start
+    # and end at the same node use no arc, and `crosses` leaves them out.
 
     view = context.view
     if view.network is not None and view.has_latency and isinstance(busiest.all_loads, np.ndarray):
@@ -375,6 +388,7 @@ def _utilisation_evaluation(
         if traffic:
             metrics["mean_latency"] = float(busiest.all_loads @ view.network.latency / traffic)
 
+    # There is a warning only if steady demands overload an arc. Sum the loads above the rates.
     warnings = tuple(overload_warnings(instance, busiest))
     if warnings and isinstance(busiest.all_loads, np.ndarray):
         metrics["excess_traffic"] = float((busiest.all_loads - context.network.rate).clip(0).sum())
@@ -390,7 +404,9 @@ def _step_time(outcome: StepOutcome, nic: float | None) -> float | None:
     theta = outcome.busiest.theta
     if theta is None:
         return None
-    if outcome.mean_time:  # The step has hashed flows.
+    if outcome.mean_time:
+        # The step has hashed flows. The larger of link and NIC time was taken for each hash, and
+        # the mean of these maxima can exceed the maximum of the means.
         return outcome.mean_time
     return max(theta, nic or 0.0)
 
@@ -411,6 +427,8 @@ def _completion_time_evaluation(
     total = weighted_sum(steps, times)
     theta = weighted_sum(steps, thetas)
     nic = weighted_sum(steps, nic_times)
+
+    # The alpha-beta model adds a start-up time (alpha) to the transfer time (beta).
     startup = startup_time(instance, nic or 0.0)
     alpha_beta = None if startup is None or total is None else startup + total
 
