@@ -120,6 +120,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
     # Pins (routes that the user has fixed), next hops and subflow budgets are checked in this
     # order. Each check needs an otherwise valid plan, so it runs only if no violation is known.
     violations = violations or pin_violations(context, plan) or _next_hop_conflicts(context, plan)
+
     # The objective `max_utilisation` has one step and occurs only on graphs, which have no budgets.
     if context.view.objective == "max_utilisation":
         evaluation = _utilisation_evaluation(instance, context, outcomes[0], violations)
@@ -378,9 +379,9 @@ def _utilisation_evaluation(
         "fabric_load_max": busiest.load,
         "alpha_beta_time": None,
     }
+
     # The mean latency weights each arc's latency by its load, per unit of traffic. Flows that start
     # and end at the same node use no arc, and `crosses` leaves them out.
-
     view = context.view
     if view.network is not None and view.has_latency and isinstance(busiest.all_loads, np.ndarray):
         flows = view.steps[0].flows

@@ -132,8 +132,7 @@ def balance_with(
 def resident_slots(view: View, placed: IntArray) -> IntArray:
     """Count [G] the slots of all layers that take memory.
 
-    An empty slot counts too, except under the objective `distance`, as for
-    `limits.experts_per_gpu`.
+    An empty slot counts too, except under the objective `distance`.
     """
     takes_memory = (placed >= 0) | (view.fields.objective != "distance")
     return np.asarray(takes_memory.sum(axis=-3).sum(axis=-1))

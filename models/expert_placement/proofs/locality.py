@@ -12,6 +12,7 @@ slots. The tokens that stay are <C, Y>, the sum of the entrywise product. There 
   layer. It is the Lagrangian dual of that b-matching problem.
 - `eigenvalue_bound` is the spectral bound of Donath and Hoffman (1973), projected onto the balance
   constraints. With multipliers added to C, it is the dual of a semidefinite relaxation.
+
 A certificate has one `Window` record for each window, and its fields select the bound. If it has
 `prices`, these are the duals of the subgraph bound. Otherwise the eigenvalue bound applies, with
 the record's `multipliers`, if it has any, multiplied by its `scale` and added to C.
@@ -154,8 +155,8 @@ def eigenvalue_bound(matrix: FloatArray, level: Level) -> float:
     all-ones vector, so Y - J / P is m s times a projection of rank P - 1. Every part has s slots of
     every layer, so that projection is orthogonal to the layers' indicator vectors.
 
-    By Ky Fan's inequality, the product of a matrix with a projection of rank P - 1 is at most the
-    sum of its P - 1 largest eigenvalues. Therefore
+    By Ky Fan's inequality, the inner product of a matrix with a projection of rank P - 1 is at most
+    the sum of the matrix's P - 1 largest eigenvalues. Therefore
 
         <M, Y> <= sum(M) / P + m s (sum of the P - 1 largest eigenvalues of the deflated M).
 
@@ -252,7 +253,7 @@ def chain_bound(view: View, gpus: Sequence[Window], nodes: Sequence[Window]) -> 
             level_bounds.append(0.0)
 
     # For `affinity` the node level has only the extra cost of changing the node, so the two bounds
-    # add up. For `max_link` each level bounds the same worst link, so the larger one holds.
+    # add up. For `max_link` each level bounds the same worst link, so the larger one is taken.
     total = math.fsum(level_bounds) if view.fields.objective == "affinity" else max(level_bounds)
     return total if total.is_integer() else lower(total, view.layers + 64)
 
@@ -296,8 +297,8 @@ def _colocated_pairs_bound(co_occurrence: FloatArray, level: Level) -> float:
     if level.size == 1:
         return 0.0
 
-    # Each slot shares its part with s - 1 others. The best dual of a row is the smallest of the s -
-    # 1 entries that it would take. The matrix is symmetric, so one vector serves as the duals of
+    # Each slot shares its part with s - 1 others. The best dual of a row is the smallest of the
+    # s - 1 entries that it would take. The matrix is symmetric, so one vector holds the duals of
     # both rows and columns, and each update moves it halfway towards these values.
     neighbours = level.size - 1
     duals = np.zeros(len(co_occurrence))

@@ -130,10 +130,10 @@ def _unreplicated_bound(weights: FloatArray, speed: FloatArray, slots: int) -> F
     bound = (load_of_k_gpus / fastest_first.cumsum()).max(axis=1)
 
     # A second bound looks at one GPU. If the k heaviest experts are on different GPUs, k (c - 1)
-    # other experts share these GPUs, and the heaviest of those weighs at least as much as the k (c
-    # - 1)-th lightest expert. If two of the k share a GPU, each has a partner that is at least that
-    # heavy too. So some GPU holds one of the k heaviest experts and such a partner. Its other c - 2
-    # slots hold at least the c - 2 lightest experts.
+    # other experts share these GPUs, and the heaviest of those weighs at least as much as the
+    # k (c - 1)-th lightest expert. If two of the k share a GPU, each has a partner that is at least
+    # that heavy too. So some GPU holds one of the k heaviest experts and such a partner. Its other
+    # c - 2 slots hold at least the c - 2 lightest experts.
     gpu_load = (descending[:, last_heavy] + ascending[:, last_light]).max(axis=1)
     if slots > 2:
         gpu_load = gpu_load + light_sums[:, slots - 3]

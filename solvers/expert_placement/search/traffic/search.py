@@ -129,8 +129,7 @@ def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: 
     notes = (_DENOISED_NOTE,) if denoises else ()
 
     def answer_with(gpu_of: IntArray) -> Answer:
-        # `relabelled` renumbers interchangeable GPUs to suit the current placement, if there is
-        # one.
+        # `relabelled` renumbers interchangeable GPUs to suit any current placement.
         placed = relabelled(view, _full_placement(view, gpu_of))
         return replace(answer_of(view, placed), notes=notes)
 
