@@ -239,8 +239,8 @@ def _agreement(
     return Agreement(weights, cost_rows)
 
 
-LINEAR = Builder(build=_linear, refuses=_refuses_linear, takes_plan="start")
 # With `takes_plan="start"`, a plan that the user passes becomes the solver's warm start.
+LINEAR = Builder(build=_linear, refuses=_refuses_linear, takes_plan="start")
 CP = Builder(
     build=lambda instance: _load_formulation(instance.view, "cpsat"),
     refuses=_refuses_cp,
