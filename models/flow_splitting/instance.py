@@ -3,13 +3,20 @@
 Besides holding the user's fields, the instance compiles them into arrays (`view`), validates them
 together (`cross_check`), and adds NCCL's behaviour before a new solve (`corrected`).
 
-A host is one NIC. On a fabric with planes, each NIC has one port in every plane. A flow is then
-either striped, that is divided equally among the ports as NCCL does, or the plan chooses its ports.
-A bond (`planes.striped: false`) hashes each queue pair onto one port instead of striping.
-
 `workload.routes` says what a plan controls: the paths of each flow (`per_flow`), or the next hop of
 each switch for each target NIC (`per_target`). With `per_target_or_ecmp`, it may also leave targets
-to the switches' hashing. Private methods that are not called here override hooks of `Instance`.
+to the switches' hashing. A pin is a spine or path that the user has fixed for a flow.
+
+A fabric may have planes, which are parallel copies of the network. Each NIC then has one port in
+every plane, and two questions arise:
+
+1. How does the hardware use the ports without a plan? The input `planes.striped` says so. If it is
+   true, NCCL stripes each flow, that is divides it equally among the ports. If it is false, the
+   ports form a bond, which hashes each queue pair onto one of them.
+2. Does the plan choose the ports instead? The property `chooses_ports` says so. If it does not, the
+   flows are striped before planning, and `view.is_striped` records that.
+
+Private methods that are not called here override hooks of `Instance`.
 """
 
 import functools
@@ -118,7 +125,10 @@ class FlowSplitting(Instance):
         if self.planes is None:
             return False
         if not self.planes.striped:
-            return True
+            return True  # A bond has no stripes, so the plan always selects the ports.
+
+        # To override NCCL's striping, the plan must control the paths of single flows, and the
+        # user's option `workload.chooses_ports` (on by default) must allow it.
         controls_paths = self.workload.routes == "per_flow" or bool(self.pin)
         return controls_paths and self.workload.chooses_ports
 
@@ -133,14 +143,16 @@ class FlowSplitting(Instance):
 
     @functools.cached_property
     def _without_port_choice(self) -> Self:
+        """The instance with striped flows, and without pins, which stock NCCL does not follow."""
         workload = self.workload.model_copy(update={"chooses_ports": False})
         return self.model_copy(update={"workload": workload, "pin": {}})
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
-        """Yield the variants of the instance for which a bare plan may be meant, likeliest first.
+        """Yield the variants of the instance for which a plan may have been made, likeliest first.
 
-        Striping renumbers the flows, so a plan with stripes does not fit an instance in which the
-        plan chooses ports, and vice versa.
+        A plan that is given without its result does not say whether the flows were striped. This
+        matters because striping renumbers the flows. The caller evaluates the plan on each variant,
+        and takes the first on which it is valid.
         """
         yield self
 
@@ -148,8 +160,9 @@ class FlowSplitting(Instance):
         if overrides_nccl and not self.pin:
             yield self.under_nccl
         elif self.view.is_striped and plan.kind == "tiered" and not has_bundles(self.topology):
-            # A plan of the kind `tiered` may name the port of each subflow. Such a choice is
-            # possible only if no leaf and spine are joined by a bundle of parallel links.
+            # A plan of the kind `tiered` may name the port of each subflow, and so fit the variant
+            # with bonded ports. That variant is invalid if a leaf and a spine are joined by a
+            # bundle of parallel links, as a plan cannot choose among both.
             yield self._with_striping(striped=False)
 
     def why_not_hashed(self, view: View) -> str | None:
@@ -162,10 +175,12 @@ class FlowSplitting(Instance):
             return "ECMP is not planned for bonded ports"
         if self.pin or self.limits.parts_per_step or self.limits.parts_per_host:
             return "ECMP is not planned beside `pin`, or `limits` per host or step"
-        if self.planes and not (self.chooses_ports or view.is_striped):
-            # The flows should be striped but are not. `with_stripes` leaves them unstriped only if
-            # one of them has no path.
+
+        # `with_stripes` returns the view unstriped if, and only if, some flow has no path.
+        needs_stripes = self.planes and not self.chooses_ports
+        if needs_stripes and not view.is_striped:
             return "a flow has no path"
+
         if any(len(step.traffic) > LISTABLE for step in view.steps):
             return "there are too many flows to plan with ECMP"
         return None
@@ -179,6 +194,9 @@ class FlowSplitting(Instance):
 
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic, connections, striping and start-up costs."""
+        # Each of these behaviours has a field that is unset in the results of earlier releases, so
+        # that they can still be verified. A new solve switches on the fields that the user left
+        # unset. The module `former` does so for striping, connections and start-up costs.
         given = self._with_nccl_traffic().workload
         topology = former.corrected_topology(self.topology)
         workload = former.corrected_workload(
@@ -189,10 +207,17 @@ class FlowSplitting(Instance):
         return self.model_copy(update={"topology": topology, "workload": workload})
 
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
-        """Yield the section and name of fields that change no plan, and so identify no instance."""
-        # The base class yields `topology.protocol`, which does matter if ECMP may be used.
+        """Yield the section and name of each field that a study leaves out of a case's digest.
+
+        A study recognises its cases by this digest, so only fields that change no plan may be left
+        out.
+        """
+        # The base class leaves out `topology.protocol`. With `per_target_or_ecmp` it does change
+        # the plan, because InfiniBand has no ECMP.
         if self.workload.routes != "per_target_or_ecmp":
             yield from super()._outside_identity()
+
+        # `corrected` adds the default start-up costs, which affect only a reported time.
         if self.workload.startup == Startup():
             yield "workload", "startup"
 

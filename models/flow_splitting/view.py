@@ -8,20 +8,18 @@
 3. Traffic within a server is taken off the network. It uses the scale-up links (NVLink) instead,
    whose time is a lower bound on that of the step.
 
-The network is either a fabric (leaves and spines) or a general graph. Further terms:
+The network is either a fabric (leaves and spines) or a general graph. A host is one NIC, so a
+server with eight NICs has eight hosts, which are also called its ports. A flow records both the
+switch and the host at each of its ends. The host is -1 if the user named only the switch.
 
-- A host is one NIC, also called a port of its server. The host -1 marks a flow that starts or ends
-  at a switch as a whole. A flow whose source and target switch are equal loads no fabric link.
-- Rail k connects the k-th NIC of every server. A flow's relay is the host of the sending server to
-  which it is first handed over the scale-up links.
-- On a graph, no path may lead through a host. A host with a single cable is therefore folded into
-  its switch, and the cable's rate becomes its NIC rate. Any other host becomes two vertices, of
-  which one only sends and one only receives.
-- A subflow is the part of a flow that takes one path. A queue pair is one RDMA connection.
-- A normalised instance has no units. A steady workload gives rates instead of sizes.
-- All-pairs traffic is implicit (`AllPairs`) unless it is listed flow by flow (`Flows`).
-- A channel is one of NCCL's copies of a ring or tree. A flow's connections are the number of
-  transfers that NCCL opens for it, which ECMP hashes independently.
+The traffic of a step is either listed flow by flow (`Flows`), or is an implicit all-to-all
+(`AllPairs`), which lists only its ranks. ECMP hashes each of a flow's connections independently, so
+a step also records how many connections NCCL opens per flow.
+
+On a graph, no path may lead through a host. A host with a single cable is therefore folded into its
+switch, and the cable's rate becomes its NIC rate. Any other host becomes two vertices, of which one
+only sends and one only receives. A node always belongs to the user's graph, and a vertex to the
+network that results.
 """
 
 import functools
@@ -167,25 +165,35 @@ def compile_view(
     normalised: bool,
     limits: Limits | None = None,
 ) -> View:
-    """Return the array form of a validated topology and workload."""
+    """Return the array form of a validated topology and workload.
+
+    `normalised` says that sizes and rates have no units.
+    """
     steps = _compile_steps(workload, topology, normalised=normalised)
 
     hosts = network = None
     if isinstance(topology, Graph) and topology.hosts:
-        # Steady rates can overload a host's cable like any other link, so no host is folded then.
+        # A steady workload gives rates instead of sizes. These can overload a host's cable like any
+        # other link, so no host is folded then.
         hosts = compile_hosts(topology, fold=not workload.is_steady)
         network = hosts.network
+
+        # The fluid simulation and restrictions on splitting need the paths of every single flow.
         is_listed = workload.fluid or workload.splitting != "free"
         steps = tuple(_map_to_host_graph(step, hosts, is_listed=is_listed) for step in steps)
     elif isinstance(topology, Graph):
         network = compile_network(topology)
 
+    # Take the traffic within servers off the network. Rail k connects the k-th NIC of every server.
+    # With `rails.forward`, a server also hands each outgoing flow to its NIC on the target's rail.
     if topology.rails:
         rails = compile_rails(topology, hosts)
         if workload.collective and runs_per_nic(workload.collective):
             rails = replace(rails, forward=False)  # Each ring or tree has its own NIC.
         steps = tuple(_map_to_rails(step, rails, scale_up_rate(topology)) for step in steps)
     elif topology.domains or any(collective.per_nic for collective in workload.collectives):
+        # Without rails, servers are taken into account only if the topology has NVLink domains,
+        # each of which counts as one server, or if a collective has NCCL's traffic (`per_nic`).
         server = host_domains(topology)
         steps = tuple(
             _separate_intra_server(step, server, scale_up_rate(topology)) for step in steps
@@ -227,7 +235,9 @@ def _map_to_host_graph(step: Step, hosts: HostNetwork, *, is_listed: bool) -> St
 
     `is_listed` forces all-pairs traffic to be listed flow by flow.
     """
-    # Large all-pairs traffic stays implicit if every rank sends and receives at the same vertex.
+    # An implicit all-to-all has a single switch per rank, so each rank must send and receive at the
+    # same vertex. `start` and `end` give these two vertices[node], which are equal for a host that
+    # is folded into its switch.
     traffic = step.traffic
     if isinstance(traffic, AllPairs) and not is_listed and len(traffic) > FEW_PAIRS:
         node = hosts.node[traffic.host]
@@ -252,7 +262,11 @@ def _map_to_host_graph(step: Step, hosts: HostNetwork, *, is_listed: bool) -> St
 
 
 def _map_to_rails(step: Step, rails: RailMap, rate: float) -> Step:
-    """Return the step with every flow starting at its relay's leaf; `rate` is the scale-up rate."""
+    """Return the step with every flow starting at its relay's leaf; `rate` is the scale-up rate.
+
+    A flow's relay is the host of the sending server to which it is first handed over the scale-up
+    links, or else the sender itself. It is -1 for a flow that starts at a leaf.
+    """
     flows = step.flows
     relay = rails.relays(flows.source_host, flows.target_host, flows.target)
     has_relay = relay >= 0
@@ -375,9 +389,10 @@ def _ports_by_channel(
 ) -> tuple[IntArray, int]:
     """Return the sending host[member, channel], and the most NICs that one member has.
 
-    The members are the participants between which a collective sends over the network. If NCCL
-    runs one channel per NIC across several servers, each server is a member. Otherwise there is
-    one channel, and each of the collective's `hosts` is a member.
+    A channel is one of NCCL's copies of a ring or tree, and a member is a participant between
+    which the collective sends over the network. If NCCL runs one channel per NIC across several
+    servers, each server is a member: 4 servers with 8 NICs give the shape (4, 8). Otherwise there
+    is one channel, and each of the collective's `hosts` is a member, which gives (32, 1).
     """
     if runs_per_nic(collective):
         servers = rank_ports(collective, topology)
@@ -395,12 +410,15 @@ def _collective_steps(
     ports, nics_per_member = _ports_by_channel(collective, topology, hosts)
     members, channels = ports.shape
 
-    # A channel visits all n GPUs of a member, and n - 1 of their n hops stay within the server.
+    # A channel passes through all n GPUs of a member, and only the last of them sends to another
+    # member. On average, the share (n - 1) / n of a GPU's bytes thus uses the scale-up links.
     gpus_per_nic = max(ranks_per_host, 1)
     gpus_per_member = nics_per_member * gpus_per_nic
     share_inside = 1 - 1 / gpus_per_member
 
-    # The schedule has one rank per NIC, except that a ring has one per GPU.
+    # `ranks` determines the sizes and repeats of the messages. A ring counts every GPU: with N
+    # ranks, each of its steps sends 1 / N of the buffer. The other algorithms count one rank per
+    # NIC.
     ranks = len(hosts)
     connections = 1
     if collective.algorithm == "ring":
@@ -411,7 +429,9 @@ def _collective_steps(
         connections = max(1, round(ranks_per_host**2))
 
     def step_of(phase: Phase) -> Step:
+        """Return the step of a phase, which repeats one pattern of messages of `phase.size`."""
         if phase.pattern == "all_pairs":
+            # Each of the GPUs behind a NIC sends `phase.size` to every other NIC.
             pairs = AllPairs(hosts, leaf[hosts], phase.size * ranks_per_host)
             return Step(phase.label, phase.times, pairs, connections=connections)
 
@@ -445,29 +465,34 @@ def _training_steps(workload: Workload, topology: LeafSpine | Graph) -> tuple[St
     servers, ports = job_ports(server_ports(topology), training)  # ports is host[server, rail].
     leaf = host_switches(topology)
 
-    # A phase is named after its parallelism ("data", "experts", "context") or is one of
-    # `training.other`. `rings` names the ring phases that `phases` generates, and `listed_rings`
-    # those that the input gives flow by flow.
-    rings = {"data", *(other.name for other in training.other if other.pattern == "ring")}
+    # Phases are identified by name. `phases` generates the data-parallel ring ("data"), the
+    # all-to-all of the experts ("experts"), and the rings and all-to-alls of `training.other`.
+    # The input may also list phases flow by flow, and those with a name in `RINGS` are rings.
+    generated_rings = {"data", *(other.name for other in training.other if other.pattern == "ring")}
     listed_rings = RINGS & training.flows.keys()
-    all_to_alls = {"experts", *(other.name for other in training.other)} - rings
+    all_to_alls = {"experts", *(other.name for other in training.other)} - generated_rings
 
-    # A ring collective leaves an NVLink domain through all its servers. The context-parallel ring
-    # is no collective: it consists of sends, which keep to the NICs of their own GPUs.
-    ring_collectives = (rings | listed_rings) - {"context"}
+    # All rings are NCCL collectives, except that of context parallelism, which consists of sends.
+    ring_collectives = (generated_rings | listed_rings) - {"context"}
 
-    # NCCL duplicates every ring, so its flows have two connections. The option `counts_connections`
-    # extends this from the generated rings to the ring collectives that are given flow by flow.
-    duplicated = (rings | ring_collectives) if workload.counts_connections else rings
+    # NCCL duplicates every ring, so its flows have two connections. This applies to the listed
+    # ring collectives only under the option `counts_connections`, which a new solve switches on.
+    duplicated = generated_rings
+    if workload.counts_connections:
+        duplicated = generated_rings | ring_collectives
 
     steps = []
     for between_nodes in phases(training, training.nodes or len(servers)):
         phase = between_nodes
         if topology.domains and phase.name in ring_collectives:
+            # NCCL runs one copy of a ring per NIC, and the copies leave an NVLink domain through
+            # different servers. A hop between two domains is therefore spread over these servers.
             domain_of_server = host_domains(topology)[ports[:, 0]]
             phase = spread_rings(phase, domain_of_server)
 
         # The first `rails` ports of a server send, each to `peers` ports of the partner.
+        # `phase.size` is the mean over all ports. If only 2 of 8 ports send, for example, these
+        # have the weight 4 and the others 0.
         weights = phase.rail_weights(ports.shape[1])
         rails = np.count_nonzero(weights)
         peers = rails if training.across_rails and phase.name in all_to_alls else 1

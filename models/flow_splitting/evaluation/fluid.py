@@ -1,20 +1,21 @@
 """Flow completion times by event-driven fluid simulation under max-min fair sharing.
 
-All subflows of a step start together and share links and NICs. Their speeds come from progressive
+A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. All
+subflows of a step start together and share links and NICs. Their speeds come from progressive
 filling (Bertsekas and Gallager, Data Networks, 6.5.2), and are recomputed whenever a subflow
 completes. In this module, `rate` is the capacity of a link, and `speed` the sending rate of a
 subflow. A link's fair share is its unassigned capacity divided by its subflows without a speed.
 
-Large steps use two approximations, which `Precision` controls. Batching lets several subflows
-complete before the speeds are recomputed. Banding saturates links with nearly equal fair shares in
-the same round. A plan that leaves flows to ECMP is simulated for several samples of the hash, and
-its times are averaged.
-
-A hop is a position on a path, so links[hop, subflow] lists the links of every subflow. NICs and the
+Paths are stored as links[hop, subflow], where a hop is a position on the path. NICs and the
 scale-up links within a server (NVLink) are modelled as further hops.
 
-A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. In a
-fabric with planes (parallel copies of the network), a flow may have one stripe in each plane.
+Large steps use two approximations, which `Precision` controls:
+
+- Batching lets several subflows complete before the speeds are recomputed.
+- Banding saturates all links with nearly equal fair shares in one round of progressive filling.
+
+A plan that leaves flows to ECMP is simulated for several samples of the hash, and its times are
+averaged.
 """
 
 from typing import NamedTuple
@@ -124,8 +125,8 @@ class FluidSimulation:
         now = 0.0
 
         while len(active):
-            # Banding starts only after a batch has made the result inexact. Regular traffic, whose
-            # subflows complete together, is thus simulated exactly at any size.
+            # Banding is used only once batching has made the result inexact anyway. If the subflows
+            # of each batch complete simultaneously, the simulation thus stays exact at any size.
             is_banded = not self.is_exact and len(active) >= MIN_BANDED_SUBFLOWS
             speed = self._speeds(links, rate, is_banded=is_banded)
             due = now + remaining / speed
@@ -176,10 +177,11 @@ class FluidSimulation:
         full_batch_end = float(np.partition(due, batch_size)[batch_size])
 
         # A completion is significant if it noticeably speeds up other subflows, so the batch must
-        # end soon afterwards. Among many subflows, this means that it uses a link of which the
-        # batch frees more than 1 / SIGNIFICANCE. Among few, every completion is significant.
+        # end soon afterwards. With few subflows, every completion counts as significant.
         significant = np.flatnonzero(due < full_batch_end)
         if len(due) >= MIN_BANDED_SUBFLOWS:
+            # With many, a link counts as relieved if the subflows that complete in the batch
+            # together use more than 1 / SIGNIFICANCE of it. Only completions on such links count.
             batch_links = links[:, significant]
             freed = _link_sums(batch_links, speed[significant], len(rate))
             is_relieved = SIGNIFICANCE * freed > rate
@@ -293,9 +295,10 @@ def step_simulations(
             f"the fluid simulation supports at most {MAX_SIMULATED_FLOWS:,} flows per step"
         )
 
-    # A plan is a sample if it leaves flows to ECMP, or lists the paths of one hash (`hashed`).
-    # With the workload's option `counts_connections`, each hashed queue pair (RDMA connection) is a
-    # subflow with a fair share of its own. Only such samples are simulated coarsely.
+    # Samples of ECMP may be simulated coarsely. A plan is such a sample if it leaves flows to ECMP,
+    # or if it lists the paths of one outcome of the hash (`hashed`). This also needs the option
+    # `counts_connections`, which a new solve switches on. Under it, each hashed queue pair (RDMA
+    # connection) is a subflow with a fair share of its own.
     is_sample = uses_ecmp(plan) or getattr(plan, "hashed", False)
     precision = COARSE if is_sample and instance.workload.counts_connections else FINE
     if isinstance(plan, ExplicitPathsPlan):
@@ -322,7 +325,8 @@ def _on_fabric(
     """Return the simulation of one step on a Clos fabric."""
     fabric, flows = routes.fabric, routes.flows
 
-    # Flows that use no fabric link are not in the plan, but they still load their hosts.
+    # Flows that use no fabric link are not in the plan, but they still load their hosts. They are
+    # given the route 0, on which a flow within one leaf has only padding links.
     local = np.setdiff1d(np.arange(len(flows)), routes.routed)
     flow = np.append(subflows.flow, local)
     size = np.append(subflows.size, flows.size[local])
@@ -338,7 +342,7 @@ def _on_fabric(
     server_rate = scale_up_rate(instance.topology)
     if np.isfinite(server_rate):
         nic_count = len(instance.topology.host_names()) or 1
-        for host in flows.scale_up():
+        for host in flows.scale_up():  # The sender[flow] over NVLink, then the receiver.
             # With several planes, port p of NIC n may be a host of its own, p * nic_count + n.
             # All ports of a NIC share the scale-up link of one GPU.
             gpu = np.where(host < 0, -1, host % nic_count)
@@ -399,8 +403,10 @@ def simulated_samples(instance: FlowSplitting, plan: FlowPlan) -> range:
 def samples_for(subflows: int, *, merge: bool = False) -> range:
     """Return the numbers of the ECMP samples to simulate, given the `subflows` of one sample.
 
-    Each pair of limits allows about its work / `subflows` samples, up to its maximum. If queue
-    pairs on one path are merged (`merge`), only the limits for small workloads apply.
+    A work limit bounds the subflows of all samples together, so it allows about work / `subflows`
+    samples, up to a maximum number. There is one such limit for small workloads and one for large
+    ones, and the one that allows more samples applies. If queue pairs on one path are merged
+    (`merge`), only the limit for small workloads applies.
     """
     small = min(1 + SMALL_SAMPLE_WORK // (1 + subflows), MAX_SMALL_SAMPLES)
     large = min(1 + HASH_SAMPLE_WORK // (1 + subflows), MAX_HASH_SAMPLES)
@@ -411,6 +417,7 @@ def job_times(instance: FlowSplitting, plan: FlowPlan) -> FloatArray:
     """Return the completion time of each job under a valid plan, averaged over ECMP samples."""
     times = []
     for sample in simulated_samples(instance, plan):
+        # Concurrent jobs form a single step.
         (simulation,) = step_simulations(instance, plan, sample)
         ends = simulation.ends(np.arange(len(simulation.flow)))
         times.append(_last_ends(instance.view.steps[0].flows.job, ends))
@@ -455,7 +462,8 @@ def _sample_metrics(
     )
     metrics: dict[str, Metric] = {"fluid_time": total}
 
-    # A flow that is striped over planes ends with its last stripe.
+    # On a fabric with planes (parallel copies of the network), a flow may be divided into one
+    # stripe per plane. Stripes are simulated as flows, and the flow ends with its last stripe.
     flow_times = _last_ends(steps[0].flows.stripe_of, ends[0])
     if instance.workload.fluid and len(steps) == 1 and len(flow_times) <= FINE.exact_subflows:
         metrics["flow_times"] = flow_times.tolist()

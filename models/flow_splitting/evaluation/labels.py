@@ -1,9 +1,13 @@
 """Display names of flows, links and steps, and truncated lists of violations.
 
-A lane is one of the parallel links between a leaf and a spine, or a plane of a multi-plane fabric.
-Switches of planes and pods get a prefix, as in `plane1/pod0/spine3`. Where flows are striped, the
-planes are unfolded: each plane's copy of a leaf and each port of a NIC has an index of its own.
-Links and routes are numbered by `Routes`, in tiers that alternate between up and down.
+A lane is one of the parallel links between a leaf and a spine. A fabric may also have planes, which
+are parallel copies of the network in which every NIC has one port. Planes are either separate, or
+joined by sharing their spines. Switches of planes and pods get a prefix, as in
+`plane1/pod0/spine3`. The arrays represent planes in one of two ways:
+
+- If the plan chooses the ports, the planes are the lanes, so a link's lane gives its plane.
+- If flows are striped (divided equally among the ports), the planes are unfolded: each plane's copy
+  of a leaf is a leaf of its own, and each port of a NIC is a host of its own.
 """
 
 import functools
@@ -64,17 +68,21 @@ class Labels:
         else:
             self.ends = self.hosts = self.spines = topology.node_names()
 
-        # The network of a graph with hosts renumbers the nodes.
+        # The network of a graph with hosts has its own numbering, and `origin` maps each of its
+        # vertices to the node that the user named.
         if view.hosts is not None:
             self.ends = Naming([self.ends[node] for node in view.hosts.origin.tolist()], "node")
             self.hosts = topology.host_names()
 
         if isinstance(topology, LeafSpine) and topology.planes and view.is_striped:
+            # The planes are unfolded. Separate planes number their leaves one plane after another.
             if not topology.planes.joined:
                 self._leaves_per_plane = len(self.ends)
-            copies = leaf_copies(topology)  # The unfolded leaf[plane, leaf].
+
+            # `copies[plane, leaf]` is the number of an unfolded leaf, and `names_by_plane` has the
+            # names in the same order, flattened. Sorting by that number inverts the mapping.
+            copies = leaf_copies(topology)
             names_by_plane = _in_each_plane(self.ends, len(copies))
-            # For each unfolded leaf, its flat index into [plane, leaf].
             unfolded_order = np.argsort(copies, axis=None)
             self.ends = Naming([names_by_plane[index] for index in unfolded_order], "leaf")
             self.hosts = Naming(_in_each_plane(self.hosts, len(copies)), "host")
@@ -84,6 +92,7 @@ class Labels:
         return self._plane_above(leaf) + self.spines[spine]
 
     def _plane_above(self, leaf: int) -> str:
+        """Return the prefix of a leaf's plane; empty unless planes are unfolded and separate."""
         return f"plane{leaf // self._leaves_per_plane}/" if self._leaves_per_plane else ""
 
     def step(self, step: int) -> str:
@@ -128,12 +137,17 @@ class Labels:
     def link(self, routes: Routes, link: int) -> LinkLabel:
         """Return the ends and the lane of a link that `routes` has numbered."""
         fabric = routes.fabric
+
+        # Links are numbered tier by tier, from `routes.first[tier]` on. A tier is one direction of
+        # one layer of links: even tiers lead up, and odd tiers down.
         tier = int(np.searchsorted(routes.first, link, side="right")) - 1
 
         # The length of a link's index in its tier tells its kind: (host, plane) for a NIC's port,
         # (leaf, spine, lane) for a leaf's link, and (pod, spine, core, plane) for a core link.
         index = np.unravel_index(link - routes.first[tier], routes.tiers[tier].shape)
         *position, lane = map(int, index)
+
+        # `fabric.port` is set if the lanes are planes, and `keeps_lane` if these are also separate.
         plane = "" if fabric.port is None else f"plane{lane}/"
         spine_plane = plane if fabric.keeps_lane else ""  # Joined planes share their spines.
 
@@ -150,6 +164,7 @@ class Labels:
         else:
             pod, spine, core = position
             pod_count = len(routes.tiers[tier])
+            # Pods hold equal runs of consecutive leaves, and any leaf of a pod gives its plane.
             first_leaf = pod * fabric.leaves // pod_count
             spine_plane += self._plane_above(first_leaf)
             lower = spine_plane + self._pod(pod) + self.spines[spine]
@@ -183,7 +198,9 @@ class Labels:
                 yield hops[0].tail, *(hop.head for hop in hops)
                 continue
 
-            # The flow stays within its leaf, which is the switch at the end of a host's port.
+            # The flow stays within its leaf, so it uses only ports, which are the last two tiers.
+            # The leaf is where the receiving port starts or, if the flow has no receiving NIC,
+            # where the sending port ends.
             *_, sending_port, receiving_port = links
             if receiving_port != NO_LINK:
                 yield (label(receiving_port).tail,)
@@ -191,6 +208,7 @@ class Labels:
                 yield (label(sending_port).head,)
 
     def _pod(self, pod: int) -> str:
+        # The pods of unfolded, separate planes are numbered consecutively, but named per plane.
         return f"pod{pod % self._pods_per_plane}/"
 
     def _lane(self, lane: int) -> str:

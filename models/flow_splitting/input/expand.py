@@ -4,14 +4,13 @@ A user may describe GPU servers and their fabric as a `cluster` instead of writi
 module derives the fields that the user would otherwise write: the topology, its servers and NVLink
 domains, the `ranks` of a collective, and `gpus_per_nic`. Each NIC (port) of a node becomes a host.
 
-`given` is the user's file before validation, so its values may have any type. The user's values
-override `expansion.fields`, whereas `expansion.rewritten` replaces the user's. A fabric is cabled
-if it lists its own hosts, and may then include hosts outside the job. Files with
-`schema_version: 1` get fewer fields, because their stored results depend on the instance's digest.
+`given` is the user's file before validation, so its values may have any type. The results are
+collected in an `Expansion`. Its `fields` are defaults, which the user's own values override. Its
+`rewritten` sections replace what the user wrote. Files with `schema_version: 1` get fewer fields,
+because a new field would change the digest by which their stored results identify the instance.
 
-The scale-up links (NVLink) join the GPUs of a server. Rail k connects the k-th NIC of every server.
-A collective's `per_nic` selects NCCL's traffic: a ring or tree runs once on each NIC of a server,
-and traffic within a server stays off the fabric.
+A fabric is cabled if it lists its own hosts, and may then include hosts outside the job. Otherwise,
+the job's NICs are assigned to its leaves, and it has no other hosts.
 """
 
 import itertools
@@ -54,7 +53,8 @@ def expand(
         return expansion
     _require_routable_nics(cluster)
 
-    # No note on the payload rate is needed, as the answer's row `assumed` states it.
+    # Links carry only a share of their line rate. `topology_of` need not add a note on this,
+    # because the answer already lists it among its assumptions.
     fabric = topology_of(expansion, cluster, given, notes_rate=False)
     expansion.notes += [
         f"`{pool.name}` has `nodes: {pool.nodes}`; remove that to use all of its `hosts`."
@@ -69,6 +69,9 @@ def expand(
 
     collective = given_at(given, "workload.collective")
     has_ranks = isinstance(collective, Mapping) or given_at(given, "workload.jobs")
+
+    # The NVLink domains that span several of the job's nodes. With such domains or with a
+    # collective, some traffic may use the scale-up links (NVLink) instead of the fabric.
     domains = job_domains(cluster)
     if domains:
         expansion.fields["topology"].setdefault("domains", domains)
@@ -77,6 +80,8 @@ def expand(
     if not has_ranks:
         return expansion
 
+    # A collective that chooses no hosts gets all NICs of the job. Otherwise, the user's choice must
+    # be translated only if the fabric may also have other hosts.
     if isinstance(collective, Mapping) and not any(key in collective for key in _RANK_FIELDS):
         _add_ranks(expansion, fabric)
     elif fabric.is_cabled:
@@ -110,6 +115,8 @@ def _add_gpus_per_nic(
     if gpus_per_nic == 1 or given_at(given, "workload.gpus_per_nic"):
         return
 
+    # In version 1 a NIC stays one rank, and on a single node no traffic runs between nodes. In
+    # these cases the field is only suggested.
     if given.get("schema_version") == 1 or len(fabric.servers) == 1:
         expansion.notes.append(
             f"A host is a NIC, not a GPU: a node has {nics}, and each sends the `size` of one "
@@ -126,7 +133,10 @@ def _add_gpus_per_nic(
 def _add_scale_up(
     expansion: Expansion, cluster: Cluster, fabric: JobFabric, given: Mapping[str, Any]
 ) -> None:
-    """Add the servers and the scale-up rate within them, unless rails imply both."""
+    """Add the servers and the scale-up (NVLink) rate within them.
+
+    A topology with `rails`, in which rail k connects the k-th NIC of every server, implies both.
+    """
     topology = expansion.fields["topology"]
     rails = topology.get("rails")
     given_topology = given.get("topology")
@@ -158,8 +168,8 @@ def _servers_matter(
     if isinstance(jobs, list | tuple):
         workloads += jobs
 
-    # A training job that names whole nodes needs their ports, unlike one that names single NICs
-    # such as `gpu01/0`.
+    # A training job that names whole nodes needs to know their ports, unless `topology_of` has
+    # already listed them. A job that names single NICs, such as `gpu01/0`, does not.
     if "servers" not in topology and usual_ports(fabric.servers) > 1:
         for workload in workloads:
             training = given_at(workload, "training")
@@ -170,10 +180,11 @@ def _servers_matter(
 
 
 def _shares_servers(collective: object, fabric: JobFabric) -> bool:
-    """Return whether a collective, as written, may get `per_nic`: NCCL's traffic between servers.
+    """Return whether the option `per_nic` of a collective, as written, may turn out to be on.
 
-    Unless the user has decided, this needs several ranks on one server. A ring or tree with a
-    `stride` never gets it.
+    This option selects NCCL's traffic: a ring or tree (the algorithms `ONCE_PER_NIC`) runs once on
+    each NIC of a server, and traffic within a server stays off the fabric. If the user leaves it
+    unset, it is switched on later wherever a server has several of the ranks.
     """
     if not isinstance(collective, Mapping):
         return False
@@ -183,13 +194,15 @@ def _shares_servers(collective: object, fabric: JobFabric) -> bool:
     nics = max(map(len, fabric.servers.values()))
     stride = collective.get("stride")
     if isinstance(stride, int):
+        # With a stride of at least `nics`, no server has two ranks. For a ring or tree, writing any
+        # `stride` asks for a single copy, so the option stays off.
         return stride < nics and collective.get("algorithm") not in ONCE_PER_NIC
 
     ranks = collective.get("ranks")
     if isinstance(ranks, list | tuple):
         hosts = set(map(str, ranks))
         return any(len(hosts.intersection(ports)) > 1 for ports in fabric.servers.values())
-    return nics > 1
+    return nics > 1  # The ranks are consecutive hosts.
 
 
 def _add_ranks(expansion: Expansion, fabric: JobFabric) -> None:
@@ -237,10 +250,13 @@ def _choose_ranks(expansion: Expansion, fabric: JobFabric, given: Mapping[str, A
     ranks = candidates[:count]
     rewritten = {key: value for key, value in collective.items() if key not in _RANK_FIELDS}
 
-    # A stride has two further effects, which a list of ranks must state explicitly. Above 1, it
-    # makes each rank a single GPU. It also makes a ring or tree run once instead of once per NIC.
+    # A stride has two side effects, which must be stated explicitly now that it is removed. First,
+    # a stride above 1 makes each rank a single GPU.
     if stride > 1:
         workload = {"gpus_per_nic": 1, **workload}
+
+    # Second, any written stride makes a ring or tree run once instead of once per NIC. This needs
+    # `per_nic: false` if the list of ranks alone would switch that option on.
     is_version_1 = given.get("schema_version") == 1
     default_algorithm = "direct" if is_version_1 else nccl_algorithm(collective.get("operation"))
     algorithm = collective.get("algorithm") or default_algorithm
