@@ -43,7 +43,8 @@ def evaluate_explicit(
 ) -> StepOutcome:
     """Evaluate one step on a leaf-spine fabric; its subflows are the given `rows` of the plan."""
     fabric, labels = context.fabric, context.labels
-    subflows = _valid_subflows(context, plan, step, rows, flows, flows.crosses)
+    # `flows.crosses` lists the flows that leave their leaf, and so need a path.
+    subflows = _valid_subflows(context, plan, step, rows, flows, routed=flows.crosses)
     spine, size = subflows.spine, subflows.size
     up_lane, down_lane = subflows.up_lane, subflows.down_lane
     source, target = flows.source[subflows.flow], flows.target[subflows.flow]
@@ -121,8 +122,10 @@ def _count_and_check(
         step, served[selected], flows.size[selected], routed
     )
 
+    local_flows = len(flows) - len(routed)
+    counts, per_flow = count_subflows(flow, len(flows), local_flows)
+
     # Only the subflows of split flows can repeat a path.
-    counts, per_flow = count_subflows(flow, len(flows), len(flows) - len(routed))
     is_split = per_flow > 1
     suspects = np.flatnonzero(is_split[flow])
     path_count = int(path[suspects].max(initial=0)) + 1
@@ -182,6 +185,7 @@ def _valid_subflows(
     `routed` lists the flows that need a path; the plan must not name the others.
     """
     selected = _selection(rows, len(plan.flow))
+    # The plan's columns of lanes are empty if the fabric has no parallel links.
     first_lane = np.zeros(len(rows), dtype=np.int64)
     up_lane = plan.up_lane[selected] if len(plan.up_lane) else first_lane
     down_lane = plan.down_lane[selected] if len(plan.down_lane) else first_lane
@@ -191,7 +195,7 @@ def _valid_subflows(
     fabric = context.fabric
     subflows.drop(_outside(subflows.flow, len(flows)), "unknown-flow", "flow")
     if len(routed) < len(flows):
-        is_local = np.bincount(routed, minlength=len(flows)) == 0
+        is_local = np.bincount(routed, minlength=len(flows)) == 0  # Not in `routed`.
         subflows.drop(is_local[subflows.flow], "unknown-flow", "flow")
     subflows.drop(_outside(subflows.spine, fabric.spines), "unknown-spine", "spine")
     subflows.drop(_outside(subflows.up_lane, fabric.lanes), "lane-unknown", "up_lane")

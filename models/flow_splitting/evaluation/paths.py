@@ -55,7 +55,8 @@ def evaluate_paths(
     demand = np.where(flows.source != flows.target, flows.size, 0.0)
     violations += context.service_violations(step, served, demand, np.arange(len(flows)))
 
-    counts, per_flow = count_subflows(flow, len(flows), len(flows) - len(flows.crosses))
+    local_flows = len(flows) - len(flows.crosses)
+    counts, per_flow = count_subflows(flow, len(flows), local_flows)
     if context.splitting != "free":
         unequal = unequal_flows(flow, size, len(flows))
         violations += context.split_violations(step, np.flatnonzero(per_flow > 1), unequal)
@@ -91,6 +92,8 @@ def _is_connected(
     arc_exists = (plan.arcs >= 0) & (plan.arcs < len(network.rate))
     unknown_arcs = np.bincount(subflow_of_hop[~arc_exists], minlength=subflows)
     is_connected: NDArray[np.bool_] = (hops > 0) & (unknown_arcs == 0)
+
+    # The tests below read index 0 in place of an unknown arc or flow, so that index must exist.
     if not len(network.rate) or not len(flows):
         return is_connected
 
@@ -238,7 +241,8 @@ def _reached(tail: IntArray, head: IntArray, start: IntArray) -> NDArray[np.bool
         # the concatenation is head[i + offset[i]]. For the lists head[2:4] and head[7:8], the
         # offsets are [2, 2, 5], which gives the indices [2, 3, 7].
         degree = first[frontier + 1] - first[frontier]
-        offset = np.repeat(first[frontier] - np.cumsum(degree) + degree, degree)
+        start_in_concatenation = np.cumsum(degree) - degree
+        offset = np.repeat(first[frontier] - start_in_concatenation, degree)
         successors = np.unique(head[offset + np.arange(len(offset))])
 
         frontier = successors[~reached[successors]]

@@ -9,8 +9,8 @@ A tier is one direction of one layer of links. Tiers 0 and 1 are the uplinks and
 leaves. The core links (up, down) and the hosts' ports (up, down) follow if the fabric has them. A
 path uses at most one link of each tier, so paths are arrays link[tier, ...].
 
-The end of a link is its lower side: a leaf, a pod or a host. A flow is pinned if the user has fixed
-its spine.
+Within a tier, the links are grouped by their lower side, which is called their end: a leaf, a pod
+or a host. A flow is pinned if the user has fixed its spine.
 """
 
 import math
@@ -63,6 +63,7 @@ class Routes:
         self.flows = flows
         self._pinned_spine = flows.pins.spine if keeps_pins and flows.pins is not None else None
 
+        # `fabric.core` is rate[pod, spine, core, plane] in a fat-tree, and `None` on two tiers.
         self.cores = 1 if fabric.core is None else fabric.core.shape[2]
         """Core switches above each spine."""
         # Where the lanes are separate planes, a path goes down in the plane in which it went up.
@@ -127,8 +128,9 @@ class Routes:
             pinned_spine = self._pinned_spine[flow]
             is_invalid |= (pinned_spine >= 0) & (pinned_spine != spine)
 
-        # By tier: the position of the chosen link among the links of its leaf, pod or host. It is
-        # the C-order index of (spine, lane) at a leaf, and of (spine, core, plane) at a pod.
+        # A link's number is the first link of its end plus an offset. `offsets[tier]` is the
+        # C-order index of (spine, lane) at a leaf, of (spine, core, plane) at a pod, and the plane
+        # at a host.
         offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]
         if fabric.core is not None:
             planes = fabric.core.shape[3]
@@ -227,6 +229,7 @@ class Routes:
         # Only flows whose route 0 is down need a search over all routes.
         first_route = np.zeros(1, dtype=np.int64)
         suspects: IntArray = self.routed[self.width(self.routed, first_route) == 0]
+        # With all lengths 0, a distance is 0 if there is a working path, and otherwise infinite.
         distance = self.distances(suspects, np.zeros(len(self.rate)))
         return np.asarray(suspects[np.isinf(distance)])
 

@@ -1,14 +1,14 @@
 """Monte Carlo model of ECMP beside pinned routes: paths, mean link loads and sampled times.
 
-On a two-tier fabric, a switch takes the next hop that is pinned for a target if that hop works.
-Otherwise it hashes each queue pair uniformly over its working shortest paths. A hashed flow is
-divided equally among its queue pairs, which are its subflows. One sample draws a path for every
-such subflow, and its time is the largest load / rate of a link.
+A plan may pin the next hop of a switch for a target, which is the NIC or leaf at which a flow ends.
+On a two-tier fabric, a switch takes this pinned hop if it works. Otherwise it hashes each queue
+pair (RDMA connection) uniformly over its working shortest paths. A hashed flow is divided equally
+among its queue pairs, which are its subflows. One sample draws a path for every such subflow of a
+step (a set of concurrent flows), and its time is the largest load / rate of a link.
 
-A queue pair is one RDMA connection, and a target is the NIC or leaf at which a flow ends. `Routes`
-numbers the links, and the routes that any flow may take. A path has one link in each tier: the
-leaf's uplink (0), the spine's downlink (1), and with planes the sending and receiving port (2, 3).
-Planes are parallel copies of the fabric. A step is a set of concurrent flows.
+`Routes` numbers the links, and the routes that any flow may take. It describes a path by one link
+in each tier: tier 0 holds the leaves' uplinks, and tier 1 the spines' downlinks. If the fabric has
+planes (parallel copies), tiers 2 and 3 hold the ports of the sending and the receiving NIC.
 
 The random bits come from a counter-based generator, so any sample can be drawn by itself. Stored
 results are verified with these samples. The generator, the order of its counters and the numbers of
@@ -78,8 +78,9 @@ class Forwarding:
     Notes
     -----
     A group is the hashed traffic from one leaf (with planes: from one NIC) to one target. The leaf
-    chooses an uplink, and the spine chooses one of its parallel downlinks. A path is the C-order
-    index of (group, uplink, downlink), so its remainder by `routes.count` is a route.
+    chooses an uplink, and the spine chooses one of its parallel downlinks. A route is the number of
+    such a pair (uplink, downlink), and the paths of all groups are numbered
+    group * `routes.count` + route.
     """
 
     def __init__(
@@ -99,8 +100,8 @@ class Forwarding:
         target = targets(routes)
         representative, group_of_flow = routes.commodities(target, among=self.hashed)
         self._group = group_of_flow[self.hashed]
-        *_, self._downlinks = routes.shape
-        uplinks = routes.fabric.up[0].size
+        *_, self._downlinks = routes.shape  # The choices of a spine towards the target leaf.
+        uplinks = routes.fabric.up[0].size  # The choices of a leaf: spines * parallel links.
         shape = (len(routes.tiers), len(representative), uplinks, self._downlinks)
         links = routes.every(representative).reshape(shape)
         self._links = links.reshape(len(links), -1)  # [tier, path]
@@ -112,7 +113,9 @@ class Forwarding:
         hop = group_target * link_count + links  # [tier, group, uplink, downlink]
         pinned_hops = hops.target * link_count + hops.link
         is_preferred = np.isin(hop, pinned_hops)
-        works = routes.rate[links].min(axis=0) > 0
+        works = routes.rate[links].min(axis=0) > 0  # [group, uplink, downlink]
+
+        # The uplinks, and the downlinks after each, over which each group is hashed.
         self._takes_up, self._takes_down = _ecmp_members(is_preferred, works)
 
     def mean_loads(self) -> FloatArray:
@@ -213,14 +216,18 @@ def _ecmp_members(is_preferred: BoolArray, works: BoolArray) -> tuple[BoolArray,
     """Return the links over which a group is hashed: [group, uplink] and [group, uplink, downlink].
 
     `is_preferred[tier, group, uplink, downlink]` marks the pinned next hops on each path, and
-    `works[group, uplink, downlink]` the paths without a failed link. A switch hashes over its
-    choices of the highest rank. A failed path has the rank -1. A working path has the rank 0, plus
-    1 if its uplink is pinned, plus 2 if its sending port is pinned. At the spine, a pinned downlink
-    likewise outranks the other working ones.
+    `works[group, uplink, downlink]` the paths without a failed link.
+
+    A switch prefers a pinned next hop to the others, and never takes a failed path. These
+    preferences are expressed as ranks, and a switch hashes over all its choices of the highest
+    rank. Given the ranks [-1, 0, 0], it hashes over the last two choices. Given [-1, 0, 1], it
+    always takes the last.
     """
     is_pinned_up, is_pinned_down = is_preferred[:2]
-    # With planes, the NIC's port (tier 2) is chosen before the leaf's uplink, and so outranks it.
-    # Without planes, the slice is empty and its sum is zero.
+
+    # A failed path has the rank -1. A working path gets 1 for a pinned uplink, and 2 for a pinned
+    # sending port (tier 2), which weighs more because the NIC chooses before the leaf does. Without
+    # planes there is no tier 2, so the slice is empty and its sum is zero.
     port_rank = 2 * is_preferred[2:3].sum(axis=0)
     path_rank = np.where(works, port_rank + is_pinned_up, -1)  # [group, uplink, downlink]
     up_rank = path_rank.max(axis=2)  # An uplink ranks as its best path.
@@ -254,10 +261,13 @@ def sample_count(view: View, plan: ExplicitPlan) -> int:
     routes = Routes(view.fabric)
     leaves = view.fabric.leaves
 
-    # Estimate the hashed subflows, and the groups (pairs of a source leaf and a target).
+    # Estimate the hashed subflows. A flow has `queue_pairs` for each connection that NCCL opens.
     hashed_flows = np.bincount(plan.step[plan.spine == HASHED], minlength=len(view.steps))
     connections = [np.max(step.connections) for step in view.steps]
     subflows = plan.queue_pairs * int(hashed_flows @ connections)
+
+    # Estimate the groups, which are pairs of a source leaf and a target (a NIC or a leaf). A step
+    # has no more groups than hashed flows, and each group has `routes.count` paths.
     target_count = len(view.fabric.host_leaf) + leaves
     groups_per_step = hashed_flows.clip(max=leaves * target_count)
     groups = groups_per_step.sum()

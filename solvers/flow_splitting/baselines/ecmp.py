@@ -81,7 +81,10 @@ OSPF_NOTE = "Link costs are inverse to the rates, as in OSPF; hop counts give a 
 class LeafSpineHash:
     """The equal-cost paths of one step on a two-tier fabric.
 
-    Pairs of leaves are of one kind if their leaves have the same links working.
+    A pair is a source leaf and a target leaf with traffic between them. It can use an uplink if
+    that link works, and its spine has a working link to the target. Pairs are of one kind if their
+    sources have the same working uplinks, and their targets are reached by the same spines, so they
+    share one distribution over the uplinks. An uplink is numbered spine * lanes + lane.
     """
 
     fabric: Fabric
@@ -97,8 +100,8 @@ class LeafSpineHash:
     @functools.cached_property
     def probability(self) -> FloatArray:
         """The probability[kind of pair, uplink] that a subflow takes an uplink."""
-        # The table has a row for each kind, which lists its usable uplinks first; `choices[kind]`
-        # is their number. Give these uplinks the weight 1, and the others 0.
+        # Each kind's row of the table is a permutation of all uplinks, of which the first
+        # `choices[kind]` are usable. The row [0, 2, 1] with 2 choices gives the weights [1, 0, 1].
         table = self.uplinks.link
         is_usable = np.arange(table.shape[1]) < self.uplinks.choices[:, None]
         weight = np.zeros(table.shape)
@@ -125,11 +128,12 @@ class LeafSpineHash:
 
     @property
     def is_dense(self) -> bool:
-        """Whether subflows are counted per leaf and direction instead of per pair of leaves.
+        """Whether there are so many pairs that the two directions may be sampled independently.
 
-        That is accurate if a leaf sends to `DENSE_TARGETS` leaves on average. It takes one
-        multinomial draw per leaf, direction and kind, instead of one per pair. So it is no slower
-        if there are at least 2 * kinds * leaves pairs. Both conditions must hold.
+        The exact method draws one multinomial count over the uplinks for each pair, and adds it to
+        both leaves. The approximation draws one for each leaf, direction and kind instead. It is
+        used if it is both accurate, with at least `DENSE_TARGETS` pairs per leaf, and no slower,
+        with at least 2 * kinds pairs per leaf.
         """
         kinds = len(self.uplinks.link)
         return len(self.pairs) >= max(DENSE_TARGETS, 2 * kinds) * self.fabric.leaves
@@ -144,7 +148,8 @@ class LeafSpineHash:
         if equal_size(self.step.traffic) is None:
             return subflows
 
-        # Counting takes one number per uplink in each multinomial distribution.
+        # Equal subflows need no path each: a multinomial distribution gives their count on every
+        # uplink. This takes one random number per uplink and distribution.
         distributions = len(self.pairs)
         if self.is_dense:
             distributions = 2 * self.fabric.leaves * len(self.uplinks.link)
@@ -247,7 +252,8 @@ def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) ->
             by_kind = rng.multinomial(subflows, probability, (draws, *subflows.shape))
             count += by_kind.sum(axis=2)  # `by_kind` is by [draw, leaf, kind, uplink].
     else:
-        # Draw count[draw, pair, uplink], and add it to both leaves of each pair.
+        # Draw count[draw, pair, uplink], and add it to both leaves of each pair. `np.add.at`
+        # indexes the first axis, so the axis of the leaves or pairs is swapped to the front.
         by_pair = rng.multinomial(subflows_of_pair, probability[kind], size=(draws, len(pairs)))
         for count, leaf in directions:
             np.add.at(count.swapaxes(0, 1), leaf, by_pair.swapaxes(0, 1))
@@ -259,6 +265,7 @@ def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) ->
         lane_probability = is_working / is_working.sum(axis=2, keepdims=True).clip(1)
         down = rng.multinomial(down.sum(axis=3), lane_probability)
 
+    # All flows have one size here, so `equal_size` is not `None`.
     size = (equal_size(hashed.step.traffic) or 0.0) / hashed.subflows
     up_time = _max_link_time(np.asarray(up * size, dtype=np.float64), fabric.up)
     down_time = _max_link_time(np.asarray(down * size, dtype=np.float64), fabric.down)
@@ -334,6 +341,7 @@ def nccl_connections(instance: FlowSplitting) -> list[PerFlow]:
 
 def is_hashed(view: View) -> bool:
     """Return whether ECMP hashes single flows; otherwise they are aggregates that split evenly."""
+    # The objective is a time on fabrics, and on graphs with hosts whose flows have sizes.
     return view.objective == "completion_time"
 
 
@@ -361,7 +369,9 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     per_connection = count_option(run, "subflows", 1)
     is_weighted = _weighted_option(instance, run)
 
-    # Without the option `queue_pairs`, every flow counts as one connection.
+    # Find the subflows per flow in each step. Without the option `queue_pairs`, a flow counts as
+    # one connection, which the option `subflows` divides. With it, a flow has NCCL's number of
+    # connections, each divided into `queue_pairs` times `subflows` subflows.
     subflows: list[PerFlow] = [per_connection] * len(view.steps)
     if "queue_pairs" in run.options:
         per_connection *= count_option(run, "queue_pairs", 1)
@@ -436,6 +446,9 @@ def as_plan(instance: FlowSplitting, options: Mapping[str, Any]) -> ExplicitPlan
     uniform hash, so the plan cannot express the other options.
     """
     queue_pairs = count_option(Run(options=options), "queue_pairs", 1)
+
+    # The instance must let a plan leave flows to ECMP (`may_hash`). The queue pairs must fit the
+    # plan's format, and the user's budget of subflows per flow if there is one.
     max_queue_pairs = min(MAX_QUEUE_PAIRS, instance.limits.parts_per_flow or queue_pairs)
     if not instance.view.may_hash or queue_pairs > max_queue_pairs:
         return None
@@ -508,9 +521,10 @@ def sample_plan(
     view = instance.view
     workload = instance.workload
 
-    # Subflows of one flow on one path are usually merged. Under `splitting: equal` they are not,
-    # since merging makes their sizes unequal. Nor are they where fair sharing among connections is
-    # simulated, since a merged subflow would get the share of a single connection.
+    # Subflows of one flow on one path are usually merged, with two exceptions. Under `splitting:
+    # equal`, merging would make their sizes unequal. In a fluid simulation (for `jobs` or `fluid`)
+    # that gives each connection its own fair share (`counts_connections`), a merged subflow would
+    # get the share of a single connection.
     is_simulated = workload.counts_connections and (workload.jobs or workload.fluid)
     merge = view.splitting != "equal" and not is_simulated
 
