@@ -12,7 +12,8 @@ link fits only one. The counts next grow at T = 2, which is the bound.
 Traffic is either listed (`Flows`) or implicit (`AllPairs`: equal flows between all ranks). An end
 is the leaf, node, pod or host to which the links of a group belong.
 
-All rounding weakens the bound: `lower(x, n)` rounds x down by the error of n operations.
+All rounding weakens the bound: `lower(x, n)` rounds x down by the error of n operations. The
+constant 4 in n is a margin for the few multiplications and divisions behind a time.
 """
 
 import itertools
@@ -265,7 +266,7 @@ def _bisect_time(test: _LargestFlowsTest, time: float) -> float:
     if test.passes(time):
         return time
 
-    # The fastest link alone could carry all flows in this time.
+    # The fastest link, which is the last of the sorted rates, could carry all flows in this time.
     upper = max(time, float(test.sums[-1] / test.rates[-1])) * (1 + SLACK)
     for _ in range(BISECTIONS):
         middle = (time + upper) / 2

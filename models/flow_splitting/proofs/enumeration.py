@@ -208,7 +208,7 @@ def _free_optimum(view: View, step: Step) -> float | None:
 
     for link_time in link_times:
         time = max(link_time, nic_time(view, step) or 0.0)
-        if time <= bound * (1 + COMBINATORIAL):
+        if time <= bound * (1 + COMBINATORIAL):  # Equal, up to a tolerance for rounding errors.
             return time
     return None
 
@@ -217,7 +217,8 @@ def _proportional_time(fabric: Fabric, step: Step) -> float:
     """Return the time if flows are split in proportion to the bottleneck rate of each path."""
     demand = leaf_demand(step.traffic, fabric.leaves)
 
-    # `path_rate` and `amounts` are [source leaf, target leaf, spine].
+    # `up_total` and `down_total` are rate[leaf, spine], summed over the parallel links. `path_rate`
+    # and `amounts` are [source leaf, target leaf, spine].
     path_rate = np.minimum(fabric.up_total[:, None, :], fabric.down_total[None, :, :])
     pair_rate = path_rate.sum(axis=2, keepdims=True)
     if (pair_rate[demand > 0] == 0).any():
@@ -250,7 +251,7 @@ class _Links:
         """Return the links of each path; none where there are too many to list."""
         try:
             paths = list(itertools.islice(self._find(source, target), MAX_PATHS + 1))
-        except SpentError:
+        except SpentError:  # The search for paths in a graph has exceeded its limit of steps.
             return []
         return paths if len(paths) <= MAX_PATHS else []
 

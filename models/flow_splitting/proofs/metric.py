@@ -144,6 +144,7 @@ def arc_metric(
     if unit is None:
         return bound
 
+    # Twice the margin covers the rounding errors of both the consumed and the supplied volume.
     consumed_units = lower(consumed, 2 * terms) / unit
     return _integral_time(bound, consumed_units, network.rate / unit, length)
 
@@ -163,7 +164,8 @@ def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> 
 
     # Flows with the same candidate paths form a commodity, whose distance is computed once.
     representative, commodity_of_flow = routes.commodities()
-    commodity_distance = routes.distances(representative, np.append([0.0, 0.0], length))
+    length_with_placeholders = np.append([0.0, 0.0], length)
+    commodity_distance = routes.distances(representative, length_with_placeholders)
     distance = commodity_distance[commodity_of_flow[routes.routed]]
     size = routes.flows.size[routes.routed]
     consumed = float(size @ np.where(np.isinf(distance), 0.0, distance))

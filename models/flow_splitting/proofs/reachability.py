@@ -72,7 +72,7 @@ def _pin_reasons(instance: FlowSplitting) -> Iterator[Reason]:
         return
 
     labels = Labels(instance)
-    for flow in _flows_without_path(view, view.steps[0]):
+    for flow in _flows_without_path(view, view.steps[0]):  # A workload with pins has one step.
         if flow not in pins.key:
             continue
 
@@ -170,6 +170,7 @@ def _share_a_spine(fabric: Fabric) -> NDArray[np.bool_]:
     has_uplink = fabric.up_total[sources.first] > 0
     has_downlink = fabric.down_total[targets.first] > 0
 
+    # Both masks are [kind, spine], so their product counts the spines that two kinds share.
     common_spines = has_uplink.astype(np.float32) @ has_downlink.T.astype(np.float32)
     is_connected = common_spines > 0  # [source kind, target kind]
     reaches_leaf = is_connected.take(targets.of_leaf, axis=1)  # [source kind, target leaf]

@@ -83,6 +83,7 @@ def with_pins(view: View, topology: LeafSpine | Graph, via: Mapping[str, Via]) -
 
 def _matches(flows: Flows, via: Mapping[str, Via]) -> dict[int, str]:
     """Return the key that pins each flow, by flow. A full name overrides a pattern."""
+    # Given a count instead of names, `Naming` generates `flow0`, `flow1`, and so on.
     names = Naming(flows.names or len(flows), "flow")
     by_name: dict[int, str] = {}
     patterns = []
@@ -219,6 +220,8 @@ class _PathResolver:
         """Return the name of a flow's end: its host, or the node of its vertex if that is -1."""
         if self._hosts is None:
             return self._names[int(vertex)]
+
+        # `node` maps a host, and `origin` a vertex, to its node of the graph.
         node = self._hosts.node[host] if host >= 0 else self._hosts.origin[vertex]
         return self._names[int(node)]
 
@@ -230,6 +233,9 @@ class _PathResolver:
         assert head_node is not None
         if self._hosts is None:
             return tail_node, head_node
+
+        # `start` maps a node to the vertex at which it sends, and `end` to that at which it
+        # receives.
         return int(self._hosts.start[tail_node]), int(self._hosts.end[head_node])
 
 
