@@ -121,6 +121,7 @@ def _matrix_rows(
         message = f"`matrix` in `{sidecar.file}` has the shape {shape}, not {(len(nodes),) * 2}"
         raise TableError(loc, "sidecar-shape", message, "Give one row and column per node.")
 
+    # A normalised instance has no units, so the top left cell is not searched for one.
     corner = sidecar.content.title("matrix")
     unit = sidecar.unit if normalised else _resolve_unit(sidecar, loc, corner)
     amounts = _amounts(sidecar, loc, "matrix", unit, dimension, normalised=normalised)
@@ -139,6 +140,8 @@ def _size_column(sidecar: Sidecar, loc: Loc) -> tuple[str, str | None]:
     """Return the name of the column of sizes, and its unit if the name or the sidecar gives one."""
     arrays = sidecar.content.arrays
     with_unit = [name for name in arrays if _size_unit_in(name) is not None]
+
+    # Without a single column such as `bytes`, expect `size`; the caller reports if it is missing.
     if "size" in arrays or len(with_unit) != 1:
         return "size", sidecar.unit
     return with_unit[0], _resolve_unit(sidecar, loc, with_unit[0])

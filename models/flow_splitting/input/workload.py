@@ -205,6 +205,7 @@ class Workload(Record):
     gpus_per_nic: Annotated[float, Field(gt=0, le=1024)] = 1.0
     """Ranks of a collective that share each host, unless it has a `stride` above 1. With
     `schema_version: 2`, it is derived from the `cluster`."""
+    # A `Correction` is switched on by a new solve, and is unset in results of earlier releases.
     counts_connections: Correction = None
     """Whether the rings listed in `training.flows` have NCCL's two connections, and hashed queue
     pairs on one path each get a fair share in the fluid simulation."""

@@ -165,6 +165,8 @@ class AllPairs:
         keep = source != target
         source, target = source[keep], target[keep]
 
+        # A flow within a server is handed straight to its target. Any other flow is not handed on,
+        # which is recorded by making the sender its relay.
         relay = None
         if self.server is not None:
             within_server = self.server[source] == self.server[target]

@@ -147,6 +147,7 @@ def _in_range(index: IntArray, count: int | IntArray) -> bool:
 def _from_explicit(plan: ExplicitPlan, step: int, flows: Flows) -> ListedSubflows:
     rows = np.flatnonzero(plan.step == step)
     rows = rows[np.argsort(plan.flow[rows], kind="stable")]
+    # The plan's columns of lanes are empty if the fabric has no parallel links.
     no_lanes = np.zeros(len(rows), dtype=np.int64)
     return ListedSubflows(
         flows=flows,
@@ -169,6 +170,8 @@ def _from_aggregated(
     """
     entries = step_entries(plan, step, flows, fabric)
     cuts = cuts_of(flows, entries, fabric.leaves)
+
+    # There is one interval per flow that leaves its leaf, sorted by pair. Find that of each cut.
     flow_of_interval, intervals = flow_intervals(flows, fabric.leaves)
     first_interval_of_pair = np.searchsorted(intervals.pair, cuts.pair)  # By cut.
     interval_of_cut = first_interval_of_pair + cuts.flow  # `cuts.flow` counts within the pair.

@@ -76,7 +76,8 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     # left to ECMP. Otherwise, `splitting` says how a flow may be divided.
     routing_mode = instance.workload.routes if view.per_target else view.splitting
 
-    # Hash the settings and the network. Rates are divided by `max_rate`, and times multiplied.
+    # Hash the settings and the network. Scaling all rates by a factor divides all times by it, so
+    # rates are divided by `max_rate` and times are multiplied by it.
     header = (
         rates.shape,
         None if fabric.nic is None else fabric.nic / max_rate,
@@ -198,10 +199,13 @@ def _refine_colours(rates: NDArray[np.float64], steps: list[Traffic]) -> tuple[I
     order of its terms. Adding an index before hashing makes the position count.
     """
     leaf_count, _, links_per_pair = rates.shape
+
+    # The colour of a leaf's links to a spine hashes the bit patterns of their rates.
     link_index = np.arange(links_per_pair, dtype=np.uint64)
     link_colour = mixed(rates.view(np.uint64) + link_index).sum(axis=2)  # [leaf, spine]
 
-    # Unless the traffic may be symmetric, all leaves get one colour, and so keep their order.
+    # Reordering the leaves also reorders the traffic, so it is tried only if the traffic may be
+    # symmetric. Otherwise all leaves keep the colour 0, and the stable sort keeps their order.
     leaf_colour = np.zeros(leaf_count, dtype=np.uint64)
     if all(_may_be_symmetric(traffic, leaf_count) for traffic in steps):
         # A leaf's initial colour is its number of ranks in the last all-to-all. Ignoring the other
