@@ -119,6 +119,7 @@ class StepState(Incumbent[SolutionT]):
 
     def apply(self, stage: Callable[[Self], None], on_improvement: Callable[[], None]) -> None:
         """Run a stage, calling `on_improvement` for each better solution or bound."""
+        # `_report` is the callback that `Incumbent` and `submit` call after each improvement.
         previous_callback = self._report
         self._report = on_improvement
         stage(self)
@@ -206,6 +207,9 @@ class StagedSearch(Generic[StateT]):
         start = self.run.elapsed()
         self.run.report(self._phase, answer=self.answer(is_final=False), bound=self._bound())
         self._reported = progress
+
+        # Space the reports by their duration: at a share of 0.1, one that took 2 s is followed by
+        # the next no sooner than 20 s after its start.
         self._next_report = start + (self.run.elapsed() - start) / MAX_REPORTING_SHARE
 
     def _bound(self) -> float:

@@ -152,7 +152,8 @@ def take_remainder(graph: Multigraph, degree: int, max_taken: int) -> IntArray:
     """
     taken = np.zeros(len(graph), dtype=np.int64)
 
-    # As in a binary search, divide the undecided edges into two parts of known degree. One part is
+    # The degree of a set of edges is here an upper bound on its edges at any vertex. As in a binary
+    # search, divide the undecided edges into two parts whose degrees add up to theirs. One part is
     # taken or kept as a whole, and the other stays undecided. `missing_degree` is how much of
     # `max_taken` is still to be taken.
     undecided = graph.count

@@ -24,8 +24,8 @@ def halve(left: IntArray, right: IntArray) -> NDArray[np.bool_]:
 
     Edges are paired at their left ends and again at their right ends. The two pairings form cycles
     in which left and right pairs alternate; taking every second edge of each cycle puts one edge
-    of every pair into each half (Euler partition, Gabow 1976). Only one edge per vertex of odd
-    degree is paired with an edge of another vertex.
+    of every pair into each half (Euler partition, Gabow 1976). At a vertex of odd degree, one edge
+    is left over and is paired with the leftover of another vertex, so it may land in either half.
     """
     # With an odd number of edges, one left and one right end stay unpaired. A dummy edge is the
     # mate of both.
@@ -131,8 +131,9 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
     if part == size:
         return count
 
-    # Divide the edges of every vertex into blocks of `size`, each a new vertex (de Werra 1971).
-    # An entry that spans several blocks becomes several pieces.
+    # Divide the edges of every vertex into blocks of `size`, each a new vertex (de Werra 1971). An
+    # entry that spans several blocks becomes several pieces. The left vertices are cut first, and
+    # the resulting pieces are cut again at the right vertices.
     entry, left_block, edges = _cut_blocks(left, count, size)
     piece, right_block, edges = _cut_blocks(right[entry], edges, size)
     entry, left_block = entry[piece], left_block[piece]
@@ -159,9 +160,12 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
 
 
 def _repetition(size: int, part: int, blocks: int) -> tuple[int, int, int]:
-    """Return (alpha, beta, rounds) with alpha size + beta = part 2^rounds, beta blocks < 2^rounds.
+    """Return the copies of each edge, the dummy edges per block, and the rounds of halving.
 
-    Then halving `rounds` times leaves `part` edges per block, and less than one dummy edge.
+    These are (alpha, beta, rounds) with the fewest rounds that satisfy two conditions:
+
+    - alpha * size + beta = part * 2^rounds, so that the halving leaves `part` edges per block;
+    - beta * blocks < 2^rounds, so that it leaves less than one dummy edge in all.
     """
     rounds = 0
     while True:

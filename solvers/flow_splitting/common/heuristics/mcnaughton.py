@@ -23,7 +23,7 @@ MAX_DP_STATES = 600
 _FIT_FACTOR = 1 + 1e-12
 """Factor by which rounding error may exceed a capacity."""
 _INFEASIBLE = -(1 << 40)
-"""Stands for minus infinity in the dynamic program, and so rules out empty groups."""
+"""Stands for minus infinity in the dynamic program: the value of an empty, forbidden group."""
 
 
 def wrap_around(
@@ -64,7 +64,8 @@ def wrap_around(
     length[group_start] = end[group_start]
 
     # A piece belongs to the item and the bin that end next. The number of its item is therefore the
-    # count of item ends before the piece's own end, and likewise for its bin.
+    # count of item ends before the piece's own end, and likewise for its bin. Empty pieces may
+    # follow the very last item or bin, so the numbers are clipped.
     is_item_end = order < len(item_end)
     is_bin_end = ~is_item_end
     item: IntArray = np.minimum(np.cumsum(is_item_end) - is_item_end, len(item_end) - 1)
@@ -164,10 +165,12 @@ def _group_bins(flows: int, capacity: FloatArray) -> list[tuple[int, IntArray]]:
         return [(flows, np.argsort(-capacity, kind="stable"))]
 
     # fitting[c1, c2, ...] is the number of flows that fit into c1 bins of the first kind, c2 of the
-    # second, and so on. All bins together hold all flows, regardless of rounding error.
+    # second, and so on.
     possible_counts = [np.arange(count + 1) for count in bins_per_kind]
     subsets = np.stack(np.meshgrid(*possible_counts, indexing="ij"), -1)
     fitting = np.floor(subsets @ capacity[first] * _FIT_FACTOR).astype(np.int64)
+
+    # The last entry is the set of all bins, which must hold all flows despite rounding errors.
     fitting.flat[-1] = max(flows, fitting.flat[-1])
 
     unused_bins = [list(np.flatnonzero(kind == number)) for number in range(len(first))]
