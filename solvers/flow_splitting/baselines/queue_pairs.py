@@ -134,6 +134,8 @@ def _tune(instance: FlowSplitting, *, is_weighted: bool) -> Tuning | None:
     best_mean = min(time.mean for time in times.values())
     near_best = [count for count in times if times[count].mean <= NEGLIGIBLE_RATIO * best_mean]
 
+    # Queue pairs change how concurrent jobs share a link if each gets a fair share of its own. The
+    # option `counts_connections`, which a new solve switches on, models this.
     if instance.workload.jobs and instance.workload.counts_connections:
         with suppress(CapabilityError):  # There are too many flows to simulate.
             count, job_times = _tune_for_jobs(instance, near_best, is_weighted)
@@ -156,7 +158,8 @@ def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[in
     steps = list(zip(samplers, ecmp.nccl_connections(instance), strict=True))
     counts, limit = usable_counts(instance)
 
-    # With more flows than this, even the evaluator's fewest draws would exceed its budget.
+    # The evaluator spends at least one unit of work per flow and draw. With more flows than this,
+    # even its `MIN_SAMPLES` draws would exceed its budget.
     max_evaluated_flows = SAMPLING_WORK // MIN_SAMPLES
     has_few_flows = sum(len(step.traffic) for step in view.steps) <= max_evaluated_flows
 
@@ -206,6 +209,7 @@ def _tune_for_jobs(
     largest = max(counts)
     times = {count: _job_times(instance, count, is_weighted) for count in {smallest, largest}}
 
+    # The simulated times omit NCCL's start-up time[job], so it is added on both sides.
     startups = job_startups(instance)
     tolerated = NEGLIGIBLE_RATIO * (times[largest] + startups)
     slows_a_job = (times[smallest] + startups > tolerated).any()
