@@ -162,7 +162,7 @@ class FlowSplitting(Instance):
         elif self.view.is_striped and plan.kind == "tiered" and not has_bundles(self.topology):
             # A plan of the kind `tiered` may name the port of each subflow, and so fit the variant
             # with bonded ports. That variant is invalid if a leaf and a spine are joined by a
-            # bundle of parallel links, as a plan cannot choose among both.
+            # bundle of parallel links, as a plan cannot choose both a port and a parallel link.
             yield self._with_striping(striped=False)
 
     def why_not_hashed(self, view: View) -> str | None:
@@ -209,8 +209,7 @@ class FlowSplitting(Instance):
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
         """Yield the section and name of each field that a study leaves out of a case's digest.
 
-        A study recognises its cases by this digest, so only fields that change no plan may be left
-        out.
+        The digest identifies the case, so only fields that change no plan may be left out.
         """
         # The base class leaves out `topology.protocol`. With `per_target_or_ecmp` it does change
         # the plan, because InfiniBand has no ECMP.

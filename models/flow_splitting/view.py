@@ -18,8 +18,8 @@ a step also records how many connections NCCL opens per flow.
 
 On a graph, no path may lead through a host. A host with a single cable is therefore folded into its
 switch, and the cable's rate becomes its NIC rate. Any other host becomes two vertices, of which one
-only sends and one only receives. A node always belongs to the user's graph, and a vertex to the
-network that results.
+only sends and one only receives. The user's graph is said to have nodes, and the resulting network
+vertices.
 """
 
 import functools
@@ -416,9 +416,8 @@ def _collective_steps(
     gpus_per_member = nics_per_member * gpus_per_nic
     share_inside = 1 - 1 / gpus_per_member
 
-    # `ranks` determines the sizes and repeats of the messages. A ring counts every GPU: with N
-    # ranks, each of its steps sends 1 / N of the buffer. The other algorithms count one rank per
-    # NIC.
+    # `ranks` determines the sizes and repeats of the messages. It counts the NICs, except in a
+    # ring, where it counts the GPUs and each step sends 1 / `ranks` of the buffer.
     ranks = len(hosts)
     connections = 1
     if collective.algorithm == "ring":

@@ -295,10 +295,10 @@ def step_simulations(
             f"the fluid simulation supports at most {MAX_SIMULATED_FLOWS:,} flows per step"
         )
 
-    # Samples of ECMP may be simulated coarsely. A plan is such a sample if it leaves flows to ECMP,
-    # or if it lists the paths of one outcome of the hash (`hashed`). This also needs the option
-    # `counts_connections`, which a new solve switches on. Under it, each hashed queue pair (RDMA
-    # connection) is a subflow with a fair share of its own.
+    # A plan is a sample of ECMP if it leaves flows to ECMP, or lists the paths of one outcome of
+    # the hash (`hashed`). Samples are simulated coarsely under the option `counts_connections`,
+    # which a new solve switches on. That option gives each hashed queue pair (RDMA connection) a
+    # fair share of its own.
     is_sample = uses_ecmp(plan) or getattr(plan, "hashed", False)
     precision = COARSE if is_sample and instance.workload.counts_connections else FINE
     if isinstance(plan, ExplicitPathsPlan):

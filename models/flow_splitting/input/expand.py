@@ -70,7 +70,7 @@ def expand(
     collective = given_at(given, "workload.collective")
     has_ranks = isinstance(collective, Mapping) or given_at(given, "workload.jobs")
 
-    # The NVLink domains that span several of the job's nodes. With such domains or with a
+    # Find the NVLink domains that span several of the job's nodes. With such domains or with a
     # collective, some traffic may use the scale-up links (NVLink) instead of the fabric.
     domains = job_domains(cluster)
     if domains:
@@ -202,7 +202,7 @@ def _shares_servers(collective: object, fabric: JobFabric) -> bool:
     if isinstance(ranks, list | tuple):
         hosts = set(map(str, ranks))
         return any(len(hosts.intersection(ports)) > 1 for ports in fabric.servers.values())
-    return nics > 1  # The ranks are consecutive hosts.
+    return nics > 1  # The ranks are not named, so any server with several NICs may get two.
 
 
 def _add_ranks(expansion: Expansion, fabric: JobFabric) -> None:

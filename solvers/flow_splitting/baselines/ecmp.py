@@ -521,10 +521,10 @@ def sample_plan(
     view = instance.view
     workload = instance.workload
 
-    # Subflows of one flow on one path are usually merged, with two exceptions. Under `splitting:
-    # equal`, merging would make their sizes unequal. In a fluid simulation (for `jobs` or `fluid`)
-    # that gives each connection its own fair share (`counts_connections`), a merged subflow would
-    # get the share of a single connection.
+    # Subflows of one flow on one path are usually merged, with two exceptions. With equal
+    # splitting, merging would make their sizes unequal. In a fluid simulation (for `jobs` or
+    # `fluid`) that gives each connection its own fair share (`counts_connections`), a merged
+    # subflow would get the share of a single connection.
     is_simulated = workload.counts_connections and (workload.jobs or workload.fluid)
     merge = view.splitting != "equal" and not is_simulated
 
