@@ -9,11 +9,10 @@ The delay is the relative excess of a link e over T. `generate_columns` solves t
 `optimise_sizes` solves it on given paths, and `solve_path_milp` adds a binary per flow and path,
 to count subflows or to keep flows unsplit.
 
-Lists of paths have the type `Routed`, which holds a flow, a route number and a size for each entry.
-A path has one link in each tier, which is a layer of links in one direction. `routes.times(x)` is
-x / rate for each link, and `routes.width` is the rate of a path's slowest link. A flow's splitting
-is `free` (any shares), `equal`, or `whole` (one path). Link numbers begin with placeholders, which
-stand for a tier that a path skips and for a path that does not exist.
+A route is the number of one of a flow's paths, from 0 to `routes.count` - 1. A list of paths has
+the type `Routed`, which holds a flow, a route and a size for each entry. A path has one link in
+each tier, which is a layer of links in one direction, such as all uplinks of the leaves. The links
+of a list of paths are therefore an array [tier, path].
 """
 
 from collections.abc import Iterator
@@ -137,7 +136,8 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
     Yields the link lengths of each better bound, and at last the subflows of the solution.
     """
     # A commodity is identified by the number of one of its flows. So in `amounts` (the current
-    # traffic) and `known_paths` (the LP's columns), the field `flow` holds a commodity.
+    # traffic) and `known_paths` (the LP's columns), the field `flow` holds a commodity. The sizes
+    # of `known_paths` remain the initial amounts, since new paths are added with size zero.
     commodities, index_of_flow = routes.commodities()
     commodity_of_flow = commodities[index_of_flow]
     amounts = merge_subflows(subflows._replace(flow=commodity_of_flow[subflows.flow]))
@@ -150,8 +150,9 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
     rng = run.rng("paths")
 
     while run.stopping() is None:
+        # `routes.times` divides a value of each link by the link's rate.
         utilisation = routes.times(routes.loads(amounts)) / time
-        if utilisation.max() <= FIT_FACTOR:
+        if utilisation.max() <= FIT_FACTOR:  # The limit is 1, plus a margin for rounding errors.
             # The target is met. Prefer a solution that moves little traffic off its initial paths.
             closest = _solve_master(routes, known_paths, is_active, time, run, minimise_moves=True)
             if closest is not None and routes.time(closest.amounts) <= time * FIT_FACTOR:
@@ -167,7 +168,9 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
         length /= length.max()
 
         # If these lengths prove that the target is out of reach, their bound is the new target.
-        real_link_length = length[routes.first[0] :]  # Placeholders precede the first real link.
+        # The proof omits the links before `routes.first[0]`. They are placeholders, for a tier that
+        # a path skips and for a path that does not exist.
+        real_link_length = length[routes.first[0] :]
         bound = route_metric(routes, real_link_length)
         has_new_target = bound > time * (1 + 1e-11)
         if has_new_target:
@@ -182,7 +185,7 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
         known_paths = merge_subflows(known_paths, new_paths)
         is_active[entering] = True
         has_lp_grown = old_lp_size != (len(known_paths.flow), is_active.sum())
-        if not has_lp_grown and not has_new_target:
+        if not has_lp_grown and not has_new_target:  # The next LP would repeat the last one.
             break
 
         solution = _solve_master(routes, known_paths, is_active, time, run)
@@ -233,6 +236,8 @@ def _shortest_paths(
 
     path_flow = np.repeat(flow, paths_per_flow)
     paths = Routed(path_flow, np.concatenate(shortest), np.zeros(len(path_flow)))
+
+    # The width of a path is the rate of its slowest link, so it is zero if the path is down.
     return paths.take(np.flatnonzero(routes.width(paths.flow, paths.route)))
 
 
@@ -265,6 +270,8 @@ def _solve_master(
         paths = paths.take(np.append(np.arange(distinct_count), initial_paths))
     path_count = len(paths.flow)
 
+    # The capacity rows come first. The variables are shares, so the coefficients of a path are
+    # those of its commodity's whole demand. Inactive commodities only use up capacity.
     links, loads = _capacity_entries(routes, paths._replace(size=demand[paths.flow]), time)
     link_row = np.arange(len(links))
     delays = _Entries(link_row, path_count + link_row, -1.0)
@@ -288,6 +295,7 @@ def _solve_master(
         return None
 
     rerouted = _subflows_of_shares(paths, outcome.values[:path_count], demand)
+    # The solver's duals are negative, as more capacity lowers the cost; lengths must be positive.
     duals = np.maximum(-outcome.duals[: len(links)], 0.0)
     return _MasterSolution(merge_subflows(fixed, rerouted), links, duals)
 
@@ -318,16 +326,20 @@ def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts
     Initial `subflows` keep their paths as far as they fit into the amounts, the smallest first. The
     other subflows fill the remaining amounts by McNaughton's wrap-around rule.
     """
-    # Give every initial path an entry in `amounts`, which is sorted by commodity and route. Sort
-    # the subflows likewise, and then by size. `path` is the entry in `amounts` of each subflow.
+    # Give every initial path an entry in `amounts`, of size zero if the LP has abandoned it.
     initial_paths = Routed(commodity[subflows.flow], subflows.route, np.zeros_like(subflows.size))
     amounts = merge_subflows(amounts, initial_paths)
+
+    # Merging has sorted `amounts` by commodity and route. Sort the subflows likewise, and then by
+    # size. `path` is the entry in `amounts` of each subflow.
     path_key = commodity[subflows.flow] * routes.count + subflows.route
     order = np.lexsort((subflows.size, path_key))
     subflows = subflows.take(order)
     path = np.searchsorted(amounts.flow * routes.count + amounts.route, path_key[order])
 
     # The load of a path up to and including each subflow is a running sum that restarts per path.
+    # If the sizes 1, 2 and 5 are on a path with the amount 4, the loads are 1, 3 and 8, so the
+    # first two subflows stay. `rank_by` counts the earlier subflows on the same path.
     running_sum = np.cumsum(subflows.size, dtype=np.longdouble)
     first_on_path = np.arange(len(path)) - rank_by(path)
     load = running_sum - (running_sum - subflows.size)[first_on_path]
@@ -382,6 +394,8 @@ def solve_path_milp(
 ) -> tuple[Routed | None, Outcome]:
     """Route flows by a MILP that respects the view's rule of splitting and limits on subflows.
 
+    `view.splitting` is `free` (any shares), `equal` (equal shares) or `whole` (one path per flow).
+
     Parameters
     ----------
     fixed
@@ -406,17 +420,23 @@ def solve_path_milp(
     new_count = len(paths.flow)
     if old is not None:
         is_usable = np.isin(old.flow, free_flows) & (routes.width(old.flow, old.route) > 0)
-        paths = Routed._make(map(np.append, paths, old.take(np.flatnonzero(is_usable))))
+        usable_old = old.take(np.flatnonzero(is_usable))
+        paths = Routed._make(map(np.append, paths, usable_old))  # Concatenates field by field.
     path_count = len(paths.flow)
 
-    # The columns are, in order: the share x of each path, the delay, a binary y for each path that
-    # says whether it is used, and for each flow the share s of one subflow in an equal split.
+    # The columns are, in order:
+    # - x, the share of its flow that each candidate carries;
+    # - the delay, which is common to all links;
+    # - y, a binary that says whether each candidate is used;
+    # - s, for each flow the share of one subflow, which matters only for equal splits.
     x_column = np.arange(path_count)
     delay_column = path_count
     y_column = x_column + path_count + 1
     column_count = 2 * path_count + 1 + len(free_flows)
 
     program = _path_program(routes, paths, time, routes.loads(fixed))
+
+    # The blocks that link x to y and s have one row per candidate.
     row = np.arange(path_count)
     zeros = np.zeros(path_count)
     x = _Entries(row, x_column, 1.0)
@@ -468,7 +488,8 @@ def solve_path_milp(
         return None, outcome
 
     # Unless flows split freely, y serves as the share: scaling the shares of a flow to a sum of 1
-    # then gives its chosen paths equal parts.
+    # then gives its chosen paths equal parts. With free splits, an old subflow takes its exact
+    # share instead of the solver's x, and the factor y removes any noise on unused paths.
     share = outcome.values[y_column].round()
     if view.splitting == "free":
         share = np.where(has_fixed_size, max_share, outcome.values[x_column]) * share

@@ -9,16 +9,17 @@ state. A step is closed once its time is within the allowed gap of its bound.
    and, on small steps, a MILP follow.
 2. `SUBFLOW_STAGES` reduce the number of subflows of the closed steps.
 
-`view.splitting` says how a flow may be split: `free`, `equal`, or not at all (`whole`). Budgets
-(`view.limits`) cap the number of subflows. Heuristics may ignore them, since the state rejects any
-solution that exceeds them. Routes per target couple the steps, and have their own search.
+The instance, in its compiled form `view`, restricts the plans in three ways. `view.splitting` says
+whether a flow may be split into any sizes (`free`), into equal sizes (`equal`), or not at all
+(`whole`). The budgets in `view.limits` cap the number of subflows; heuristics may ignore them,
+since the state rejects any solution that exceeds them. `view.pins` fixes the spine of some flows.
 
-`state.time` is the time of the best subflows. `routes.routed` lists the flows that need a path, and
-`routes.count` is the number of paths per flow. Pins are paths that the user has prescribed.
-`view.has_route_lengths` is set where there are pins, or more tiers than leaves and spines. The
-constructions and proofs that work on a table of links by [leaf, spine] do not apply there.
+A state has two times. `state.objective` is the time of the busiest link under the best subflows.
+`state.time` is the larger of that and `state.bound`, because the bound includes the time that the
+hosts' NICs need, and nothing is gained by links that finish before the NICs do.
 
-Greedy repair (`repair_overloads`) splits the flows on links that miss a target time.
+In `state.routes`, `routed` lists the flows that need a path, and `count` is the number of paths per
+flow.
 """
 
 from dataclasses import replace
@@ -107,7 +108,9 @@ class RoutingState(FabricState):
     def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
         super().__init__(view, step, proof, run)
 
-        # Splits can meet the bound exactly, but unsplit flows of many sizes only approach it.
+        # A requested gap of at most `CONTINUOUS`, the tolerance of LPs, asks for the optimum. Split
+        # flows can meet the bound exactly, so their gap is narrowed to rounding error. Unsplit
+        # flows of many sizes only approach the bound, and keep the requested gap.
         is_exact = run.budget.gap <= CONTINUOUS and view.splitting != "whole"
         self.gap = TARGET_FACTOR - 1 if is_exact else run.budget.gap
 
@@ -130,6 +133,7 @@ class RoutingState(FabricState):
         if any(overruns(self.view.limits, self.flows, subflows.flow)):
             return False
 
+        # A solution that is slower by more than rounding error is rejected before it is merged.
         time = self.routes.time(subflows)
         return time <= self.time * FIT_FACTOR and self.submit(merge_subflows(subflows), time)
 
@@ -150,7 +154,9 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
 
-    if instance.view.may_hash:  # Routes per target, of which some may be left to ECMP.
+    # With routes per target, a switch uses one next hop for a target in all steps. That couples the
+    # steps, so they have their own search. `may_hash` also allows leaving some targets to ECMP.
+    if instance.view.may_hash:
         return partial_pinning.solve(instance, run)
     if instance.view.per_target:
         route_search = DestinationRoutingSearch(instance.view, run)
@@ -172,6 +178,7 @@ def limited_run(run: Run, share: float, seconds: float) -> Run:
 
 def min_subflows(state: RoutingState) -> int:
     """Return a lower bound on the routed subflows of any plan as fast as the best solution."""
+    # `subflow_bound` counts every flow at least once, even one that uses no link of the fabric.
     flows_without_path = len(state.flows) - len(state.routes.routed)
     return subflow_bound(_single_step_view(state), state.time) - flows_without_path
 
@@ -179,6 +186,8 @@ def min_subflows(state: RoutingState) -> int:
 def construct_in_closed_form(state: RoutingState) -> None:
     """Route flows of one size on uniform spines by edge colouring, where that is optimal."""
     view = state.view
+    # `has_route_lengths` is set if there are core switches, planes or pins. The closed form knows
+    # only leaves and spines, and so does not apply then.
     if not view.has_route_lengths and not matchings.why_unsupported(view, state.fabric, state.step):
         state.submit_subflows(matchings.plan_step(view, state.fabric, state.step))
 
@@ -190,10 +199,13 @@ def route_unsplit(state: RoutingState) -> None:
     if view.limits is not None:
         state.submit_proof(BudgetProof(value=budget_bound(view, state.step)))
 
+    # Colouring, with one subflow per flow, ignores failures. The flows that it puts on failed links
+    # then take random working paths.
     state.coloured = colour_routes(routes, np.ones(len(state.flows), dtype=np.int64))
     routing = rehash_broken(routes, state.coloured, state.rng)
     state.submit_subflows(routing)
 
+    # Like the closed form, the LPT rule does not support core switches, planes or pins.
     target = _unsplit_target(state)
     may_use_lpt = not view.has_route_lengths and len(routes.routed) <= MAX_LPT_FLOWS
     if may_use_lpt and routes.time(routing) > target * FIT_FACTOR:
@@ -210,7 +222,7 @@ def route_unsplit(state: RoutingState) -> None:
 
 
 def split_overloaded_flows(state: RoutingState) -> None:
-    """Split as few flows as possible to meet the bound."""
+    """Split as few of the flows on overloaded links as possible, so as to meet the bound."""
     if state.view.splitting == "free":
         _split_within(state, state.bound)
     elif state.view.splitting == "equal":
@@ -227,6 +239,7 @@ def split_overflow_equally(state: RoutingState) -> None:
 
 def minimise_unsplit_time(state: RoutingState) -> None:
     """Continue tabu search on unsplit flows, where they are required or may match equal splits."""
+    # If the target is above the best time, no unsplit routing can match the best (split) solution.
     target = _unsplit_target(state)
     if state.view.splitting == "free" or target > state.time * TARGET_FACTOR:
         return
@@ -252,6 +265,8 @@ def solve_flow_lp(state: RoutingState) -> None:
     if state.has_lp_bound:
         return
 
+    # The LP starts from a greedy repair, which is `None` if time runs out. Only the LP's bounds are
+    # kept here, since its free splits may break the rule of splitting.
     routes = state.routes
     old_bound = state.bound
     lp_run = _solver_run(state)
@@ -361,7 +376,11 @@ def _solver_run(state: RoutingState) -> Run:
 
 
 def _unsplit_target(state: RoutingState) -> float:
-    """Return the time at which a search for unsplit flows may end: their bound, within the gap."""
+    """Return the time at which a search for unsplit flows may end.
+
+    That is their own lower bound, which no unsplit routing can beat. If a longer time already
+    closes the step, using only half of the allowed gap, the search may end there instead.
+    """
     unsplit_bound = best_simple_proof(replace(state.view, splitting="whole"), state.step).value
     return max(unsplit_bound, state.bound * (1 + state.gap / 2))
 
@@ -380,6 +399,7 @@ def _split_within(state: RoutingState, target: float) -> None:
 def _repair_greedily(state: RoutingState, target: float) -> None:
     """Split the flows on links that miss `target`, starting from each of two unsplit routings."""
     for start in (state.coloured, state.unsplit):
+        # Even if the target is met, another start may need fewer subflows, so small steps try both.
         misses_target = state.objective > target * TARGET_FACTOR
         if misses_target or len(start.flow) <= MAX_SECOND_REPAIR_FLOWS:
             state.lp_start = repair_overloads(state.routes, start, target, state.run) or start
@@ -402,7 +422,7 @@ def _metric_proof(state: RoutingState, length: FloatArray) -> StepProof:
     """Return the bound sum(size * distance) / sum(length * rate) of length[link], as a proof."""
     view = state.view
     fabric = state.fabric
-    if view.has_route_lengths:
+    if view.has_route_lengths:  # With core switches, planes or pins, each link keeps its length.
         return ArcMetricProof(value=arc_metric_bound(view, state.step, length), length=length)
 
     # On two tiers, the parallel links between a leaf and a spine (a bundle) share one length in the
@@ -425,7 +445,8 @@ def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
     is_overloaded = routes.times(routes.loads(state.coloured)) > state.bound * TARGET_FACTOR
 
     # Each tier (a layer of links in one direction) numbers its links node by node, starting from
-    # `first_link`. `node_of_flow` is the host, leaf or pod at which each flow uses that tier.
+    # `first_link`. `tier` holds their rates by [node, ...], and `node_of_flow` is the host, leaf or
+    # pod at which each flow uses that tier. `routes.first` has one more entry than there are tiers.
     is_affected = np.zeros(len(state.flows), dtype=bool)
     for first_link, node_of_flow, tier in zip(
         routes.first, routes.ends, routes.tiers, strict=False
@@ -448,6 +469,7 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
     for count in sorted({2, 3, 4, *divisors}):
         subflow_count = _counts_within_budgets(state, selected, min(count, routes.count))
         total = subflow_count.sum()
+        # The total stops growing once the budgets or the paths are used up.
         is_finer_within_limit = previous_total < total <= MAX_EQUAL_SUBFLOWS
         if state.is_closed or not is_finer_within_limit or run.stopping():
             return

@@ -3,15 +3,18 @@
 Two reactions are modelled:
 
 - On an Ethernet fabric with routes per target, a leaf's table pins each target to a spine. If that
-  next hop is down, or the table has no entry, the switch hashes the traffic by ECMP. In a plan, a
-  hashed flow has the spine `HASHED`, and a flow pinned to a failed link is hashed as well if the
-  plan sets `queue_pairs`.
+  next hop is down, or the table has no entry, the switch hashes the traffic by ECMP.
 - On a WAN, the ingress divides a demand among its surviving paths.
 
 `failover` serves studies of failures. `running_plan` and `renumbered` adapt an earlier plan to a
-changed instance. A row of a plan is one subflow, and a lane is one of several parallel links.
-`view.may_hash` says that the instance lets plans leave flows to ECMP, and `listed` converts a plan
-to the form with one row per subflow.
+changed instance.
+
+On a fabric, `listed` first converts a plan to an `ExplicitPlan`, or returns it unchanged if it
+cannot. An explicit plan has one row per subflow, with its spine and with the lanes (the numbers of
+the parallel links) that it takes up and down. The plan uses ECMP only if its `queue_pairs`, the
+number of connections that are hashed separately, is above 0. ECMP then carries the rows with the
+spine `HASHED`, and also those that are pinned to a failed link. `pinned_part` removes the `HASHED`
+rows and resets `queue_pairs` to 0.
 """
 
 import functools
@@ -46,10 +49,11 @@ RESCALING = "a demand keeps its surviving paths, or else takes a shortest path b
 
 def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
     """Return earlier routes as switches follow them now: pins on failed links fall back to ECMP."""
-    if not instance.view.may_hash:
+    if not instance.view.may_hash:  # The instance allows no plan that uses ECMP.
         return plan
 
     if uses_ecmp(plan):
+        # A plan that hashes some flows needs its queue pairs, and so falls back by itself.
         if (plan.spine == HASHED).any():
             return plan
         # This plan pins every flow, and has queue pairs only for the flows on failed links. Those
@@ -64,6 +68,7 @@ def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
     explicit = listed(instance, plan)
     if explicit.kind != "explicit":
         return plan
+    # Setting `queue_pairs` turns the fallback on. The plan gets the most that are worth trying.
     queue_pair_counts, _ = usable_counts(instance)
     return explicit.model_copy(update={"queue_pairs": max(queue_pair_counts)})
 
@@ -71,9 +76,11 @@ def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
 def failover(instance: FlowSplitting, plan: FlowPlan) -> Failover | None:
     """Return how a plan for the intact `instance` reacts to failures; `None` if not modelled."""
     view = instance.view
-    if isinstance(plan, ExplicitPathsPlan) and view.hosts is None:
+    if isinstance(plan, ExplicitPathsPlan) and view.hosts is None:  # A WAN: a graph without hosts.
         return Failover(RESCALING, functools.partial(_rescale_over_surviving_paths, instance, plan))
 
+    # A fabric falls back only if it has tables of routes per target, if ECMP can be planned on it
+    # (not on InfiniBand, for example), and if the plan pins at least one flow.
     if not view.per_target or instance.why_not_hashed(view) is not None:
         return None
     explicit = listed(instance, plan)
@@ -91,8 +98,11 @@ def failover(instance: FlowSplitting, plan: FlowPlan) -> Failover | None:
 def renumbered(earlier: FlowSplitting, plan: FlowPlan, instance: FlowSplitting) -> FlowPlan:
     """Translate a plan for `earlier` to `instance`, in which NIC ports have failed or recovered.
 
-    With planes, each flow is divided into one stripe per working port, and plans number the
-    stripes. A change of ports renumbers them. In any other case the plan is returned unchanged.
+    On a fabric of parallel networks (planes), a NIC has a port in each. If `view.is_striped`, each
+    flow is divided into one stripe per working port, and plans number every stripe as a flow of its
+    own. A change of ports therefore shifts these numbers, but the switches' tables stay valid. The
+    plan is translated through the tables, provided that the workload and the shape of the fabric
+    are the same. In any other case it is returned unchanged.
     """
     if not (instance.view.is_striped and instance.view.per_target and earlier.view.is_striped):
         return plan
@@ -129,12 +139,13 @@ def _look_up_routes(old: View, pinned: ExplicitPlan, new: View, queue_pairs: int
     """Route the flows of `new` by the tables that `pinned` defines on `old`, or else by ECMP."""
     table_keys, pinned_row_of_key = np.unique(_table_keys(old, pinned), return_index=True)
 
+    # Start from plain ECMP. For each flow with a table entry, find a row of `pinned` with that key.
     plan = all_hashed(new, queue_pairs)
     flow_keys = _table_keys(new, plan)
     has_entry = np.isin(flow_keys, table_keys)
     pinned_row = pinned_row_of_key[np.searchsorted(table_keys, flow_keys[has_entry])]
 
-    # Without parallel links, the columns of lanes are empty.
+    # Copy the path of that row. Without parallel links, the columns of lanes are empty.
     columns = {}
     for name in ("spine", "up_lane", "down_lane"):
         if len(getattr(plan, name)) and len(getattr(pinned, name)):
@@ -198,7 +209,9 @@ def _rescale_over_surviving_paths(
     assert network is not None
     flows = failed.view.steps[0].flows
 
-    # Translate the paths to the arc numbers of the failed network, and find those that survive.
+    # Each network numbers only its working arcs, so the two are matched by the original numbers.
+    # An arc's position in the ascending `working_arcs` is its number in the failed network. That
+    # position is meaningless for a failed arc, but the paths that own such arcs are discarded.
     working_arcs = _original_arc_numbers(failed)
     planned_arcs = _original_arc_numbers(intact)[plan.arcs]
     paths = Paths(plan.path_start, np.searchsorted(working_arcs, planned_arcs))

@@ -1,8 +1,9 @@
 """Partial pinning: pinned routes fill each link up to a level, and ECMP hashes the other flows.
 
-A switch has one next hop per target, so pinning every target cannot spread, say, eight flows evenly
-over seven spines. Hashed flows are split over their queue pairs, and can fill the gaps. The time of
-a plan with hashed flows is a mean over sampled hashes. `solve` keeps the fastest of:
+To pin a target is to give it one fixed next hop in a switch's table. Pinning every target cannot
+spread, say, eight flows evenly over seven spines. A flow whose target is not pinned is divided
+among several connections (queue pairs), each of which ECMP hashes to a path, so it can fill the
+gaps. The time of such a plan is a mean over sampled hashes. `solve` keeps the fastest of:
 
 - the plan that pins every target;
 - plain ECMP;
@@ -57,6 +58,8 @@ PINNING_SHARE = 0.5
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the fastest of the plans that pin all, some and none of the targets."""
+    # Local search for a fully pinned plan gets a share of the time. The later phases reuse its
+    # state, but may take all the time that remains.
     search = DestinationRoutingSearch(instance.view, run.part(PINNING_SHARE))
     best = search.improve()
     pinning_stopped_by = search.run.stopping()
@@ -65,9 +68,11 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
     best = _hash_remainder(instance, search, best)
 
+    # `total_bound` is the lower bound for fully pinned plans. If it is below the best time, CP-SAT
+    # (in `finish`, on small instances) may still find a faster one.
     pinning_may_win = search.total_bound * FIT_FACTOR < _time(best)
     if pinning_may_win and run.stopping() is None:
-        # CP-SAT's bound holds only for plans that pin everything.
+        # CP-SAT's bound is dropped, as it holds only for plans that pin everything.
         fully_pinned = replace(search.finish(), solver_bound=None, solver=None)
         best = min(fully_pinned, best, key=_time)
 
@@ -96,6 +101,7 @@ def with_balanced_jobs(
         balanced = hashed_answer(instance, plan)
         return balanced if _time(balanced) <= LEAST_GAIN * _time(best) else best
 
+    # Balancing changes only plans of a single step.
     (subflows,) = list_subflows(instance.view, plan)
     link_time = search.routes.time(subflows.routed(search.routes))
     return replace(best, plan=plan, objective=completion_time(instance.view, [link_time]))
@@ -107,11 +113,13 @@ def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, ru
     Balancing judges each link by itself, so its result is checked by the simulation whose job times
     the answer reports. Returns `False` if the flows are too many to simulate, or the time runs out.
     """
+    # `is_late` asks whether the time since its last call would fit into the run once more. Its
+    # second call thus uses the first simulation to predict whether the second can finish.
     deadline = run.part()
     if len(instance.view.steps[0].traffic) > fluid.MAX_SIMULATED_FLOWS or deadline.is_late():
         return False
 
-    startups = job_startups(instance)
+    startups = job_startups(instance)  # NCCL's start-up time of each job.
     old_times = fluid.job_times(instance, old) + startups
     if deadline.is_late():
         return False
@@ -132,9 +140,13 @@ def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     view = instance.view
     if not view.per_target:
         return prefer_routes(instance, answer, run)
+
+    # There is nothing to suggest if the instance allows ECMP already, if the answer has no time to
+    # save, or if ECMP cannot be planned for this instance (as on InfiniBand).
     if view.may_hash or not answer.objective or instance.why_not_hashed(view):
         return answer
 
+    # Hashing cannot beat the degree bound, the traffic over the total link rate of the busiest node.
     splittable_bound = sum(step.repeat * degree_bound(view, step) for step in view.steps)
     if _time(answer) <= WARNED_GAIN * splittable_bound:
         return answer
@@ -174,7 +186,7 @@ def _hash_remainder(
     if _time(best) <= good_enough:
         return best
 
-    queue_pair_counts, _ = usable_counts(instance)
+    queue_pair_counts, _ = usable_counts(instance)  # The numbers of queue pairs worth trying.
 
     def try_plan(plan: ExplicitPlan) -> float:
         """Return the time of a plan, and keep it if it is the best."""
@@ -240,7 +252,9 @@ def _plans_by_level(
 ) -> Iterator[ExplicitPlan]:
     """Yield the distinct plans that pin some flows and hash others, from the highest level down."""
     routes = search.routes
-    levels = [np.maximum(BELOW_PINNED * search.times, step_bound)]  # Each is a time[step].
+
+    # Each level is a time[step], like the times of the fully pinned plan in `search.times`.
+    levels = [np.maximum(BELOW_PINNED * search.times, step_bound)]
     levels += [share * step_bound for share in LEVELS]
 
     seen_starts = set()
@@ -248,13 +262,19 @@ def _plans_by_level(
         if search.run.stopping():
             return
 
+        # A group is the traffic from one leaf to one target. The packing starts with those groups
+        # of the fully pinned plan that fit within the level, and hashes the others. A level is
+        # skipped if an earlier one had the same start.
         packing = LinkPacking(search, level)
         start = packing.route.tobytes()
         if start in seen_starts:
             continue
         seen_starts.add(start)
 
-        route = packing.improve()[search.group_of_flow[routes.routed]]
+        # Pin further groups, and give each flow the route of its group. Plans that hash all flows
+        # or none have been considered already.
+        route_of_group = packing.improve()
+        route = route_of_group[search.group_of_flow[routes.routed]]
         is_hashed = route == HASHED
         if is_hashed.all() or not is_hashed.any():
             continue

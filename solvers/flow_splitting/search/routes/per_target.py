@@ -4,13 +4,18 @@ A switch has one next hop per target, in all steps of the workload. The objectiv
 the steps of their repeats times the time of their busiest link. Since the routes couple the steps,
 all steps are searched together.
 
-A group is the traffic of all steps from one leaf (with planes: from one NIC) to one target. It
-takes one route, which is a spine with a lane (one of the parallel links) up and a lane down. Groups
-with the same target that meet at a switch must leave it on the same link. A route has one link in
-each tier: the uplinks, the downlinks and, with planes, the ports of the NICs. Planes are parallel
-networks, in each of which a NIC has a port. `NO_LINK` and `NO_PATH` are placeholder links, for a
-tier that a path skips and for a route that a flow cannot take. All real links have higher numbers.
-Times that differ by less than `FIT_FACTOR`, which is just above 1, count as equal.
+The traffic of all steps from one leaf to one target is called a group, and takes one route. A route
+is the number of a path: a spine, with one of the parallel links (lanes) up to it and one down from
+it. Groups with the same target that meet at a switch must leave it on the same link. The links of a
+route are indexed by tier, where tier 0 is the uplink and tier 1 the downlink.
+
+Some fabrics consist of parallel networks (planes), in each of which a NIC has a port. The lanes are
+then the planes, and the ports up and down are two further tiers. A NIC chooses its port as a switch
+chooses its next hop, so a group is then the traffic from one NIC to one target.
+
+Two placeholders precede the numbers of the real links: `NO_LINK` stands for a tier that a path
+skips, and `NO_PATH` for a route that a flow cannot take. Times whose ratio is below `FIT_FACTOR`,
+which is just above 1, count as equal.
 
 The search proceeds for as long as the time exceeds its lower bound:
 
@@ -75,6 +80,8 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     """Replace unsplit flows by routes per target, if a short search finds some as fast."""
     view = instance.view
     plan = answer.plan
+
+    # Routes per target are sought only on two tiers. A mod-k plan is such a routing already.
     if not isinstance(plan, FabricPlan) or is_mod_k(plan) or instance.topology.kind != "leaf_spine":
         return answer
 
@@ -85,7 +92,8 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     if sum(len(step.traffic) for step in view.steps) > QUICK_FLOWS:
         return answer
 
-    # A plan without conflicts has one next hop per target already.
+    # A flow is split if it has a subflow with a number above 0. A conflict is a switch that sends
+    # to one target on several links, so a plan without conflicts needs no replacement.
     is_split = any(subflows.number_in_flow().any() for subflows in list_subflows(view, plan))
     if is_split or not len(next_hops(view, plan).conflicts):
         return answer
@@ -133,14 +141,16 @@ class DestinationRoutingSearch:
         flows = _concatenate_flows(step_flows, view.pins)
         self.step_of_flow = np.repeat(np.arange(step_count), list(map(len, step_flows)))
         self.repeat = np.array([step.repeat for step in view.steps])
+        # This search leaves no target to ECMP, so it may use the bounds for unsplit flows.
         self.bound = np.array([proof.value for proof in simple_proofs(view.fully_pinned)])
 
         routes = self.routes = Routes(view.fabric, flows, keeps_pins=True)
         self.switch_of_link = link_tails(routes)
         self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
 
-        # With planes, the route of the sending NIC fixes a flow's plane. A flow that names only its
-        # leaf (host -1) has no such NIC, so it is a group of its own.
+        # `commodities` groups the flows by their sender and by `group_key`, which is normally the
+        # target. With planes (`is_tiered`), the route of the sending NIC fixes a flow's plane. A
+        # flow that names only its leaf (host -1) has no such NIC, so it gets a key of its own.
         target_of_flow = targets(routes)
         is_own_group = view.fabric.is_tiered & (flows.source_host < 0)
         group_key = np.where(is_own_group, np.arange(len(flows)), target_of_flow)
@@ -151,7 +161,7 @@ class DestinationRoutingSearch:
         # `cell` is the flat index of [group, step] for each flow that needs a route.
         cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.routed]
         self.size = sum_by(cell, flows.size[routes.routed], self.group_count, step_count)
-        self._nonzero_sizes = np.nonzero(self.size)
+        self._nonzero_sizes = np.nonzero(self.size)  # The arrays group[entry] and step[entry].
 
         self.best_route = np.zeros_like(self.first_flow)
         self.times = np.full(step_count, np.inf)
@@ -186,6 +196,7 @@ class DestinationRoutingSearch:
             return self._solve_cpsat()
 
         reason = self.run.stopping()
+        # A run without a time limit is limited by rounds instead.
         if reason is None and self.rounds_left == 0:
             reason = "time"
         return replace(self.answer(), stopped_by=reason if self._has_gap() else None)
@@ -227,6 +238,8 @@ class DestinationRoutingSearch:
         return next_hop
 
     def _has_gap(self) -> bool:
+        # A requested gap of at most `CONTINUOUS`, the tolerance of LPs, asks for the optimum. No LP
+        # is involved here, so the tighter tolerance `COMBINATORIAL` is used then.
         gap = self.run.budget.gap if self.run.budget.gap > CONTINUOUS else COMBINATORIAL
         return self.total_time > self.total_bound * (1 + gap)
 
@@ -235,18 +248,23 @@ class DestinationRoutingSearch:
         fabric = self.routes.fabric
         flows = self.routes.flows
 
-        # A flow's slot is the index of its target host, plus a shift for its two leaves.
         # The index of each host on its leaf; the appended 0 serves ends without a host (-1).
         host_index = np.append(fabric.host_place, 0)
+
+        # A flow's slot is the index of its target host, plus a shift for its two leaves. With 4
+        # hosts per leaf, leaf 0 uses the slots 4 to 7 towards leaf 1, and 8 to 11 towards leaf 2.
+        # Without the shift, a fabric with 8 spines would use only 4 of them.
         leaf_shift = (host_index.max() + 1) * (flows.source + flows.target)
         slot = host_index[flows.target_host] + leaf_shift
 
         # Consecutive values of `slot` take the spines in turn, and each full turn takes the next
-        # lane. With planes, the sender's index on its leaf shifts the lane too.
+        # lane. With planes, the sender's index on its leaf shifts the lane too. A flow within a
+        # leaf needs no spine, which a route expresses as spine 0.
         plane_offset = host_index[flows.source_host] if fabric.is_tiered else 0
         lane = (slot // fabric.spines + plane_offset) % fabric.lanes
         spine = np.where(flows.source != flows.target, (slot + lane) % fabric.spines, 0)
-        self._submit_start(self.routes.number(lane, spine, np.zeros_like(lane), lane))
+        no_core = np.zeros_like(lane)
+        self._submit_start(self.routes.number(up=lane, spine=spine, core=no_core, down=lane))
 
     def _start_coloured(self) -> None:
         """Choose by an equitable edge colouring of the step in which a group sends most."""
@@ -270,9 +288,10 @@ class DestinationRoutingSearch:
         route = rehash_broken(self.routes, subflows, self.rng).route
 
         # Groups with one target at one switch must agree, so all copy the first of them (the
-        # leader). At a leaf (tier 0) they copy its whole route. At a spine (tier 1) they copy only
-        # its lane down, which is the last digit of a route number, in base `down_lanes`. In both
-        # cases, the copied part is thus the route number modulo `modulus`.
+        # leader). At a leaf (tier 0) they copy its whole route, and at a spine (tier 1) only its
+        # lane down. That lane is the last digit of a route number, in base `down_lanes`. Either
+        # copy thus replaces the remainder of the route modulo `modulus`. For example, with 2 lanes
+        # down, route 6 becomes 7 under a leader with route 3, whose lane down is 1.
         _, _, _, down_lanes = self.routes.shape
         for tier, modulus in enumerate((self.routes.count, down_lanes)):
             link = self.routes.links(self.first_flow, route)[tier]
@@ -295,6 +314,7 @@ class DestinationRoutingSearch:
         size_per_tier = np.tile(self.size[group, step], len(links))
         link_time = sum_by(cell.ravel(), size_per_tier, len(self.bound), len(self.rate)) / self.rate
 
+        # A step is no faster than its bound, so nothing is gained by links that finish earlier.
         times = np.maximum(link_time.max(axis=1), self.bound)
         if self.repeat @ times * FIT_FACTOR < self.total_time:
             self.best_route = route.copy()
@@ -305,6 +325,7 @@ class DestinationRoutingSearch:
         """Halve the gap of one step at a time, since not all steps may reach their bounds."""
         largest_gap_first = np.argsort(self.repeat * (self.bound - self.times))
         for step in largest_gap_first:
+            # Continue while the step is above its bound and the last descent has shortened it.
             previous_time = np.inf
             while (
                 self.bound[step] * FIT_FACTOR < self.times[step] < previous_time and self._has_gap()
@@ -321,7 +342,9 @@ class DestinationRoutingSearch:
         """
         route = self.best_route.copy()
         group, step = self._nonzero_sizes
-        limit = np.where(target_times > 0, target_times, np.inf)[:, None]
+
+        # A step with the target 0 has no traffic. An infinite limit gives it the weight 0.
+        limit = np.where(target_times > 0, target_times, np.inf)[:, None]  # By [step, 1].
         step_weight = self.repeat[:, None] / limit
         link_weight = np.ones((len(limit), len(self.rate)))  # By [step, link].
 
@@ -341,9 +364,10 @@ class DestinationRoutingSearch:
             else:
                 stalled_rounds += 1
 
-            # Move a sample of the groups that send over an overloaded link.
             link_weight[is_overloaded] += PENALTY
-            # By entry, which is a group with a step in which it sends.
+
+            # Move a sample of the groups that send over an overloaded link. `group`, `step` and
+            # `meets_overload` have an entry for each group and step in which that group sends.
             meets_overload = is_overloaded[step, links[:, group]].any(axis=0)
             candidates = self.rng.permutation(group[meets_overload])[:CANDIDATES]
             self._move(route, candidates, excess, step_weight * link_weight)
@@ -362,7 +386,8 @@ class DestinationRoutingSearch:
         cost = self._route_costs(route, groups, all_links, excess, weight)
         cost += 1e-12 * cost.max() * self.rng.random(cost.shape)  # Breaks ties.
 
-        # A route must work, and must agree with the next hops of other groups.
+        # A route must work, and must agree with the next hops of other groups. For each link of
+        # each route, `required_link` is the next hop that they have fixed at that link's switch.
         next_hop = self.next_hops_of_others(route, groups)
         required_link = next_hop[candidate[:, None], self.switch_of_link[all_links]]
         has_conflict = (required_link != NO_LINK) & (required_link != all_links)
@@ -424,6 +449,7 @@ class DestinationRoutingSearch:
         outcome = solve_cpsat(model, run=run, scale=ticks_per_second, options=options)
 
         if outcome.values is not None:
+            # The choices are sorted by group, and each group makes one, so this is route[group].
             is_chosen = outcome.values[: len(route)] > 0
             self._submit(route[is_chosen])
         return replace(
