@@ -7,8 +7,11 @@
 - A `RatesPlan` follows the order of the instance's view, whose edges are sorted by their nodes.
 - The native forms are a networkx graph, a pandas table, and an (n, n) mixing matrix on the n nodes.
 
-An array cannot say which edges a plan drops. By convention, it drops the largest of the nested sets
-of slow links (see `slow_sets`) on which all its rates are zero.
+Dropping an edge differs from giving it a rate of zero: the objectives of accelerated gossip depend
+on the largest effective resistance among all kept edges, even unused ones. An array has no way to
+say which edges it drops, so a convention decides. `slow_sets` gives nested sets of slow links, such
+as {a} and {a, b, c}, and an array drops the largest set on which all its rates are zero. Here, zero
+rates on a and b alone would drop only a.
 """
 
 from numbers import Real
@@ -40,13 +43,16 @@ ROUNDED_ROW_SUM = 0.05
 def listed_edges(instance: GossipRates) -> tuple[IntArray, IntArray]:
     """Return the edges as first listed: their ends (m, 2), and their positions in the view (m,)."""
     view = instance.view
+
+    # If the edges are generated, as all pairs or from a family of graphs, the user has listed none.
     if instance.overlay == "complete" or instance.family is not None:
         return view.ends, np.arange(view.edges)
 
     ends, _ = edge_columns(instance)
-    ends = ends[ends[:, 0] != ends[:, 1]]
+    ends = ends[ends[:, 0] != ends[:, 1]]  # The view has no self-loops.
 
-    # `np.unique` sorts the pairs as the view does, and finds where each is first listed.
+    # `np.unique` sorts the pairs as the view does, so first[k] is where the view's edge k is first
+    # listed. Sorting these positions restores the listed order, without the repeated edges.
     _, first = np.unique(np.sort(ends, axis=1), axis=0, return_index=True)
     return ends[np.sort(first)], np.argsort(first)
 
@@ -104,7 +110,11 @@ class EdgeValues(ArrayForm):
         return np.asarray(is_unused.sum(axis=-1))
 
     def _rates_and_calls(self, array: FloatArray) -> tuple[FloatArray, FloatArray]:
-        """Return the `rate` and `calls` of a `RatesPlan`; the calls are empty without clocks."""
+        """Return the `rate` and `calls` of a `RatesPlan`, both in the view's order.
+
+        With clocks, an edge's rate is the sum of the calls in both directions, and `calls` is the
+        part that its lower-numbered end initiates. Without clocks, the calls are empty.
+        """
         values = array[..., self._array_column]
         if not self._has_calls:
             return values, values[..., :0]
@@ -117,6 +127,7 @@ class EdgeValues(ArrayForm):
         scores = Scores(np.empty(len(plans)), np.zeros(len(plans), dtype=bool))
         is_unscored = np.ones(len(plans), dtype=bool)
 
+        # Batches use dense matrices. For synchronous weights, so does `evaluate` at any size.
         if view.nodes <= DENSE_SOLVE_NODES or view.objective in SYNCHRONOUS:
             # The plans that drop the same edges form a batch.
             rate, calls = self._rates_and_calls(plans)
@@ -150,7 +161,8 @@ class EdgeValues(ArrayForm):
         ):
             raise CapabilityError(f"the plan does not give {self.quantity}")
 
-        # The accelerated objectives depend on every kept edge, even at a rate of zero.
+        # If the plan drops an edge that the convention for arrays would keep, the array stands for
+        # another plan. That changes the accelerated objectives, which depend on every kept edge.
         is_kept_by_array = view.usable & ~self._droppable[self._dropped_set(plan.rate)]
         if view.objective in ACCELERATED and is_kept_by_array[plan.dropped].any():
             raise CapabilityError(
@@ -159,7 +171,8 @@ class EdgeValues(ArrayForm):
 
         values = plan.rate
         if self._has_calls:
-            values = np.append(plan.calls, plan.rate - plan.calls).clip(0)
+            calls_by_higher_end = plan.rate - plan.calls
+            values = np.append(plan.calls, calls_by_higher_end).clip(0)
         return values[self._view_position]
 
     def from_native(self, given: Any) -> Any:
@@ -185,12 +198,16 @@ class EdgeValues(ArrayForm):
     def _node_rows(self, matrix: Any) -> IntArray:
         """Return the row of each node in an unlabelled matrix, judging by its pattern of zeros.
 
-        A matrix from networkx has the nodes in listed order. An exported one has them in rank
-        order, the order of the workers' ranks in a training job.
-        Raises an input error if both orders fit but give different plans.
+        A matrix from networkx has the nodes in listed order. An exported one has them in the order
+        of the workers' ranks in a training job. The two differ only if the nodes are named 0 to
+        n - 1 and are listed in another order. An order fits if the matrix is zero wherever that
+        order has no edge. Raises an input error if both orders fit but give different plans.
         """
         listed = np.arange(len(self._names))
         by_rank = np.argsort(rank_order(self._names))
+
+        # If the array is no mixing matrix of this graph in listed order, only rank order is left.
+        # The caller checks whether that fits.
         if self._is_stack_of_plans(matrix, listed) or not self._has_only_edges(matrix, listed):
             return by_rank
 
@@ -210,6 +227,7 @@ class EdgeValues(ArrayForm):
         if len(node_row) != len(self._ends) or not _is_numeric(square):
             return False
 
+        # The graph's pattern is an entry on at least one edge, and none between other nodes.
         i, j = node_row[self._ends].T
         has_pattern = square[..., i, j].any() and self._has_only_edges(square, node_row)
         is_stochastic = np.allclose(square.sum(axis=-1), 1, atol=ROUNDED_ROW_SUM)
@@ -252,7 +270,8 @@ class EdgeValues(ArrayForm):
             # The default labels 0, 1, ... of a stack of plans may equal the node names by chance.
             has_default_labels = list(table.columns) == node_row.tolist()
             if not (has_default_labels and self._is_stack_of_plans(matrix, node_row)):
-                return self._from_matrix(matrix, node_row, table.attrs.get("step"))
+                # A table may state the step of W = I - step L in its attributes.
+                return self._from_matrix(matrix, node_row, step=table.attrs.get("step"))
 
         # Otherwise the last axis may name every edge once, in any order.
         columns = [self._column_of.get(label, -1) for label in table.axes[-1]]

@@ -68,6 +68,7 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
     if components(nodes, ends[rate > 0]).max() > 0:
         raise ValueError("the network is disconnected")
 
+    # Sparse factors save little if nodes have many edges, so the dense inverse is used for longer.
     is_dense_graph = len(ends) > DENSE_DEGREE * nodes
     max_dense_nodes = 4 * DENSE_SOLVE_NODES if is_dense_graph else DENSE_SOLVE_NODES
     if nodes <= max_dense_nodes:
@@ -78,7 +79,8 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
         if by_orbit is not None:
             return by_orbit
 
-    # Selected inversion covers only the non-zeros of L, which are the edges of positive rate.
+    # Selected inversion covers only the non-zeros of L, which are the edges of positive rate. Each
+    # other edge takes a solve of its own, and so do all edges if the factorisation fails.
     resistance = np.empty(len(ends))
     is_done = rate > 0
     selected = _by_selected_inversion(nodes, ends[is_done], rate[is_done])
@@ -171,6 +173,7 @@ def trace_sensitivities(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[f
         if orbit_trace is not None and sensitivity is not None:
             return orbit_trace, sensitivity
 
+    # Sparse factors that fill in save little, so the dense inverse then serves larger graphs too.
     max_dense_nodes = 4 * MAX_DENSE_SENSITIVITY_NODES if fills_in else MAX_DENSE_SENSITIVITY_NODES
     if nodes <= max_dense_nodes:
         inverse = pseudo_inverse(nodes, ends, rate)
@@ -229,7 +232,8 @@ def complex_step_sensitivities(
     sensitivity = diagonal_sum - potential_sum**2 / nodes
     sensitivity[ungrounded] += 2 * off_diagonal.imag / COMPLEX_STEP
 
-    # Exactly, sum_e rate_e sensitivity_e = tr L^+. A deviation reveals large rounding errors.
+    # In exact arithmetic, sum_e rate_e sensitivity_e = tr L^+. A deviation reveals large rounding
+    # errors. The margin for cancellation is then widened, in proportion to the spread of the rates.
     deviation = abs(float(sensitivity @ rate) / scale - trace)
     safety_factor = 1.0
     if deviation > TRACE_IDENTITY_TOLERANCE * trace:
@@ -249,7 +253,7 @@ def complex_step_factors(
     `ArithmeticError` if the rates are too far apart.
     """
     factors = None
-    if rate.min() > ROUNDING:
+    if rate.min() > ROUNDING:  # A smaller rate is lost in the rounding error of the largest, 1.
         # SuperLU raises this error for a zero pivot.
         with contextlib.suppress(RuntimeError):
             matrix = laplacian(nodes, ends, rate + 1j * COMPLEX_STEP * weight)
@@ -277,37 +281,45 @@ def selected_coupling(
     resistance[ungrounded] -= 2 * off_diagonal
 
     # The real part of `resistance` is G_kk, and its imaginary part is -h times the coupling. The
-    # rest of this function widens both by their rounding errors, which have two sources.
+    # rest of this function widens both by their rounding errors, which are of two kinds.
     #
-    # First, a rounded pivot acts as a small conductance, a leak, from its node to the ground. With
-    # eps the relative rounding error, all leaks change Z by a relative eps sum_i L_ii Z_ii. That
-    # sum equals sum_e rate_e (Z_ii + Z_jj) over the edges e = (i, j).
+    # - Leaks. The rows of an exact Laplacian sum to zero. Rounding the pivot of node i changes L_ii
+    #   by up to eps L_ii, with eps = `ROUNDING`, as if that conductance joined i to the ground.
+    # - Cancellation. Z_ii + Z_jj - 2 Z_ij may be far smaller than its operands, but its error is
+    #   proportional to them.
+
+    # 1. Leaks in the resistance. Together they change Z by a relative eps sum_i L_ii Z_ii. Since
+    # L_ii is the sum of the rates at i, that sum equals sum_e rate_e (Z_ii + Z_jj) over the edges.
     leak_error = ROUNDING * float(rate @ diagonal_sum.real)
     if not 0 < leak_error < MAX_INVERSE_ERROR:
         raise ArithmeticError("the rates span too wide a range to compute resistances")
 
-    # Second, Z_ii + Z_jj - 2 Z_ij suffers cancellation, in proportion to Z_ii + Z_jj.
+    # 2. Cancellation in the resistance. With the leaks, it gives an interval for each G_kk.
     cancellation = ROUNDING * np.sqrt(nodes)
     cancellation_error = cancellation * diagonal_sum.real
     min_resistance = (1 - leak_error) * resistance.real - cancellation_error
     max_resistance = (1 + 2 * leak_error) * resistance.real + cancellation_error
 
-    # The imaginary parts suffer cancellation too. Their operands are the imaginary part of
-    # Z_ii + Z_jj, and real entries of Z times imaginary parts of the factors. `imaginary_scale`,
-    # shape (n - 1,), sums the magnitudes of the latter for each column of the factors.
+    # 3. Cancellation in the coupling. Its operands are the imaginary part of Z_ii + Z_jj, and real
+    # entries of Z times imaginary parts of the factors. `imaginary_scale`, shape (n - 1,), sums the
+    # magnitudes of those imaginary parts in each column, with the pivot's relative to its real part.
     imaginary_scale = abs(factors.pivot.imag) / factors.pivot.real
     imaginary_scale += np.add.reduceat(abs(factors.lower.data.imag), factors.lower.indptr[:-1])
     imaginary_operands = abs(diagonal_sum.imag) + imaginary_scale.max() * diagonal_sum.real
     coupling = (cancellation * imaginary_operands - resistance.imag) / COMPLEX_STEP
 
-    # The coupling of edge k is x^T L(w) x, where x holds the potentials of a unit current across k.
-    # No potential exceeds the edge's resistance. A leak in the weights w, from rounding a pivot's
-    # imaginary part, thus changes the coupling by at most the leak times the squared resistance.
+    # 4. Leaks in the weights w, from rounding the imaginary parts of the diagonal. The coupling of
+    # edge k is x^T L(w) x, where x holds the potentials of a unit current across k. No potential
+    # exceeds the edge's resistance, so a leak adds at most its conductance times that resistance
+    # squared. The weights sum to 1, so the diagonal of L(w) sums to the 2 below.
     weight_leak = ROUNDING * (2 + float(abs(factors.pivot.imag).sum()) / COMPLEX_STEP)
     coupling += weight_leak * max_resistance**2
 
-    # Leaks in the rates shift the potentials x. The square root of the coupling is a seminorm of x,
-    # so by the triangle inequality their effect is added to that root.
+    # 5. Leaks in the rates, which shift the potentials x. The leak at node i draws a current of at
+    # most eps L_ii times the resistance of k, and shifts x by that current times column i of Z.
+    # The root of the coupling is a seminorm of x, in which that column has the length
+    # sqrt(|Im Z_ii| / h). By the triangle inequality, the lengths of all shifts are added to the
+    # root. As in step 1, their sum over the nodes is expressed by a sum over the edges.
     rate_leak = 2 * ROUNDING * float(rate @ np.sqrt(abs(diagonal_sum.imag) / COMPLEX_STEP))
     coupling = (np.sqrt(np.maximum(coupling, 0.0)) + rate_leak * max_resistance) ** 2
     return coupling, min_resistance

@@ -10,17 +10,19 @@ effective resistance is R_k = G_kk, and R_max is the largest of these. The objec
 - `resistance_bound`: minimise the total resistance, n tr L^+.
 - `radius_bound`: minimise the convergence factor of synchronous averaging.
 
-A certificate's `duals` are the Lagrange multipliers of the budgets. An edge is usable unless the
-instance forbids it.
+Every objective of rates is bounded in two steps. First, data from the certificate bound it in terms
+of a linear function of the rates. Second, `linear_bound` bounds that function over all rates within
+the budgets, from the Lagrange multipliers of the budgets, `duals`. Any data give a valid bound, and
+an optimal dual solution gives a tight one. Only the usable edges count, which are those that the
+instance does not forbid. `upper` and `lower` round a bound outwards; their second argument is an
+allowance for the number of floating-point operations.
 
-An objective of rates is bounded through a linear function of the rates, which is then maximised
-over the budgets. Any input gives a valid bound, and an optimal dual solution a tight one. The last
-arguments of `upper` and `lower` count floating-point operations, which sets the rounding margin.
+For lambda_2, the certificate places the nodes at `points` (n, r). Let X be the Gram matrix of the
+centred points. The stretch h_k = b_k^T X b_k / tr X of edge k is its squared length, relative to
+the spread of all points (Sun, Boyd, Xiao and Diaconis 2006).
 
-`points` (n, r) embeds the nodes, with Gram matrix X and stretches h_k = b_k^T X b_k / tr X (Sun,
-Boyd, Xiao and Diaconis 2006). `theta` (m,) holds the multipliers of the resistance constraints, and
-`beta` weighs these against the eigenvalue constraint. The reference rates are those at which the
-resistances are linearised.
+For R_max, the certificate gives a weight `theta` (m,) to the resistance of each edge, and reference
+rates at which the resistances are linearised. The number `beta` balances the two parts.
 
 The bounds on messages and gradient rate share one inequality. Let theta sum to 1, and take G at the
 reference rates. Define the mean resistance rho = sum_e theta_e G_ee, and the sensitivity
@@ -80,6 +82,7 @@ def stretches(view: NetworkView, points: FloatArray) -> FloatArray | None:
 
     The points are centred first. By the Rayleigh quotient, lambda_2 <= sum_e rate_e stretch_e.
     """
+    # `centred` also divides the points by their largest coordinate, which it returns as `scale`.
     normalised = centred(points)
     if normalised is None:
         return None
@@ -98,7 +101,8 @@ def mixing_bound(view: NetworkView, points: FloatArray, duals: BudgetDuals) -> f
         return None
     (scaled,) = normalised.embeddings
 
-    # Duals scale as squared lengths. Dividing twice avoids an overflow of the square.
+    # The points were divided by `scale`, and so their squared lengths by its square. The duals must
+    # be divided likewise. Dividing twice avoids an overflow of the square.
     scaled_duals = duals.times(1 / normalised.scale).times(1 / normalised.scale)
 
     # lambda_2 <= sum_e rate_e |x_i - x_j|^2 / sum_i |x_i|^2. The numerator is linear in the rates.
@@ -115,7 +119,9 @@ def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None
     sum_k w_k R_k = n - 1, gives R_max >= (n - 1) / W. The messages are thus at least
     sqrt(n - 1) / sqrt(W lambda_2). For every a > 0, the AM-GM inequality gives
 
-        sqrt(W lambda_2) <= sum_k w_k (a + h_k / a) / 2 <= max_k (a + h_k / a) / (2 c_k).
+        sqrt(W lambda_2) <= (a W + lambda_2 / a) / 2
+                         <= sum_k w_k (a + h_k / a) / 2       (as lambda_2 <= sum_k w_k h_k)
+                         <= max_k (a + h_k / a) / (2 c_k)     (as sum_k w_k c_k = 1).
     """
     stretch = stretches(view, points)
     if stretch is None:
@@ -123,7 +129,7 @@ def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None
 
     cost = view.cost[view.usable]
     usable_stretch = stretch[view.usable]
-    a = minimax_scale(usable_stretch / cost, 1 / cost)
+    a = minimax_scale(falling=usable_stretch / cost, rising=1 / cost)
     maximum = float(((a + usable_stretch / a) / cost).max()) / 2
     return lower(math.sqrt(view.nodes - 1) / maximum, points.size + 16)
 
@@ -220,7 +226,9 @@ def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> fl
     The left side of (*) in the module docstring is at most the total cost times the largest
     (h_k + beta^2 s_k) / c_k. The messages are thus at least 2 beta rho over that maximum.
     """
-    # `terms` holds rho times `terms.rate`, and s times its square. Dividing beta undoes both.
+    # Resistances are inversely proportional to the rates. As `terms` was computed at the reference
+    # rates divided by `terms.rate`, it holds rho times that number, and s times its square. They
+    # occur only as beta rho and beta^2 s, so dividing beta by that number undoes both factors.
     scaled_beta = beta / terms.rate
     coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
     max_per_cost = float((coefficient / view.cost)[view.usable].max())
@@ -255,10 +263,11 @@ def foster_gradient_bound(view: NetworkView, points: FloatArray) -> float | None
         return None
 
     cost = view.cost[view.usable]
-    a = minimax_scale(stretch[view.usable] / cost, 1 / cost)
+    # Any a is valid. This one is the best if the only budget is the total cost.
+    a = minimax_scale(falling=stretch[view.usable] / cost, rising=1 / cost)
 
     # `linear_bound` raises these zero duals until they are feasible.
-    maximum = linear_bound(view, (a + stretch / a) / 2, BudgetDuals(0.0, np.zeros(0)))
+    maximum = linear_bound(view, (a + stretch / a) / 2, BudgetDuals(total=0.0, node=np.zeros(0)))
     if maximum is None:
         return None
     operations = points.size + 8 * view.edges + 64
@@ -283,7 +292,9 @@ def resistance_bound(view: NetworkView, rate: FloatArray, duals: BudgetDuals) ->
     sensitivity = np.zeros(view.edges)
     trace, sensitivity[usable] = trace_sensitivities(view.nodes, ends, rate[usable] / rate_scale)
 
-    # The relative sensitivity has the unit 1 / rate, so the duals are rescaled with the rates.
+    # With T = n * trace, the bound above is T / sum_k w_k (sensitivity_k / trace), whatever the
+    # scale of the reference. Dividing the reference by `rate_scale` has multiplied the coefficients
+    # sensitivity / trace by that number, so their duals are multiplied too.
     maximum = linear_bound(view, sensitivity / trace, duals.times(rate_scale))
     if maximum is None or maximum <= 0:
         return None
@@ -299,7 +310,9 @@ def radius_bound(
 
         radius * (tr P P^T + tr N N^T) >= <Z, I - L(w)> = tr Z - sum_e w_e b_e^T Z b_e.
 
-    For Markov chains, `node_dual` (n,) holds the duals of L_ii <= 1, which bound the last sum. For
+    An upper bound on the last sum therefore gives a lower bound on the radius.
+
+    For Markov chains, `node_dual` (n,) holds the duals of L_ii <= 1, which bound that sum. For
     unrestricted weights it is empty. Returns `None` for embeddings of the wrong shape or scale.
     """
     # A matrix without positive or without negative eigenvalues leaves no columns on that side.
@@ -316,7 +329,7 @@ def radius_bound(
     coefficient = squared_lengths(plus, view.ends) - squared_lengths(minus, view.ends)
     coefficient = np.where(view.usable, coefficient, 0.0)
 
-    # Bound sum_e w_e coefficient_e from above.
+    # `coefficient` is b_e^T Z b_e. Bound sum_e w_e coefficient_e from above by `dual_value`.
     if len(node_dual):
         # Raise the duals y until y_i + y_j >= coefficient_e on every edge. A Markov chain has
         # w >= 0 and L_ii <= 1, so then sum_e w_e coefficient_e <= sum_i y_i L_ii <= sum_i y_i.
@@ -325,7 +338,8 @@ def radius_bound(
         np.maximum.at(feasible_dual, i, coefficient - feasible_dual[j])
         dual_value = float(feasible_dual.sum())
     else:
-        # A radius of at most 1 implies |w_e| <= 1 + 1 / n.
+        # The matrix has the entry w_e - 1 / n for edge e, and no entry exceeds the radius. The best
+        # radius is at most 1, so the best weights have |w_e| <= 1 + 1 / n.
         dual_value = float(np.abs(coefficient).sum()) * (1 + 1 / view.nodes)
 
     radius = (plus_trace - minus_trace - dual_value) / (plus_trace + minus_trace)

@@ -57,6 +57,7 @@ from planner.models.gossip_rates.proofs.normalisation import is_off_scale
 from planner.models.gossip_rates.proofs.spanning_trees import check_trees
 from planner.models.gossip_rates.view import NetworkView
 
+# For the reference of error codes: each code with its meaning and an example.
 CLAIMS = {
     "certificate-scale": (
         "Embedding points coincide, or their squares underflow or overflow.",
@@ -77,6 +78,8 @@ def check_certificate(instance: GossipRates, certificate: GossipCertificate) -> 
     `certificate-value`.
     """
     view = instance.view
+
+    # These certificates have checks of their own, and do not go through `bound_of`.
     if isinstance(certificate, PiecesCertificate):
         return check_disconnected(instance, certificate)
     if isinstance(certificate, FewEdgesCertificate):
@@ -101,6 +104,8 @@ def check_certificate(instance: GossipRates, certificate: GossipCertificate) -> 
             Violation(code="certificate-value", constraint="certificate", where=where)
         )
 
+    # A `MessagesCertificate` weighs the resistances of kept edges, so it holds only for plans that
+    # keep them. Its variant `SubgraphCertificate` drops some edges first. Others have no scope.
     scope = None
     if isinstance(certificate, SubgraphCertificate):
         scope = edge_scope(instance, subgraph(view, certificate.dropped).usable)
@@ -209,7 +214,7 @@ def _messages(view: NetworkView, proof: MessagesCertificate) -> float | None:
     if not shapes_match or duals is None or len(proof.points) != view.nodes:
         return None
 
-    dense = proof.inverse == "whole"
+    dense = proof.inverse == "whole"  # Otherwise sparse factors give just the entries needed.
     terms = lagrangian_terms(view, proof.points, proof.theta, proof.reference, dense=dense)
     if terms is None or not (proof.beta > 0 and terms.resistance > 0):
         return None

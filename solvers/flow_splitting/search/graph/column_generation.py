@@ -81,7 +81,8 @@ class PathGeneration:
         """Add paths and solve the master, yielding after each round.
 
         The rounds end with a vertex solution within `gap`, when no path improves a vertex solution,
-        or when the run stops.
+        or when the run stops. A vertex of the LP is wanted because it splits few commodities. On a
+        large LP it takes longer to find, so it is requested only in the last rounds.
         """
         while self.gap > gap or not self.master.is_vertex:
             if run.stopping() is not None:
@@ -107,11 +108,12 @@ class PathGeneration:
         master = self.master
         commodities = self._commodities
         length = master.length
-        if not length.any():  # The LP has reached the bound, so all duals are zero.
+        if not length.any():  # All duals are zero only if u rests on its own lower limit.
             return False
 
-        # `demand.trees` finds the shortest-path trees with lengths of zero raised slightly. Its
-        # distances would overstate the bound, so they are summed again with the true lengths.
+        # `demand.trees` finds a shortest-path tree for each source. To avoid needless detours, it
+        # raises lengths of zero slightly. Its distances would thus overstate the bound, so they are
+        # summed again along the trees with the true lengths.
         raised_distance, trees = commodities.demand.trees(length)
         distance = trees.lengths(length)
         bound = commodities.demand.bound(distance.reshape(raised_distance.shape), length)
@@ -155,17 +157,21 @@ class PathGeneration:
 
         has_added_paths = len(master.commodity) > 0
         if not has_added_paths:
-            # There are no true duals yet, so take the commodities that cross an overloaded arc.
+            # The lengths are still a guess, so `improvable` means little. Take instead the
+            # commodities whose first path has an arc with a utilisation above the bound. With the
+            # length 1 on these arcs and 0 elsewhere, the length of a path counts them.
             is_overloaded = master.first_load > self.bound * (1 + CLOSED_GAP) * clos.network.rate
             overloaded_arc_count = commodities.first_paths.lengths(is_overloaded.astype(float))
             improvable = np.flatnonzero(overloaded_arc_count)
 
-        # List each commodity with every path of its pair of switches. `spans` enumerates these
-        # ranges of paths, and gives for each path the position of its commodity in `improvable`.
+        # `clos` lists its paths by pair of switches. Find the pair of each commodity via its flows.
         pair_of_commodity = np.zeros(len(commodities.amount), np.int64)
         pair_of_commodity[commodities.of_flow] = clos.pair
         pair = pair_of_commodity[improvable]
-        paths_per_pair = np.diff(clos.start)  # A pair's paths are consecutive, from its `start` on.
+
+        # A pair's paths are consecutive, from its `start` on. `spans` enumerates these ranges, and
+        # gives for each path the position of its commodity in `improvable`.
+        paths_per_pair = np.diff(clos.start)
         position, path = spans(clos.start[pair], paths_per_pair[pair])
         commodity = improvable[position]
 
@@ -234,13 +240,16 @@ class PathMaster:
     @property
     def is_vertex(self) -> bool:
         """Whether the shares are a vertex of the LP, which splits few commodities."""
+        # The interior-point method leaves no basis unless crossover follows. Without added paths,
+        # every commodity is on one path.
         return self._basis is not None or not len(self.commodity)
 
     def add(self, commodity: IntArray, paths: Paths) -> None:
         """Add a column for each path, which belongs to commodity[path]."""
         # A commodity gets its row with its first added path.
         without_row = commodity[self._commodity_row[commodity] < 0]
-        without_row = without_row[rank_by(without_row) == 0]  # Drops the repeats.
+        is_first_occurrence = rank_by(without_row) == 0
+        without_row = without_row[is_first_occurrence]
         self._commodity_row[without_row] = self._commodity_row_count + np.arange(len(without_row))
         self._commodity_row_count += len(without_row)
 
@@ -302,7 +311,8 @@ class PathMaster:
             return False
 
         self._basis = outcome.basis
-        self._read_shares(outcome.values[1:])
+        self._read_shares(outcome.values[1:])  # Column 0 is u.
+        # The solver's duals are negative, since relaxing a row lowers the objective.
         self._read_duals(np.maximum(-outcome.duals, 0.0))
         self.is_solved = True
         return True
@@ -366,7 +376,7 @@ class PathMaster:
         # If rates differ widely, the rows of fast arcs have entries too small for the tolerances of
         # a solver. An arc cannot be the bottleneck if it stays below the lower bound even when all
         # paths through it have x = 1. The entries of x are removed from the rows of such arcs.
-        # `matrix.indices` is the row of each stored entry.
+        # `matrix.indices` is the row of each stored entry. The rows of commodities always stay.
         max_utilisation = sum_by(matrix.indices, np.maximum(matrix.data, 0.0), row_count)
         max_utilisation[:arc_count] += self._first_utilisation()
         max_utilisation[arc_count:] = np.inf
@@ -380,6 +390,8 @@ class PathMaster:
         """Take the solver's shares, made exactly feasible, unless they are worse than the old."""
         old_share = self.share
         self.share = np.clip(share, 0.0, 1.0)
+
+        # Within the solver's tolerance, the shares of a commodity may sum to more than 1.
         self.share /= np.maximum(self._moved_share(), 1.0)[self.commodity]
 
         value = self._max_utilisation()
@@ -405,8 +417,9 @@ class PathMaster:
         rate = self.demand.network.rate
         self.length = duals[: len(rate)] / rate
 
-        # The rows of arcs are divided by `_reference`, but their lengths above are not. The duals
-        # of the commodities are multiplied by it, so that pricing can compare the two.
+        # With y the dual of a commodity's row, the reduced cost of one of its paths is
+        #     y - amount * (length of the first path - length of this path) / `_reference`.
+        # So y * `_reference` / amount is the saving in length that a path must exceed to enter.
         with_row = np.flatnonzero(self._commodity_row >= 0)
         row_dual = duals[len(rate) :][self._commodity_row[with_row]] * self._reference
         self.commodity_dual[with_row] = row_dual / self.commodities.amount[with_row]
