@@ -92,7 +92,7 @@ def route_by_bisection(
 
 def _spines_by_capacity(capacity: LinkCapacity) -> IntArray:
     """Return the usable spines by descending capacity, so that similar ones are adjacent."""
-    total = capacity.up.sum(axis=0) + capacity.down.sum(axis=0)
+    total = capacity.up.sum(axis=0) + capacity.down.sum(axis=0)  # Both are by [leaf, spine].
     order = np.argsort(-total, kind="stable")
     return np.asarray(order[total[order] > 0])
 

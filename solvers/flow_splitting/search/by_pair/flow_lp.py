@@ -118,8 +118,9 @@ class FlowLP:
         self.simple_proof = best_simple_proof(view, step)
         self.lower_bound = max(self.simple_proof.value, nic_time(view, step) or 0.0)
 
-        # The proof is rounded down, so no routing quite meets it. Where it is the degree bound (the
-        # largest demand over capacity of a leaf or pair), aim at the unrounded value instead.
+        # A proof's value is rounded down to be safe, so no routing quite meets it. The degree bound
+        # is the largest demand over capacity of a leaf or pair. If it is only just above the proof,
+        # it is taken for the unrounded value, and becomes the target instead.
         degree = self.problem.degree() if len(self.problem.amount) else 0.0
         if self.lower_bound < degree <= self.lower_bound * (1 + LP_TOLERANCE):
             self.lower_bound = degree
@@ -225,6 +226,8 @@ class FlowLP:
 
     def _shares(self, solution: LoadSolution | None) -> SpineShares:
         """Return the shares of a solution; without one, those in proportion to the link rates."""
+        # The leaves and spines of the reduced problem are classes. Each of its demands, from
+        # `source` to `target`, gets one row of shares.
         problem = self.problem
         leaf_classes, spine_classes = problem.up.shape
         row = np.zeros((leaf_classes, leaf_classes), dtype=np.int64)

@@ -81,6 +81,7 @@ def divide_pairs(
     skip_lp
         Whether to do without an LP, as also happens once the run stops.
     """
+    # Proportional shares are fractional, so integral data without an LP use the Euler splits below.
     is_without_lp = skip_lp or run.stopping() is not None
     if is_without_lp and not integral:
         return divide_proportionally(pairs, first.width, second.width)
@@ -313,7 +314,7 @@ def _take_shares(pairs: Items, share: FloatArray) -> NDArray[np.bool_]:
     is_first = np.asarray(numerator == denominator)
 
     # Pairs with the numerator 0 or `denominator` are decided already. Visit the other numerators
-    # that occur.
+    # that occur. The slice of their counts starts at the numerator 1, which the + 1 restores.
     for value in np.flatnonzero(np.bincount(numerator)[1:denominator]) + 1:
         members: IntArray = np.flatnonzero(numerator == value)
         selected = take_fraction(

@@ -78,7 +78,7 @@ class SplitOptions:
             target=classes.target[self.flow_class],
             size=classes.size[self.flow_class] / self.subflows,
             count=classes.count[self.flow_class] * self.subflows,
-            flow=np.zeros(0, dtype=np.int64),
+            flow=np.zeros(0, dtype=np.int64),  # These classes only set the scale; no members.
         )
 
 
@@ -99,7 +99,7 @@ class EqualSplitModel:
 
 def minimise_time_by_cpsat(state: FabricState) -> None:
     """Search a small step for its fastest equal splits."""
-    built = _build_if_small(state, state.bound)
+    built = _build_if_small(state, lower_bound=state.bound)
     if built is None:
         return
 
@@ -119,7 +119,8 @@ def minimise_time_by_cpsat(state: FabricState) -> None:
 
 def minimise_subflows_by_cpsat(state: FabricState) -> None:
     """Search a small step for the fewest subflows that keep its best time."""
-    built = _build_if_small(state, state.time)
+    # The best time is both the lower and the upper limit, which fixes the model's time.
+    built = _build_if_small(state, lower_bound=state.time)
     if built is None:
         return
 
@@ -152,6 +153,7 @@ def _solve(
     if remaining is None:
         parameters["max_deterministic_time"] = MAX_DETERMINISTIC_TIME
     else:
+        # `state.time_share` is this step's share among the steps that still await the stage.
         parameters["max_time_in_seconds"] = remaining * time_share * state.time_share
 
     def on_solution(values: FloatArray, *_: float | None) -> None:
@@ -184,6 +186,8 @@ def split_options(classes: FlowClasses, fabric: Fabric) -> SplitOptions:
 
     path_count = np.array([len(class_paths) for class_paths in paths], dtype=np.int64)
     flow_class = np.repeat(np.arange(len(classes)), path_count)
+
+    # `rank_by` numbers the options of each class from 0, so k runs from 1 to its number of paths.
     return SplitOptions(classes, paths, flow_class, subflows=rank_by(flow_class) + 1)
 
 
