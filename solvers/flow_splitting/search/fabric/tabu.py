@@ -74,7 +74,9 @@ def minimise_time(
             candidate_time = routes.time(candidate)
             if candidate_time * FIT_FACTOR >= best_time:
                 if wanted_gain <= min_gain * FIT_FACTOR:
-                    return  # The same routings would meet any closer target.
+                    # This target asked for no more than the least gain of a move, so a closer
+                    # one would be no easier to meet.
+                    return
                 break
 
             subflows = candidate
@@ -137,7 +139,8 @@ def tabu_search(
         cost = float(_squared_overload(utilisation[overloaded]).sum())
         peak = round(float(utilisation.max()), 10)  # Rounding errors must not decide a tie.
 
-        # The best routing has the lowest peak utilisation, and among those the lowest cost.
+        # The best routing has the lowest peak utilisation. At an equal peak, a routing must lower
+        # the cost by more than rounding error.
         if (peak, cost * FIT_FACTOR) < best_peak_and_cost:
             best_peak_and_cost = (peak, cost)
             best_route = placement.route.copy()
@@ -170,6 +173,9 @@ def tabu_search(
         if unsplittable and best_change >= 0:
             # With fixed weights the search circles among the links that are cheap to overload.
             placement.weight[link] += PENALTY
+
+        # Make no move if all are forbidden. A harmful one waits for a few iterations, in which the
+        # rising weights may make another move worthwhile.
         is_harmful = unsplittable and best_change > NEUTRAL * cost
         if np.isinf(best_change) or (is_harmful and iteration - last_move < MAX_IDLE_ITERATIONS):
             continue
@@ -213,7 +219,8 @@ class _Placement:
         tier = self._tier(link)
         links = self._links[tier]
 
-        # The links of one leaf, pod or host have consecutive numbers.
+        # The links of one leaf, pod or host have consecutive numbers. `tiers[tier]` holds the rates
+        # by [node, ...], and `first[tier]` is the number of the tier's first link.
         links_per_node = self._routes.tiers[tier][0].size
         first_link = link - (link - self._routes.first[tier]) % links_per_node
         at_node = np.flatnonzero((links >= first_link) & (links < first_link + links_per_node))

@@ -78,6 +78,8 @@ def solve(
     scratch_run = run.part(SCRATCH_TIME_SHARE)
     scratch_run.listener = run.relay if slack == 1 else None
     fresh = solve_from_scratch(instance, scratch_run)
+
+    # Repairs need a plan for a fabric, and a bound for each step.
     if not isinstance(fresh.plan, FabricPlan) or not isinstance(
         fresh.certificate, BoundsCertificate
     ):
@@ -107,6 +109,8 @@ def solve(
     objective = completion_time(view, [repair.routes.time(repair.best) for repair in repairs])
     answer = answer_for(instance, plan, proofs, objective=objective)
     changes = sum(repair.changes for repair in repairs)
+
+    # The repairs stop on time limits, so the answer counts as deterministic only if it is minimal.
     is_minimal = changes <= sum(repair.solver_bound for repair in repairs)
     return replace(
         fresh,
@@ -173,6 +177,8 @@ def _count_growing_links(routes: Routes, surviving: Routed, time: float) -> list
     """
     staying_load = np.minimum(routes.loads(surviving), routes.rate * time)
 
+    # For each tier: the number of its first link, the node at which each flow uses it, and
+    # rate[node, ...] of its links. `routes.first` has one more entry than there are tiers.
     counts = []
     for first_link, node_of_flow, rate in zip(
         routes.first, routes.ends, routes.tiers, strict=False

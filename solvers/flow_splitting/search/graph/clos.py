@@ -200,7 +200,9 @@ def _shortest_paths(
         if branch_count.sum() > MAX_PATHS:
             return None
 
-        # A complete path has no branch, and is padded with arc -1.
+        # Copy each path once per branch: `spans` gives the old path (parent) and the position in
+        # `arc` of every copy. A complete path has no branch. It gets one copy with the position -1,
+        # which selects the appended padding, arc -1.
         first_branch = np.where(branch_count > 0, first_branch, -1)
         parent, branch = spans(first_branch, np.maximum(branch_count, 1))
         next_arc = np.append(arc, -1)[branch]
@@ -244,7 +246,8 @@ def _pods(network: ArcNetwork, flows: Flows, is_host: NDArray[np.bool_]) -> IntA
 
     tail, head, nodes = network.tail, network.head, network.nodes
     source, target, _ = flows.crossing
-    is_leaf = np.isin(np.arange(nodes), np.concatenate([source, target, head[is_host[tail]]]))
+    switches_of_hosts = head[is_host[tail]]
+    is_leaf = np.isin(np.arange(nodes), np.concatenate([source, target, switches_of_hosts]))
 
     at_leaf = is_leaf[tail] | is_leaf[head]
     graph = csr_array(

@@ -205,6 +205,7 @@ def release(flows: Flows, subflows: Routed, residual: ResidualCapacity) -> None:
 
 def rounds_for(fabric: Fabric, flows: Flows) -> int:
     """Return the rounds of insertion that the work limit allows, at least one."""
+    # Only the flows that leave their leaf, `flows.crosses`, need a path.
     paths_per_round = len(flows.crosses) * fabric.spines * fabric.lanes**2
     return max(1, min(MAX_ROUNDS, MAX_WORK // max(1, paths_per_round)))
 
@@ -215,9 +216,10 @@ def bisect_on_time(
     """Yield ever faster solutions, by geometric bisection between `lower_bound` and `best`."""
     low = lower_bound
     high = max_link_time(fabric, flows, best)
-    if high <= lower_bound * (1 + COMBINATORIAL):
+    if high <= lower_bound * (1 + COMBINATORIAL):  # The bound is met, up to rounding error.
         return
 
+    # A step so large that the work limit allows few rounds also gets fewer targets.
     rng = run.rng("equal targets")
     target = lower_bound
     for _ in range(min(MAX_TARGETS, 2 * rounds_for(fabric, flows))):

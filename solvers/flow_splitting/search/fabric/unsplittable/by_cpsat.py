@@ -100,6 +100,7 @@ def solve_by_cpsat(state: FabricState) -> None:
         # factor `shrink` undoes. `lower` rounds down by the error of 4 floating-point operations.
         state.submit_solver_bound(lower(bound * built.scale.shrink, 4), "CP-SAT")
 
+    # With a time limit, the step gets its share of the time among the steps still to be solved.
     outcome = solve_cpsat(
         built.model,
         run=run,
@@ -111,8 +112,11 @@ def solve_by_cpsat(state: FabricState) -> None:
 
     state.record(outcome)
     state.is_deterministic &= run.budget.workers == 1
+
+    # CP-SAT does not say why it stopped, and an early stop is taken for an interrupt. If the run
+    # has a time limit and is not stopping, it is the step's share of the time that has run out.
     if outcome.stopped_by == "interrupt" and run.stopping() is None and remaining is not None:
-        state.stopped_by = "time"  # Only the step's share has run out, not the run's time.
+        state.stopped_by = "time"
 
     if outcome.values is not None:
         on_solution(outcome.values)
@@ -123,7 +127,8 @@ def solve_by_cpsat(state: FabricState) -> None:
 def build_model(classes: FlowClasses, fabric: Fabric, lower_bound: float) -> AssignmentModel | None:
     """Build the model, or return `None` if the scaled numbers would overflow CP-SAT's integers.
 
-    `lower_bound` is a time below which nothing is gained: a bound, or the NIC time.
+    `lower_bound` is a time below which nothing is gained: a proven bound, or the time that the
+    hosts' own links need for their traffic.
     """
     cp_model = load_cp_model()
 
@@ -135,8 +140,9 @@ def build_model(classes: FlowClasses, fabric: Fabric, lower_bound: float) -> Ass
     choices = spine_choices(classes, fabric)
     counts = add_assignment(model, classes, choices)
 
-    # The time is at most that of all flows on one link of the least integer rate, 1. The margins
-    # keep a bound that is an integer in these units from being truncated to the number below.
+    # The model's time is load * `scale.multiple` / rate, where `multiple` is a common multiple of
+    # the integer rates. It is largest if all flows share one link of rate 1. The margins keep a
+    # bound that is an integer in these units from being truncated to the number below.
     max_time = int(classes.count @ scale.size) * scale.multiple
     min_time = min(int(lower_bound / scale.unit * (1 + 1e-12) + 1e-9), max_time)
     time = model.new_int_var(min_time, max_time, "time")
