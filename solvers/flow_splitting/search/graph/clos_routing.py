@@ -58,7 +58,7 @@ class ClosRouting:
         self._first_path = clos.start[pair_of_item]
         self._end_path = clos.start[pair_of_item + 1]
         self._path = self._first_path.copy()
-        """The current path of each item."""
+        """The current path of each item. Adding a candidate's position to the first selects it."""
         self._fixed_items: set[int] = set()
 
         # Short paths are padded with arc -1, so a last entry stands for an arc that is never full.
@@ -116,7 +116,8 @@ class ClosRouting:
         if table.shape[1] <= 2:  # Two tiers have no pods.
             return
 
-        # Paths between pods have more than two hops, and leave the middle switch on their second.
+        # Paths between pods have a third hop (column 2 of `table`). Their second hop (column 1) is
+        # an uplink of the middle switch.
         # A switch's throughput is the capacity of these uplinks, plus the items fixed on it.
         leaves_pod = table[:, 2] >= 0
         uplinks = np.unique(table[leaves_pod, 1])

@@ -9,9 +9,11 @@ The stages below run on each step of the workload until it meets its lower bound
 3. Enumeration bounds very small steps, ruin and recreate improves the best routing, and a MILP
    solves small steps exactly.
 
-The best routing is kept in `state.single_paths`. A graph that is a Clos network is first routed on
-its shortest paths only, which is faster. Such a network is dense if it has many flows per pair of
-switches, and the LP then comes before any moves of single flows. `state.master` is the solved LP.
+A graph that is a Clos network is first routed on its shortest paths only, which is faster. If such
+a network has many flows per pair of switches, it is called dense, and the LP comes before any moves
+of single flows.
+
+The stages keep the best routing in `state.single_paths`, and the solved LP in `state.master`.
 """
 
 import math
@@ -85,6 +87,7 @@ def _stages_for(state: GraphState) -> GraphStages:
 def _is_dense(state: GraphState) -> bool:
     """Return whether the graph is a Clos network with many flows per pair of switches."""
     clos = clos_of(state.view)
+    # `clos.pair` has an entry per flow, and `clos.start` one per pair of switches (and one more).
     return clos is not None and len(clos.pair) >= DENSE_FLOWS_PER_PAIR * len(clos.start)
 
 
@@ -178,6 +181,7 @@ def _solve_milp(state: GraphState) -> bool:
         put_solution(program, routing)
         _improve_and_submit(state, routing)
     if outcome.bound is not None:
+        # The MILP measures utilisation in units of `program.reference`.
         state.submit_milp_bound(outcome.bound * program.reference, backend)
     return outcome.stopped_by is None
 

@@ -57,8 +57,11 @@ def minimise_latency(state: GraphState) -> None:
     demand = demand_of(state.network, flows)
     _, trees = demand.trees(costs.unit)
     commodities = commodities_on_trees(demand, flows, trees)
+
+    # `of_flow` is indexed by position in `flows.crosses`, the flows whose two ends differ.
     commodity_of_subflow = commodities.of_flow[np.searchsorted(flows.crosses, plan.flow)]
 
+    # Nothing can be gained if all subflows are on cheapest paths and there is no excess.
     paths = Paths(plan.path_start, plan.arcs)
     min_cost = commodities.first_paths.lengths(costs.unit)[commodity_of_subflow]
     detour = paths.lengths(costs.unit) - min_cost
@@ -108,6 +111,8 @@ def _arc_costs(state: GraphState) -> ArcCosts:
 def _replace_plan(state: GraphState, plan: ExplicitPathsPlan, max_utilisation: float) -> None:
     """Adopt a plan if it keeps the utilisation; `state.submit` would prefer fewer subflows."""
     plan_utilisation = utilisation(state.network, plan)
+
+    # Local search may use up the slack once; the second factor allows for rounding beyond that.
     if plan_utilisation <= max_utilisation * UTILISATION_SLACK**2:
         state.solution = plan
         state.objective = plan_utilisation
@@ -243,7 +248,8 @@ class _LocalSearch:
 
     def _excess(self, added: float = 0.0) -> FloatArray:
         """Return the excess traffic[arc], if each arc also carried `added`."""
-        # An arc at its capacity has just `_max_excess` free. Any of that which is used is excess.
+        # An arc of rate 10 that may carry 12 has a `_max_excess` of 2. At a load of 11 its free
+        # capacity is 1, and its excess is 2 - 1.
         return (self._max_excess - self._free_capacity + added).clip(0)
 
     def _put(self, subflow: int, path: list[int]) -> None:

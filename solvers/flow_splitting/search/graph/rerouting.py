@@ -121,6 +121,7 @@ class SinglePathRouting:
 
         If the run stops, the remaining flows take plain shortest paths.
         """
+        # `pins.hops` maps each pinned flow to the path that the user has prescribed for it.
         pinned = () if self._flows.pins is None else self._flows.pins.hops
         for flow in self.crossing:
             if flow in pinned:
@@ -205,7 +206,7 @@ class SinglePathRouting:
         target = int(self._flows.target[flow])
 
         arc_into: dict[int, int] = {}  # The last arc of the best path to each settled node.
-        queue = [(start, 0, source, -1)]
+        queue = [(start, 0, source, -1)]  # Cost, hops, node, and the arc into the node.
         while queue:
             cost, hops, node, arc = heapq.heappop(queue)
             if node in arc_into:
