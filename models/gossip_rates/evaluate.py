@@ -137,7 +137,8 @@ def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
     }
 
     if instance.message_size is not None and mixing.rounds is not None:
-        # A round has one exchange per edge in use, and a worker makes one exchange at a time.
+        # A round has one exchange per edge in use, and a worker makes one exchange at a time. With
+        # a rate of 1 on these edges, a worker's load is thus the time that it needs for a round.
         round_time = float(node_loads(view, weight != 0).max())
         metrics["seconds_to_1e-6"] = mixing.rounds * round_time
         metrics["consensus_time"] = metrics["seconds_to_1e-6"]

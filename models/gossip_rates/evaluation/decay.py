@@ -104,7 +104,8 @@ def plain_decay(nodes: int, ends: IntArray, rate: FloatArray) -> Decay:
         derivative = jump(centred) / 4 - (laplacian @ centred + centred @ laplacian) / 2
 
         # The part of C that involves the mean never decays, so its eigenvalue 0 would be the
-        # rightmost. Deflation gives that part the eigenvalue -4 * total_rate instead.
+        # rightmost. Deflation gives that part the eigenvalue -4 * total_rate instead. That is left
+        # of all others, since no mode decays faster than tr L = 2 * total_rate.
         deflation = 4 * total_rate * (covariance - centred)
         image: FloatArray = (centring @ derivative @ centring - deflation).ravel()
         return image
@@ -164,7 +165,8 @@ def _rightmost_eigenpair(
 ) -> tuple[float, FloatArray]:
     """Return the rightmost eigenvalue of a map of covariances, and its vector.
 
-    The map preserves the positive semidefinite cone, so this eigenvalue is real. If ARPACK does not
+    The map is the time derivative of a covariance, which stays positive semidefinite. By the
+    Perron-Frobenius theorem for that cone, this eigenvalue is therefore real. If ARPACK does not
     converge, as with widely spread rates, a small map is diagonalised densely.
     """
     from scipy.linalg import eig, eigh

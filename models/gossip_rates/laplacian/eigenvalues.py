@@ -91,7 +91,8 @@ def lowest_vectors(
 
     scale = float(rate.max())
 
-    # Where a factorisation is expensive, try the Chebyshev filter first.
+    # Where a factorisation is expensive, try the Chebyshev filter first. If the graph has many edges
+    # but its factors do not fill in, they remain affordable, so only the cheapest filter is tried.
     fills_in = has_heavy_fill(nodes, ends[rate > 0])
     if fills_in or len(ends) > DENSE_DEGREE * nodes:
         probes = PROBE_STEPS if fills_in else PROBE_STEPS[:1]
@@ -267,7 +268,8 @@ def bracket_fiedler(matrix: Any, vector: FloatArray) -> tuple[float, FloatArray]
             share = 0.5
             continue
 
-        # The shift is below lambda_2: try the next one closer to the Rayleigh quotient.
+        # The shift is below lambda_2, so inverse iteration with it brings the Rayleigh quotient
+        # down towards lambda_2. As that quotient becomes accurate, shifts are tried closer to it.
         low = shift
         share = max(share / 8, 1e-3)
         for _ in range(SHIFT_STEPS):

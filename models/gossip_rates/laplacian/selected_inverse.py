@@ -3,6 +3,9 @@
 A symmetric n x n matrix is factorised as L D L^T. The pattern of a column of L is the set of its
 non-zero rows. A supernode S is a run of columns in which each has the pattern of the next, plus its
 own diagonal. The pattern of the first is the front, which consists of S and the rows R below it.
+For example, if column 3 has the rows {3, 4, 9} and column 4 has {4, 9}, then S = {3, 4} and
+R = {9}.
+
 With the multipliers M = L_RS L_SS^-1, the inverse Z satisfies (Takahashi, Fagan and Chin 1973)
 
     Z_RS = -Z_RR M,    Z_SS = (L_SS D_S L_SS^T)^-1 - M^T Z_RS.

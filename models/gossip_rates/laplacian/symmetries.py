@@ -77,6 +77,7 @@ def resistances_tractable(nodes: int, ends: IntArray, rate: FloatArray) -> bool:
 
 def orbits(nodes: int, ends: IntArray, rate: FloatArray) -> Orbits | None:
     """Return the orbits of a connected network; `None` if it is too large or has too many."""
+    # An orbit has only one rate, so there are at least as many orbits as distinct rates.
     order = np.argsort(rate, kind="stable")
     is_new_rate = np.diff(rate[order]) > RATE_TOLERANCE * rate[order][1:]
     if len(ends) > MAX_EDGES or is_new_rate.sum() >= MAX_ORBITS:
