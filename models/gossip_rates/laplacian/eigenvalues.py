@@ -91,8 +91,9 @@ def lowest_vectors(
 
     scale = float(rate.max())
 
-    # Where a factorisation is expensive, try the Chebyshev filter first. If the graph has many edges
-    # but its factors do not fill in, they remain affordable, so only the cheapest filter is tried.
+    # Where a factorisation is expensive, try the Chebyshev filter first. If the graph has many
+    # edges but its factors do not fill in, they remain affordable, so only the cheapest filter is
+    # tried.
     fills_in = has_heavy_fill(nodes, ends[rate > 0])
     if fills_in or len(ends) > DENSE_DEGREE * nodes:
         probes = PROBE_STEPS if fills_in else PROBE_STEPS[:1]

@@ -302,7 +302,8 @@ def selected_coupling(
 
     # 3. Cancellation in the coupling. Its operands are the imaginary part of Z_ii + Z_jj, and real
     # entries of Z times imaginary parts of the factors. `imaginary_scale`, shape (n - 1,), sums the
-    # magnitudes of those imaginary parts in each column, with the pivot's relative to its real part.
+    # magnitudes of those imaginary parts in each column; the pivot's is taken relative to its real
+    # part.
     imaginary_scale = abs(factors.pivot.imag) / factors.pivot.real
     imaginary_scale += np.add.reduceat(abs(factors.lower.data.imag), factors.lower.indptr[:-1])
     imaginary_operands = abs(diagonal_sum.imag) + imaginary_scale.max() * diagonal_sum.real

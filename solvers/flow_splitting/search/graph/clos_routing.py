@@ -58,7 +58,7 @@ class ClosRouting:
         self._first_path = clos.start[pair_of_item]
         self._end_path = clos.start[pair_of_item + 1]
         self._path = self._first_path.copy()
-        """The current path of each item. Adding a candidate's position to the first selects it."""
+        """The current path of each item. It starts as the first, so `+= i` selects candidate i."""
         self._fixed_items: set[int] = set()
 
         # Short paths are padded with arc -1, so a last entry stands for an arc that is never full.

@@ -146,7 +146,7 @@ def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     if view.may_hash or not answer.objective or instance.why_not_hashed(view):
         return answer
 
-    # Hashing cannot beat the degree bound, the traffic over the total link rate of the busiest node.
+    # Hashing cannot beat the degree bound, the busiest node's traffic over its total link rate.
     splittable_bound = sum(step.repeat * degree_bound(view, step) for step in view.steps)
     if _time(answer) <= WARNED_GAIN * splittable_bound:
         return answer
