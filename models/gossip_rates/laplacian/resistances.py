@@ -320,7 +320,7 @@ def selected_coupling(
     # most eps L_ii times the resistance of k, and shifts x by that current times column i of Z.
     # The root of the coupling is a seminorm of x, in which that column has the length
     # sqrt(|Im Z_ii| / h). By the triangle inequality, the lengths of all shifts are added to the
-    # root. As in step 1, their sum over the nodes is expressed by a sum over the edges.
+    # root. As in step 1, their sum over the nodes is bounded by a sum over the edges.
     rate_leak = 2 * ROUNDING * float(rate @ np.sqrt(abs(diagonal_sum.imag) / COMPLEX_STEP))
     coupling = (np.sqrt(np.maximum(coupling, 0.0)) + rate_leak * max_resistance) ** 2
     return coupling, min_resistance

@@ -295,7 +295,7 @@ def _solve_master(
         return None
 
     rerouted = _subflows_of_shares(paths, outcome.values[:path_count], demand)
-    # The solver's duals are negative, as more capacity lowers the cost; lengths must be positive.
+    # The solver's duals are at most 0, as more capacity cannot raise the cost. They are negated.
     duals = np.maximum(-outcome.duals[: len(links)], 0.0)
     return _MasterSolution(merge_subflows(fixed, rerouted), links, duals)
 

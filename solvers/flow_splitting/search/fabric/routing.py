@@ -302,6 +302,7 @@ def solve_milp_if_small(state: RoutingState) -> None:
     if len(routes.routed) * routes.count > MAX_MILP_CHOICES:
         return
 
+    # `is_tiered` means that the fabric has core switches or planes.
     is_plain_two_tier = not state.fabric.is_tiered and view.limits is None
     if is_plain_two_tier:
         bound_by_enumeration(state)

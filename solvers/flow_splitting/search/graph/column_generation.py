@@ -312,7 +312,7 @@ class PathMaster:
 
         self._basis = outcome.basis
         self._read_shares(outcome.values[1:])  # Column 0 is u.
-        # The solver's duals are negative, since relaxing a row lowers the objective.
+        # The solver's duals are at most 0, since relaxing a row cannot raise the objective.
         self._read_duals(np.maximum(-outcome.duals, 0.0))
         self.is_solved = True
         return True

@@ -449,7 +449,8 @@ class DestinationRoutingSearch:
         outcome = solve_cpsat(model, run=run, scale=ticks_per_second, options=options)
 
         if outcome.values is not None:
-            # The choices are sorted by group, and each group makes one, so this is route[group].
+            # The choices are sorted by group, and each group makes one. The chosen routes are
+            # therefore in the order of the groups.
             is_chosen = outcome.values[: len(route)] > 0
             self._submit(route[is_chosen])
         return replace(
