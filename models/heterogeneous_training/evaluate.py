@@ -40,6 +40,7 @@ from planner.models.heterogeneous_training.search_space.placements import (
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 
+# For each code: its meaning, and an example.
 VIOLATIONS = {
     "stages-malformed": (
         "The layers, replicas, warm-up or parallelism degrees of the stages are inconsistent.",
@@ -110,6 +111,8 @@ def _fabric_violations(iteration: Iteration) -> list[Violation]:
     for index, stage in enumerate(iteration.stages):
         if math.isinf(stage.sync):
             disconnected.append(f"replicas of stage {index}")
+
+    # There is a boundary after each chunk; those of later chunks join the same stages again.
     for index, boundary in enumerate(iteration.boundaries[: len(iteration.plan.stages)]):
         if math.isinf(boundary.busy):
             disconnected.append(f"stage {index} and the next")
@@ -224,6 +227,9 @@ def _search_violations(iteration: Iteration) -> Iterator[Violation]:
             yield _violation("outside-search", "search.per_stage", f"stages differ in {name}")
 
     yield from search_violations(iteration)
+
+    # The last stage may have no extra warm-up. It never rises along a pipeline, so the first stage
+    # has the most.
     if plan.stages[-1].extra_warmup or plan.stages[0].extra_warmup > search.extra_warmup:
         yield _violation(
             "outside-search", "search.extra_warmup", "a stage holds too many micro-batches"
@@ -240,6 +246,7 @@ def _placement_violations(iteration: Iteration) -> Iterator[Violation]:
     if not view.may_mix and max(map(len, stage_clusters)) > 1:
         yield _violation("outside-search", "search.mixed_stages", "a stage is in several clusters")
     for index, place in enumerate(iteration.places):
+        # Only cost model 1 allows a stage several ranges of GPUs in one cluster.
         if not view.costs.may_repeat_cluster and len(stage_clusters[index]) < len(place.parts):
             where = (
                 f"stage {index} names a cluster twice; its GPUs there must be one entry of `hosts`"

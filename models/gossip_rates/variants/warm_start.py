@@ -12,7 +12,8 @@ kinds of certificate share field names, so they are mapped field by field:
 - `reference` (rates) and `theta` (multipliers of the resistances) have one entry per edge.
 - `side`, `members` and `node` name the nodes that prove infeasibility.
 - `branch` and `place` encode a branch-and-bound tree over edges, in preorder: the edge that each
-  tree node branches on, and the index of the embedding that bounds each leaf.
+  tree node branches on, and the index of the embedding that bounds each leaf. The
+  `points` of such a certificate are all its embeddings, stacked: n rows for each.
 """
 
 import numpy as np
@@ -65,6 +66,8 @@ def carry_over(
         else:
             plan = _rescale_to_default_budget(old, new, plan, _map_rates(mapping, plan))
 
+    # A certificate is not transferable if it holds only for plans that drop certain slow links. It
+    # would still verify after such a link has become fast.
     if certificate is None or not certificate._is_transferable:
         return plan, None
     if not _proof_fits(old.view, certificate):
@@ -82,6 +85,7 @@ def _rescale_to_default_budget(
     The default total of 1 is only a normalisation. Under an explicit budget the rates stay as they
     are, even if they violate it.
     """
+    # The view has a total that the budget lacks only if the default was filled in.
     both_use_default = all(
         instance.budget.total is None and instance.view.total is not None for instance in (old, new)
     )
@@ -113,7 +117,7 @@ def _proof_fits(view: NetworkView, proof: GossipCertificate) -> bool:
     fields = dict(proof)
     by_node = [fields[name] for name in ("points", "positive", "negative") if name in fields]
     duals = [fields.get(name, ()) for name in ("node_price", "clock_price", "nic_price")]
-    by_node += [dual for dual in duals if len(dual)]
+    by_node += [dual for dual in duals if len(dual)]  # The duals of an absent budget are empty.
     by_edge = [fields[name] for name in ("theta", "reference") if name in fields]
     node_lists = [fields[name] for name in ("side", "set_node", "members") if name in fields]
 
@@ -145,8 +149,10 @@ class _IndexMap:
     old_node_count, old_edge_count
         The size of the old graph.
     duration_ratio, cost_ratio
-        The largest ratio of old to new duration, and cost, of a surviving edge. Duals that are
-        scaled by it remain dual feasible on every surviving edge.
+        The largest ratio of old to new duration, and cost, of a surviving edge. The dual of a
+        budget charges each edge in proportion to its duration or cost, so an edge that has become
+        twice as fast is charged half as much. Multiplying the duals by the ratio keeps every charge
+        at least as high as before, and so keeps the duals feasible.
     """
 
     def __init__(self, old: GossipRates, new: GossipRates) -> None:
@@ -208,11 +214,13 @@ def _map_matchings(mapping: _IndexMap, plan: MatchingPlan) -> MatchingPlan:
 def _map_rates(mapping: _IndexMap, plan: RatesPlan) -> RatesPlan:
     """Return the plan in the new order of the edges, with a rate of zero on added ones."""
     rate = _reindex(mapping.edge, plan.rate)
+    # `dropped` lists the indices of the edges that the plan removes from the network.
     dropped = np.flatnonzero(np.isin(mapping.edge, plan.dropped))
 
     calls = plan.calls
     if len(calls):
-        # `calls` are those of an edge's first end, which renumbering may have made its second.
+        # If workers have clocks, `calls` is the part of an edge's rate that its lower-numbered end
+        # initiates. Where renumbering has swapped the two ends, it becomes the rest of the rate.
         old_first, old_second = mapping.node[mapping.view.ends].T
         calls = _reindex(mapping.edge, calls)
         calls = np.where(old_first > old_second, rate - calls, calls)
@@ -265,6 +273,7 @@ def _map_branch_certificate(mapping: _IndexMap, proof: CasesCertificate) -> Case
 
 def _map_node_duals(mapping: _IndexMap, values: dict[str, FloatArray]) -> dict[str, FloatArray]:
     """Return the reindexed duals of the nodes, adjusted for changed exchange durations."""
+    # Only the limit on concurrent exchanges (`node_price`) involves the durations.
     scales = {"node_price": mapping.duration_ratio, "clock_price": 1.0, "nic_price": 1.0}
     return {
         name: _reindex(mapping.node, values[name]) * scale
@@ -284,11 +293,13 @@ def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
     if terms is None or view.objective != "fewest_messages":
         return proof.beta
 
-    # The bound is inversely proportional to the largest (stretch / beta + sensitivity beta) / cost.
-    # An edge's stretch is its squared length in the embedding, and its sensitivity the fall of the
-    # theta-weighted resistance per unit of its rate. `terms` refers to reference rates divided by
-    # `terms.rate`, which is undone here.
+    # An edge's stretch is its squared length in the embedding. Its sensitivity is the fall of the
+    # theta-weighted mean resistance per unit of its rate. `terms` is computed from the reference
+    # rates divided by their maximum, `terms.rate`, which inflates a sensitivity by that squared.
     sensitivity = terms.sensitivity / terms.rate / terms.rate
+
+    # The bound is inversely proportional to the largest (stretch / beta + sensitivity beta) / cost
+    # of any edge, and `minimax_scale` finds the beta that minimises this.
     cost = view.cost[view.usable]
     return minimax_scale(terms.stretch[view.usable] / cost, sensitivity[view.usable] / cost)
 
@@ -404,6 +415,8 @@ class _LeafEmbeddings:
     def __init__(self, view: NetworkView, points: FloatArray) -> None:
         self.view = view
         embeddings = points.reshape(-1, view.nodes, points.shape[-1])
+        # The number of coordinates of an embedding sets the rounding margin of its bounds. An
+        # edge's contribution is its term in the Rayleigh quotient that bounds lambda_2.
         self.size = embeddings[0].size if len(embeddings) else 0
         self.contributions = [edge_contributions(view, embedding) for embedding in embeddings]
 

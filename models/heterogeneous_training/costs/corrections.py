@@ -1,14 +1,15 @@
 """Corrections of the predicted time and of the memory limit from an instance's `measurements`.
 
-A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time.
-Plans are of one `Kind` if they have the same TP, PP, EP and use of FSDP. A *pool* is a cluster.
-`Corrections` draws three conclusions from the trials:
+A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time. A
+trial also says something about similar plans: those of the same `Kind`, which have the same TP, PP,
+EP and use of FSDP. `Corrections` draws three conclusions from the trials:
 
-1. Speeds. If a speed was fitted to each pool, these speeds apply first, and the ratios cover only
-   the error that remains.
+1. Speeds. Runs across several clusters (*pools*) may come with a fitted speed for each pool. These
+   speeds apply first, and the ratios cover only the error that remains.
 2. Time. The predicted time of an untried plan is multiplied by the highest ratio of its kind, or by
-   the median ratio if its kind has not run. A `Scaling` holds these factors. There is one for the
-   plans inside each pool, and one for the plans across pools.
+   the median ratio if its kind has not run. If two plans of one kind had the ratios 1.1 and 1.3,
+   that kind gets the factor 1.3, and all others 1.2. A `Scaling` holds these factors. There is one
+   for the plans inside each pool, and one for the plans across pools.
 3. Memory. If a plan ran out of memory, the plans of its kind must need less than was predicted for
    it. Other kinds get a looser limit.
 
@@ -72,6 +73,7 @@ class Trial(NamedTuple):
 
     def under(self, speeds: Mapping[str, float]) -> "Trial":
         """Return the trial with the `slowdown` that follows from these speeds of the pools."""
+        # A run that took part in a fit stores the fitted speeds, and its predicted time at these.
         if self.on.fitted_time and self.on.speeds == speeds:
             return self._replace(slowdown=self.on.fitted_time / self.on.predicted_time)
 
@@ -164,6 +166,9 @@ class Scaling:
 
     def __init__(self, view: BaseView, trials: list[Trial], *, is_fitted: bool = False) -> None:
         self.view = view
+
+        # A model is recognised by its number of parameters. Runs of other models give no kind a
+        # factor, and count at most towards the median.
         trials_by_kind: dict[Kind, list[Trial]] = defaultdict(list)
         for trial in trials:
             is_same_model = trial.on.parameters == view.transformer.parameters
@@ -187,7 +192,8 @@ class Scaling:
         self.conditions = {trial.on.conditions for trial in same_model}
         self.median = median(self._plan_ratios(self.sample) or [1.0])
 
-        # The more the ratios scatter, the less an untried plan's prediction can be trusted.
+        # The more the ratios scatter, the less an untried plan's prediction can be trusted. So the
+        # margin is their relative spread, from `NOISE` up to the user's `untried_margin`.
         self.margin = 0.0
         if same_model_and_size:
             ratios = [trial.ratio for trial in self.sample]
@@ -201,13 +207,13 @@ class Scaling:
     def _remove_noise(self, trials: list[Trial]) -> None:
         """Give the median factor to each kind whose own factor differs from it only by noise.
 
-        Otherwise noise would decide between these kinds. The factor is raised above the median if
-        necessary, so that for each plan of the kind that ran,
+        Otherwise noise would decide between these kinds. But the median may be too optimistic. The
+        search's lower bound prices every plan, even one that ran, at factor x predicted time. If
+        that were less than the fastest measured time, the bound would stay below the best plan,
+        which could then not be proved optimal. So the factor is raised above the median if
+        necessary, until each plan of the kind that ran has
 
             factor x predicted time >= the fastest measured time of any plan.
-
-        The search's lower bound uses the left side. With a smaller factor, that bound would stay
-        below the time of the best plan, which could then not be proved optimal.
         """
         fastest_time = min(
             median(repeat.seconds for repeat in self.trials_of(trial.plan)) for trial in trials
@@ -216,7 +222,7 @@ class Scaling:
         smoothed_factors: dict[Kind, float] = defaultdict(float)
         for trial in trials:
             kind = Kind.of(self.view.given, Degrees.of(trial.plan))
-            # This factor would price the trial's plan at exactly `fastest_time`.
+            # The predicted time is `seconds / ratio`, so this factor turns it into `fastest_time`.
             lowest_factor = trial.ratio * fastest_time / trial.seconds
             smoothed_factors[kind] = max(smoothed_factors[kind], lowest_factor, self.median)
 
@@ -229,7 +235,7 @@ class Scaling:
         return [trial for trial in trials if trial.on.gpus == self.view.gpus]
 
     def _plan_ratios(self, trials: list[Trial]) -> list[float]:
-        """Return the median ratio of each set of repeated runs."""
+        """Return the median ratio of each set of runs with the same plan and predicted time."""
         repeats = defaultdict(list)
         for trial in trials:
             repeats[_plan_key(self.view, trial.plan), trial.on.predicted_time].append(trial.ratio)
@@ -366,6 +372,8 @@ class Corrections:
     def pool_speeds(self) -> list[float | None]:
         """Return each pool's measured over predicted speed in plans across pools, or `None`."""
         speeds = [self.known_speeds.get(cluster.name) for cluster in self.view.clusters]
+        # The times at the fitted speeds are still multiplied by the median ratio, which is the same
+        # as dividing all speeds by it.
         return [None if speed is None else speed / self._across_pools.median for speed in speeds]
 
     def link_slowdown(self) -> float | None:
@@ -412,10 +420,11 @@ class Corrections:
             len(trial.plan.clusters) > 1 for trial in self.timed
         )
         if not scaling.sample and ran_only_across_pools:
-            # The plan uses one pool, and no pool has run alone, so its time is uncorrected. It may
-            # exceed its prediction by the same ratio as the runs across pools did, and must win by
-            # that ratio. But a ratio far above the usual worst case, `SLOWEST_UNTUNED`, is blamed
-            # on the link between the pools, which this plan does not use.
+            # The plan uses one pool, and no pool has run alone, so its time is uncorrected. If the
+            # runs across pools took 1.3 times their prediction, this plan may do so too, and must
+            # therefore win by a factor of 1.3. But untuned jobs seldom exceed the ratio
+            # `SLOWEST_UNTUNED`. A ratio far above that is blamed on the link between the pools,
+            # which this plan does not use, and so the ordinary margin stays.
             ratio = median(trial.seconds / trial.on.predicted_time for trial in self.timed)
             if required_speedup < ratio <= SLOW_LINK * SLOWEST_UNTUNED:
                 required_speedup = ratio

@@ -170,6 +170,9 @@ class Network:
 
     def __init__(self, given: Fields, constants: Sequence[Calibration]) -> None:
         clusters = given.clusters
+
+        # `collectives: flat` rules out hierarchical reductions. `uneven_domains` prices stages that
+        # have more GPUs in one NVLink domain than in the next.
         self._is_flat = given.training is not None and given.training.collectives == "flat"
         self._is_uneven = given.training is not None and given.training.uneven_domains
 
@@ -340,7 +343,8 @@ class Network:
                 inner_rings.append(ring)
 
         # The inner ring leaves each replica with a slice of the gradients. All NVLink domains of a
-        # part then send their slices to the other parts at once, so their NIC rates add up.
+        # part then send their slices to the other parts at once, so their NIC rates add up. A
+        # replica that is wider than a domain counts as one domain here.
         part_rates = []
         for part, nic_rate in zip(place.parts, hop.cards, strict=True):
             domains = part.replicas * place.tensor / max(self.width[part.cluster], place.tensor)
@@ -362,26 +366,31 @@ class Network:
         uplinks.
         """
         stages = sharing.trunks  # The stages whose rings cross between the same clusters.
+        # All `tensor` rings of all these stages share the trunk.
         rates = [hop.trunk / tensor / stages]
 
         for (cluster, _, replicas), nic_rate in zip(parts, hop.cards, strict=True):
             domain_gpus = self.width[cluster]
             part_gpus = replicas * tensor
 
-            # In one domain the part has `nodes` nodes, whose NICs carry `rings` rings. If the part
-            # is smaller than a domain, several of the `stages` may lie there and divide these NICs.
+            # Within one domain, the part has `nodes` nodes, whose NICs carry one ring for each
+            # tensor rank there. With TP 2 on a node of 8 GPUs, each ring thus gets half of the
+            # node's NICs. If the part is smaller than a domain, several of the `stages` may lie in
+            # that domain, and they divide the NICs further.
             nodes = math.ceil(min(part_gpus, domain_gpus) / self._gpus_per_node[cluster])
             rings = min(tensor, domain_gpus)
             stages_in_domain = min(stages, math.ceil(domain_gpus / part_gpus))
             rates.append(nic_rate * nodes / rings / stages_in_domain)
 
-            # If k stages share one of these nodes, this stage has only 1 / k of that node's NICs.
-            # It then has the NICs of `nodes - lost_share` nodes, with `lost_share` = 1 - 1 / k.
+            # A second limit applies where the plan is known to put k stages on one of these nodes.
+            # This stage then keeps 1 / k of that node's NICs and loses the rest, which leaves it
+            # the NICs of `nodes - lost_share` nodes.
             lost_share = 1 - 1 / sharing.on_a_node(cluster, hop.fabric)
             rates.append(nic_rate * (nodes - lost_share) / rings)
 
             if self._is_uneven and len(parts) == 1 and nodes > 1:
-                # Domain boundaries cut a stage into pieces, and the smallest has the fewest NICs.
+                # Domain boundaries may cut a stage into unequal pieces, such as 12 and 4 GPUs. The
+                # rings pass through each piece, so the NICs of the smallest are a third limit.
                 piece_gpus = smallest_piece(part_gpus, domain_gpus, self._gpu_counts[cluster])
                 piece_nodes = math.ceil(piece_gpus / self._gpus_per_node[cluster])
                 rates.append(nic_rate * (piece_nodes - lost_share) / min(tensor, piece_gpus))
@@ -421,7 +430,8 @@ class Network:
         if has_several_parts:
             hops.append(self.hop(tuple(member.cluster for member in place.parts)))
 
-        # A flat ring through several clusters uses their common fabric within each of them too.
+        # A ring inside the part uses the cluster's own fastest fabric. There is no such ring if the
+        # stage has several parts and only flat rings: these use the common fabric for every hop.
         uses_only_common_fabric = has_several_parts and self._is_flat
         leaves_domain = not self._in_one_domain(cluster, first, first + replicas * place.tensor)
         if replicas > 1 and leaves_domain and not uses_only_common_fabric:
@@ -474,8 +484,10 @@ class Network:
             total_crossings.update(crossings)
 
         # A *crossing* is one replica's transfer over a trunk, and the crossings of all boundaries
-        # share that trunk equally. Every trunk is charged at least one crossing per replica. An
-        # interleaved pipeline is a cycle that returns to each cluster, so there it is two.
+        # share that trunk equally. If 8 replicas pass from one cluster to the next, each gets 1 / 8
+        # of the trunk. No transfer is given more than that, even if only some replicas cross. An
+        # interleaved pipeline is a cycle that returns to each cluster, so there the limit is 1 /
+        # 16.
         min_crossings = sum(part.replicas for part in places[0].parts)
         if chunks > 1:
             min_crossings *= 2
@@ -499,6 +511,7 @@ class Network:
         for source, target in facing(sender, receiver):
             handling = max(handling, self._handling[source.cluster], self._handling[target.cluster])
             if source.cluster == target.cluster:
+                # If both parts lie in one NVLink domain, all `ranks` slices cross it in parallel.
                 source_end = source.first + source.replicas * sender.tensor
                 target_end = target.first + target.replicas * receiver.tensor
                 first = min(source.first, target.first)
@@ -519,7 +532,10 @@ class Network:
         return Send(1 / rate, latency, handling / ranks, fabric)
 
     def sharing_replicas(self, place: Place, cluster: int, fabric: str) -> float:
-        """Return among how many replicas of a stage the NICs of its fullest node are divided."""
+        """Return among how many replicas of a stage the NICs of its fullest node are divided.
+
+        The result is below 1 if a replica spans several nodes, and so has the NICs of them all.
+        """
         replicas = sum(part.replicas for part in place.parts)
         return min(replicas, self._gpus_per_node[cluster] / place.tensor)
 
@@ -552,7 +568,8 @@ class Network:
         if len(parts) == 1:
             return float(self.group_uplinks(parts[0].cluster, "ring", parts[0].replicas, tensor))
 
-        # Several stages with the same clusters are taken to fill them side by side.
+        # Only the number of stages with the same clusters is known here, and not their GPUs. They
+        # are taken to lie side by side, from the first GPU of each cluster on.
         if stages > 1:
             parts = tuple(Part(part.cluster, 0, part.replicas * stages) for part in parts)
         place = Place(tensor, parts)
@@ -666,12 +683,13 @@ def exposed_sync(
         hidden: Any = 0
         if training.overlap_gradients:
             hidden = np.minimum(seconds * (1 - 1 / layers), pass_seconds)
+        # Hidden traffic is not free, since it slows down the computation beside it.
         return np.asarray(seconds - hidden * (1 - OVERLAP_SLOWDOWN))
 
     latency, per_byte, *_ = ring
     scatter = latency + per_byte * parameters * training.gradient_bytes
     if not sharded:
-        return exposed(2 * scatter, window)
+        return exposed(2 * scatter, window)  # The all-gather moves as many bytes again.
 
     gather = latency + per_byte * parameters * training.parameter_bytes
     return exposed(scatter, window) + exposed(gather, forward)

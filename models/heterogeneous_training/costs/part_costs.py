@@ -94,6 +94,7 @@ class PartCostModel:
             fsdp_latency_factor=fsdp_latency_factor,
             package=cluster.gpu.package,
             uplinks=functools.partial(self.view.network.group_uplinks, cluster_index),
+            # With 0, the formulas assume that domain boundaries split every group evenly.
             gpus=cluster.gpus if self.view.training.uneven_domains else 0,
             **rings._asdict(),
         )
@@ -141,6 +142,9 @@ class PartCostModel:
         shard: Ring | None
         expert_shard: Ring | None
         copies: Ring | None
+
+        # The GPUs that hold the same slice of the dense state are one tensor group apart. Those
+        # with the same experts are `expert_gpus` apart, the GPUs that hold one copy of all experts.
         if layout.shard_group is None:
             shard = self._strided_ring(place, layout.tensor, sharing)
             expert_shard = self._strided_ring(place, layout.expert_gpus, sharing)
@@ -157,6 +161,7 @@ class PartCostModel:
             expert_shard = _slowest(
                 [self._strided_ring(group, layout.expert_gpus, sharing) for group in groups]
             )
+            # The copies of a shard are one whole shard group apart.
             copies = self._strided_ring(place, layout.tensor * layout.shard_group, sharing)
 
         if shard is None or expert_shard is None or copies is None:
@@ -191,6 +196,8 @@ class PartCostModel:
         """Bytes of the embedding's gradient if the first and last stage both train it; else 0."""
         model = self.view.transformer
         training = self.view.training
+        # The last stage needs the embedding as its output layer, or for multi-token prediction.
+        # With an `adapter` (LoRA), the model's own embedding is frozen.
         last_stage_has_copy = model.tied or model.prediction_layers
         if not last_stage_has_copy or training.adapter or not training.embedding_exchange:
             return 0.0
@@ -210,10 +217,11 @@ class PartCostModel:
             return 0.0
 
         replicas = sum(part.replicas for part in first.parts)
-        send = self.view.network.send(first, last, replicas)
+        send = self.view.network.send(first, last, crossings=replicas)
         [send] = self.view.network.with_uplinks([send], [(first, last)])
         if first.spread:
-            # The two stages may share nodes, whose NICs then carry both directions.
+            # Stages that are placed round-robin may share nodes, whose NICs then carry both
+            # directions. So the exchange is priced as the boundary of a two-stage pipeline.
             [send] = self._sends((first, last), 1)
         if send is None:
             return 0.0

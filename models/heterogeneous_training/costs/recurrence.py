@@ -121,6 +121,8 @@ def pass_order(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
         length_before_sweep = len(order)
         for stage in (*range(stages), *reversed(range(stages))):
             while backwards_done[stage] < passes_per_direction:
+                # A stage keeps its forward passes `depth` ahead of its backward passes.
+                # `first_step` is its earliest step in the direction whose pass is due.
                 forwards_due = min(passes_per_direction, backwards_done[stage] + depths[stage])
                 if forwards_done[stage] < forwards_due:
                     done = forwards_done
@@ -180,9 +182,9 @@ def simulate_passes(
     # Each stage sends on two links: number `stage` forwards, and `stages + stage` backwards.
     link_of = stage_of[:chunks] + [stages + stage for stage in stage_of[chunks:]]
 
-    # A transfer waits for its link only if the previous transfer there outlasts the pass between
-    # them. So each transfer is compared with every pass that sends on the same link. The other
-    # links are always free in time, and need no `maximum`.
+    # Two transfers on one link are at least one pass of their stage apart. So a transfer can find
+    # its link still busy only if some transfer there takes longer than some pass that sends on it.
+    # Only such links have a queue; the others need no `maximum`, which saves work below.
     queued_links = set()
     for step in range(steps):
         for other_step in range(step % stages, steps, stages):
@@ -228,8 +230,12 @@ def _simulate_blocking(
 
         E[s] = max(E[s - 1] + forward[s], clock[s + 1]) + exchange[s],
 
-    where `clock` is the end of each stage's previous turn, and E[-1] = clock[0]. With the prefix
-    sums P = cumsum(forward + exchange), this becomes a running maximum, which numpy vectorises:
+    where `clock` is the end of each stage's previous turn, and E[-1] = clock[0]. Subtracting the
+    prefix sums P = cumsum(forward + exchange) from both sides gives
+
+        E[s] - P[s] = max(E[s - 1] - P[s - 1], clock[s + 1] + exchange[s] - P[s]).
+
+    This is a running maximum, which numpy vectorises:
 
         E[s] = P[s] + max(clock[0], max over j <= s of (clock[j + 1] + exchange[j] - P[j])).
 
@@ -241,7 +247,7 @@ def _simulate_blocking(
     # The last stage exchanges with itself in no time. All times then have shape (stages, plans).
     exchange = np.vstack([np.where(is_disconnected, 0.0, exchange), np.zeros_like(forward[:1])])
     next_stage = np.minimum(np.arange(1, stages + 1), stages - 1)
-    later_stages = np.arange(stages)[::-1, None]
+    later_stages = np.arange(stages)[::-1, None]  # How many follow each stage, shape (stages, 1).
     clock, finish = np.zeros((2, *forward.shape))
 
     turn = 0
@@ -250,7 +256,8 @@ def _simulate_blocking(
             tick()
 
         # The durations of a turn change only while the pipeline fills or drains. The masks set the
-        # time of a pass or an exchange that does not take place to 0.
+        # time of a pass or an exchange that does not take place to 0. An exchange takes place if
+        # the stage has an activation to send or a gradient to receive.
         if turn < stages or turn >= batches:
             has_forward = turn < batches
             has_backward = (later_stages <= turn) & (turn < later_stages + batches)
@@ -259,7 +266,7 @@ def _simulate_blocking(
             prefix_sums = (forward * has_forward + exchange_time).cumsum(axis=0)
             offsets = exchange_time - prefix_sums
 
-        # The second formula of the docstring; `offsets` is exchange - P.
+        # The last formula of the docstring; `offsets` is exchange - P.
         candidates = clock.take(next_stage, axis=0) + offsets
         candidates[0] = np.maximum(candidates[0], clock[0])
         exchange_end = np.maximum.accumulate(candidates, axis=0) + prefix_sums
@@ -267,7 +274,8 @@ def _simulate_blocking(
         clock = exchange_end + backward_time
 
         # Once a turn advances all clocks equally, so does every turn until the pipeline drains.
-        # The simulation then skips to the end of this steady state.
+        # The simulation then skips to the end of turn `batches - 2`, the last in which no stage
+        # finishes.
         if stages <= turn < batches - 2 and turn % _TURNS_PER_CHECK == 0:
             period = clock - previous_clock
             if (np.abs(period - period[0]) <= _SAME_PERIOD * period[0]).all():

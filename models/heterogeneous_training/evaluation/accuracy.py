@@ -84,6 +84,8 @@ ROUTING_SLOWDOWN = 1.25
 def trains_in_fp16(view: View, iteration: Iteration | None = None) -> bool:
     """Return whether the launch file trains in fp16 on the GPUs of a plan, or else on all GPUs."""
     used = _used_clusters(iteration) if iteration else view.alive
+    # The launch files of Hugging Face's Trainer and of Megatron-LM can switch to fp16. They do so
+    # if one of the GPUs lacks bf16.
     has_fp16 = view.training.uses_trainer or view.training.effective_framework == "megatron"
     return has_fp16 and needs_fp16(view.clusters[index] for index in used)
 
@@ -170,7 +172,8 @@ def _error_of_constants(iteration: Iteration) -> float | None:
         kind = "fsdp"  # TorchTitan uses FSDP under every `sharding`.
     errors = [getattr(view.constants[index], KINDS[kind]) for index in _used_clusters(iteration)]
 
-    # The shipped errors do not cover waiting for the host, or options that no fitted run had.
+    # The shipped errors do not cover waiting for the host, or options that no fitted run had. Such
+    # a plan gets at least a blend of two assumed errors, weighted by the share that waits.
     host_share = _host_share(iteration) if view.training.uses_trainer else 0.0
     is_outside_fit = host_share or _unfitted_options(view)
     if is_outside_fit and _clusters_with_shipped_constants(iteration):
@@ -232,6 +235,7 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     elif _rests_on_an_outlier(iteration):
         likely = likely.including(1 / iteration.ratio)
 
+    # A trial with even routing does not show the imbalance of a trained router, which is slower.
     has_evenly_routed_trial = any(not trial.real_routing for trial in iteration.evidence)
     if iteration.view.transformer.moe_layers and has_evenly_routed_trial:
         likely = likely.including(ROUTING_SLOWDOWN)

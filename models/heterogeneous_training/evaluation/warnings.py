@@ -166,8 +166,9 @@ def _blocking_sends(iteration: Iteration) -> Iterator[PlanWarning]:
     """Warn if a plan of profiled layers is timed with overlapping sends, but blocking is slower."""
     view = iteration.view
     plan = iteration.plan
-    if view.model or view.sailor_fits or view.blocks_sends(1):
-        return  # The layers are not profiled, no schedule is simulated, or the sends block already.
+    # With `sailor_fits`, Sailor's formula gives the time, and no schedule is simulated.
+    if view.model or view.sailor_fits or view.blocks_sends(interleave=1):
+        return
     is_plain_pipeline = len(plan.stages) > 1 and not plan.stages[0].extra_warmup
     if not is_plain_pipeline:
         return
@@ -196,7 +197,8 @@ def _unpaired_passes(iteration: Iteration) -> Iterator[PlanWarning]:
         return  # The cost model already counts the unpaired passes of a single stage.
 
     # The first stage runs `depth` forward passes alone in its warm-up, and as many backward passes
-    # while it drains. The fitted constants already cover a small share of such passes.
+    # while it drains. The constants were fitted to runs in which at least `FITTED_PAIRED_SHARE` of
+    # the passes were paired, so they already cover the rest.
     unpaired_share = iteration.depth(0) / (iteration.batches * plan.interleave)
     if 1 - unpaired_share >= FITTED_PAIRED_SHARE or iteration.is_measured:
         return
@@ -359,7 +361,7 @@ def _clusters_using_gpu_links(iteration: Iteration) -> set[int]:
     """Return the clusters whose `gpu.link_bandwidth` enters the iteration time."""
     view = iteration.view
     used: set[int] = set()
-    if view.sailor_fits:
+    if view.sailor_fits:  # Sailor's bandwidth curves replace all links.
         return used
 
     for place, stage in zip(iteration.places, iteration.stages, strict=True):
@@ -370,7 +372,8 @@ def _clusters_using_gpu_links(iteration: Iteration) -> set[int]:
             if has_tensor_traffic or has_gradient_traffic:
                 used.add(part.cluster)
 
-    # Pipeline sends within a node use the link too.
+    # Pipeline sends within a node use the link too. Boundary i follows stage i; their numbers
+    # differ because there is a boundary after each chunk but the last.
     for place, boundary in zip(iteration.places, iteration.boundaries, strict=False):
         if boundary.fabric == INSIDE and boundary.busy > 0:
             used.update(part.cluster for part in place.parts)

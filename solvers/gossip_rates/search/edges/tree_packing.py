@@ -3,16 +3,22 @@
 Root a tree at a centre, whose subtrees are its branches. Delete the centre's row and column from
 the Laplacian L. The lowest eigenvalue of the rest is a lower bound on lambda_2 (Cauchy
 interlacing). It exceeds a target s if Gaussian elimination of L - s I, from the leaves inwards, has
-only positive pivots. With the length of an edge defined as 1 / rate, this elimination is a
-recurrence:
+only positive pivots.
 
-    mass(v) = 1 + the sum of the loads of v's children
-    load(v) = 1 / (1 / mass(v) - s * length of the edge from v to its parent)
+Let length(v) be 1 / rate of the edge from node v to its parent. The elimination is then a
+recurrence, in which eliminating a node passes its "load" on to the "mass" of its parent:
 
-The pivot of v is positive if the denominator of its load is; otherwise v is "overloaded". Each node
-thus has a capacity for more mass, as in bin packing, and all new parents of a subtree can be tested
-without an eigensolver. Starting from a shortest-path tree, subtrees are reattached, possibly
-overloading their new branch, from which later moves then eject other subtrees. Once no node is
+    mass(v)  = 1 + the sum of the loads of v's children
+    pivot(v) = 1 / length(v) - s * mass(v)
+    load(v)  = 1 / (1 / mass(v) - s * length(v))
+
+For s = 0, mass and load both count the nodes of v's subtree, and they grow with s. A node is
+"overloaded" if its mass is so large that its pivot is not positive, nor the denominator of its
+load. Each node thus has a capacity for more mass, as in bin packing, and all new parents of a
+subtree can be tested without an eigensolver.
+
+The search starts from a shortest-path tree, and moves subtrees away from overloaded nodes. A move
+may overload its new branch, from which later moves then eject other subtrees. Once no node is
 overloaded, the target is raised.
 """
 
@@ -57,7 +63,9 @@ def packed_trees(
 
     for centre in _centres(graph):
         distance, parent = csgraph.dijkstra(graph, indices=centre, return_predecessors=True)
-        length = distance - distance[np.maximum(parent, 0)]  # Of each node's edge to its parent.
+        # The length of each node's edge to its parent. The centre has a negative `parent`, and its
+        # own length is never used.
+        length = distance - distance[np.maximum(parent, 0)]
 
         # The shortest-path tree achieves this target. Without the centre's row and column, its
         # Laplacian has an inverse whose diagonal holds the distances from the centre. No eigenvalue
@@ -97,6 +105,7 @@ def _centres(graph: Any) -> list[int]:
     keys = [-weighted_degree, eccentricity]
 
     # Among the centres of spanning stars, prefer the one whose longest edge is shortest.
+    # Row v of the CSR matrix has one entry for each neighbour of v.
     is_star_centre = np.diff(graph.indptr) == nodes - 1
     if is_star_centre.any():
         longest_edge = np.maximum.reduceat(graph.data, graph.indptr[:-1])
@@ -188,15 +197,18 @@ class _TreePacking:
         neighbours = self.graph.indices[first:last]
         edge_length = self.graph.data[first:last]
 
-        # `fit` is each neighbour's capacity over the load that it would get, or 0 if the edge is
-        # so long that `node` itself would be overloaded. `node` lies in the subtree of an
-        # overloaded node, where all capacities are 0, so it cannot choose one of its descendants.
+        # `inverse_load` is 1 / load(node) under each new parent, or nearly 0 if that edge is so
+        # long that `node` itself would be overloaded. `fit` is the parent's capacity over this
+        # load, so the subtree fits where it exceeds 1. No move can close a cycle: `node` lies in
+        # the subtree of an overloaded node, where all capacities are 0, so its descendants have a
+        # `fit` of 0.
         inverse_load = np.maximum(1 / self.mass[node] - self.target * edge_length, 1e-300)
         fit = np.where(inverse_load > 1e-300, inverse_load * self.capacity[neighbours], 0.0)
         best = int(fit.argmax())
         if fit[best] > 1:
             return _Move(1 / float(fit[best]), node, first + best)
 
+        # These neighbours could take the load if other subtrees left their branch.
         ejecting = np.flatnonzero((fit > 0) & (inverse_load * self.max_capacity[neighbours] > 1))
         if not len(ejecting):
             return _Move(math.inf, node, 0)
@@ -239,8 +251,9 @@ class _TreePacking:
             if inverse_load <= 0:
                 self.overloaded[node] = None
 
-        # Capacities, from the top down: solve the recurrence for the mass at which a node's load
-        # would be all that its parent can take.
+        # Capacities, from the top down. A node's load may grow by the capacity of its parent, up to
+        # `max_load`. By the recurrence, it has that load at the mass 1 / (s length + 1 / max_load),
+        # and its capacity is that mass less its present one.
         for node in branch:
             parent = self.parent[node]
             # A load of zero marks an overloaded node.

@@ -109,6 +109,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         best = _incumbent_by_reweighting(instance, run)
 
     target_gap = run.budget.gap
+    # An incumbent with `stopped_by` has already used up the time, or was interrupted.
     if best is None or (best.gap() > target_gap and best.stopped_by is None):
         best = optimise(view, model, run, best=best)
     if best.gap() > target_gap and view.edges <= MAX_RESTART_EDGES and run.stopping() is None:
@@ -149,6 +150,7 @@ def without_negligible(view: NetworkView, plan: RatesPlan, run: Run | None = Non
         if run is not None and view.objective in SYNCHRONOUS and view.edges <= MAX_RESTART_EDGES:
             # At the optimum, the lowest and the highest eigenvalue both attain the spectral
             # radius. Scaling cannot improve both, so the kept weights are optimised again.
+            # A maximum rate of zero forbids an edge.
             support = replace(view, max_rate=view.max_rate * is_kept)
             rate = optimise(support, weights_model(support), run, quiet=True).rate
 
@@ -160,7 +162,15 @@ def without_negligible(view: NetworkView, plan: RatesPlan, run: Run | None = Non
 
 
 def _incumbent_by_reweighting(instance: GossipRates, run: Run) -> "BestRates | None":
-    """Return an incumbent for a large graph, in case the interior-point method runs out of time."""
+    """Return an incumbent for a large graph, in case the interior-point method runs out of time.
+
+    How long reweighting runs depends on the number of edges:
+
+        edges               with a time limit                     without one
+        up to QUICK_EDGES   not at all                            not at all
+        up to SLOW_EDGES    a share of it, to REWEIGHTING_GAP     not at all
+        more ("slow")       all of it, to the run's own gap       to REWEIGHTING_GAP
+    """
     view = instance.view
     has_time_limit = run.remaining() is not None
     min_edges = QUICK_EDGES if has_time_limit else SLOW_EDGES
@@ -285,7 +295,10 @@ def optimise(
     accuracy = max(ACCURACY, 0.1 * run.budget.gap)
     sign = minimising_sign(view)
     barrier_degree = model.program.barrier_degree
+    # `recheck` keeps back the time that the final plan needs to be verified.
     deadline = run.part(recheck=verification_seconds(view))
+
+    # Evaluating an iterate far from the optimum serves only the progress reports of a small graph.
     skips_early_iterates = quiet or not prove or view.edges > QUICK_EDGES
     stalled_steps = 0
 
@@ -297,7 +310,8 @@ def optimise(
             best.stopped_by = deadline.ended_by
 
         # The barrier parameter mu is the mean product of a slack and its multiplier, and there are
-        # `barrier_degree` such products. Their sum is taken relative to the objective, z[-1].
+        # `barrier_degree` such products. Their sum is taken relative to the program's objective,
+        # which is its last variable (see `programs`).
         duality_gap = mu * barrier_degree / abs(float(z[-1]))
         if skips_early_iterates and duality_gap > EXTRACTION_GAP and not is_late:
             return False
@@ -349,7 +363,8 @@ def _saves_too_few_rounds(view: NetworkView, best: BestRates, run: Run) -> bool:
         return False
 
     # The objective is the factor r < 1 by which a round shrinks the error, so the rounds needed are
-    # proportional to 1 / -log r. The test is log(bound) / log(r) <= 1 + NEGLIGIBLE_ROUNDS.
+    # proportional to 1 / -log r. The plan thus needs at most log(bound) / log(r) times as many
+    # rounds as the optimum. That is at most 1 + e if r^(1 + e) <= bound.
     return math.pow(best.objective, 1 + NEGLIGIBLE_ROUNDS) <= best.proof.value
 
 
@@ -401,5 +416,6 @@ def rates_at(
     rate = rates(view, model, z)
     if view.clock is None:
         return scale_to_boundary(view, rate, sets), np.zeros(0)
+    # The variables are the call rates multiplied by the last variable, tau (see `programs`).
     calls = first_end_calls(view, model.used, z / z[-1])
     return scale_with_calls(view, rate, calls)

@@ -1,21 +1,36 @@
 """Conic formulations of the gossip objectives, with strictly feasible starting points.
 
-An objective on edge rates improves in proportion to the rates. Instead of optimising it within the
-budgets, the program fixes it at 1 and minimises the factor tau by which the budgets must grow. Its
-variables are the scaled rates x = tau * rate, possibly a level s, and lastly tau. Each budget
-weight @ rate <= 1 becomes weight @ x <= tau.
+Let L be the Laplacian of the edge rates on n nodes, lambda_2 its algebraic connectivity, R_e the
+effective resistance of edge e, and P = I - 11^T / n. The objectives on rates are:
 
-With L the Laplacian on n nodes, P = I - 11^T / n, and R_e the effective resistance of edge e:
+    fastest_mixing    maximise lambda_2
+    gradient_rate     maximise sqrt(lambda_2 / max_e R_e)
+    fewest_messages   minimise the total cost divided by that root, the "messages"
+    total_resistance  minimise n tr L^+
+
+Multiplying all rates by a factor improves lambda_2, the root and the total resistance by the same
+factor. So instead of optimising one of these within the budgets, the program fixes it at 1 and
+minimises the factor tau by which the budgets must grow. With the scaled rates x = tau * rate, each
+budget weight @ rate <= 1 becomes weight @ x <= tau.
+
+The root is at least 1 exactly if some level s satisfies max_e R_e <= s <= lambda_2. For the two
+objectives with the root, s is therefore a variable too. The variables are ordered x, s, tau.
 
     objective         constraints                    optimal value
     fastest_mixing    L(x) >= P                      lambda_2 = 1 / tau
-    fewest_messages   L(x) >= s P,  R_e(x) <= s      messages = tau * total budget
     gradient_rate     L(x) >= s P,  R_e(x) <= s      gradient rate = 1 / tau
+    fewest_messages   L(x) >= s P,  R_e(x) <= s      messages = tau * total budget
     total_resistance  1 / (n tr L(x)^+) >= 1         n tr L^+ = tau
 
 The objectives `fdla` (fastest distributed linear averaging) and `fmmc` (fastest mixing Markov
 chain) choose the weights w of a mixing matrix I - L(w), and have no budgets. They minimise its
 spectral radius r, the last variable, subject to -r P <= P - L(w) <= r P.
+
+All matrix inequalities are written as a `LaplacianLmi`, which requires
+
+    sign L + (constant + slope @ extras) P >= 0,
+
+where the extras are the variables after the rates or weights: (tau), (s, tau) or (r).
 """
 
 from dataclasses import dataclass
@@ -86,7 +101,8 @@ def weights_model(view: NetworkView) -> RateModel:
     ends = view.ends[used]
     m = len(used)
 
-    # L + (r - 1) P >= 0 and -L + (r + 1) P >= 0.
+    # `upper` is L + (r - 1) P >= 0, so no eigenvalue of P - L is above r. `lower` is
+    # -L + (r + 1) P >= 0, so none is below -r.
     radius_slope = np.ones(1)
     upper = LaplacianLmi(view.nodes, ends, radius_slope, sign=1.0, constant=-1.0)
     lower = LaplacianLmi(view.nodes, ends, radius_slope, sign=-1.0, constant=1.0)
@@ -96,7 +112,11 @@ def weights_model(view: NetworkView) -> RateModel:
     node_limits: LinearRows | None = None
     names: tuple[tuple[str, int], ...] = ()
     if view.objective == "fmmc":
-        cones.append(VariableBounds(np.arange(m), 1.0, np.zeros(m), m + 1))
+        cones.append(
+            VariableBounds(np.arange(m), sign=1.0, limit=np.zeros(m), variable_count=m + 1)
+        )
+
+        # The row of a node is 1 - (the sum of the weights of its edges) > 0.
         matrix = np.zeros((view.nodes, m + 1))
         for end in ends.T:
             matrix[end, np.arange(m)] = -1.0
@@ -104,7 +124,8 @@ def weights_model(view: NetworkView) -> RateModel:
         names = tuple(("node", node) for node in range(view.nodes))
         cones.append(node_limits)
 
-    # Start at half of the maximum-degree weights, with r safely above their radius.
+    # Start at half of the maximum-degree weights, with r safely above their radius. That radius
+    # leaves out the last eigenvalue, 1, which belongs to the all-ones vector.
     degree = np.bincount(ends.ravel(), minlength=view.nodes)
     weight = np.full(m, 0.5 / float(degree.max()))
     eigenvalues = np.linalg.eigvalsh(np.eye(view.nodes) - dense_laplacian(view.nodes, ends, weight))
@@ -136,6 +157,8 @@ def rates_model(
     perturbation
         Factors in (0, 1], shape (m,), on the starting rates' excess over the minimum rates.
     """
+    # If workers have clocks, either end of an edge may initiate ("call") an exchange. Each edge
+    # then has two variables, the call rates of its ends, and its rate is their sum.
     used = np.flatnonzero(view.usable)
     if view.clock is not None:
         used = np.tile(used, 2)
@@ -163,10 +186,15 @@ def rates_model(
     start, eigenvalue, resistance, trace = _objective_constraints(view, used, interior)
     variable_count = len(start)
 
+    # The limits of an edge scale with tau too: tau * min_rate <= x <= tau * max_rate.
     adjustable = np.flatnonzero(~is_fixed)
     capped = np.flatnonzero(~is_fixed & (max_rate < NO_LIMIT))
-    lower_bounds = VariableBounds(adjustable, 1.0, min_rate[adjustable], variable_count)
-    upper_bounds = VariableBounds(capped, -1.0, max_rate[capped], variable_count)
+    lower_bounds = VariableBounds(
+        adjustable, sign=1.0, limit=min_rate[adjustable], variable_count=variable_count
+    )
+    upper_bounds = VariableBounds(
+        capped, sign=-1.0, limit=max_rate[capped], variable_count=variable_count
+    )
     budgets = _scaled_budgets(rows, variable_count)
 
     cones: list[Cone | None] = [eigenvalue, resistance, trace, lower_bounds, upper_bounds, budgets]
@@ -207,14 +235,18 @@ def _objective_constraints(
     connectivity = float(np.linalg.eigvalsh(dense_laplacian(view.nodes, ends, interior))[1])
     if view.objective == "fastest_mixing":
         tau = 2 / connectivity
+        # L - P >= 0, in which the only extra, tau, does not occur.
         eigenvalue = LaplacianLmi(view.nodes, ends, slope=np.zeros(1), constant=-1.0)
         return _ObjectiveConstraints(np.append(interior * tau, tau), eigenvalue)
 
     # Scaling the rates by tau turns the largest resistance R into R / tau, and lambda_2 into
-    # tau lambda_2. With this tau, they become s / 2 and 2 s for s = `level`.
+    # tau lambda_2. With this tau, they become s / 2 and 2 s for s = `level`, so both constraints
+    # hold strictly.
     max_resistance = float(edge_forms(pseudo_inverse(view.nodes, ends, interior), ends).max())
     tau = 2 * np.sqrt(max_resistance / connectivity)
     level = np.sqrt(max_resistance * connectivity)
+
+    # L - s P >= 0 for the extras (s, tau), and R_e <= s, where s is the variable after the rates.
     eigenvalue = LaplacianLmi(view.nodes, ends, slope=np.array([-1.0, 0.0]))
     resistance = ResistanceCone(view.nodes, ends, limit_index=len(used))
     return _ObjectiveConstraints(np.append(interior * tau, [level, tau]), eigenvalue, resistance)

@@ -1,17 +1,23 @@
 """Minimum-energy allocation of edge rates under budgets, by multiplicative dual updates.
 
 The rates of the m edges are the conductances of an electrical network. For fixed currents f, the
-allocation minimises the energy sum_e f_e^2 / rate_e subject to the budgets A rate <= 1. With duals
-y, the KKT conditions give rate_e = f_e / sqrt((A^T y)_e), clipped to the edge's own limits; A^T y
-is called the dual cost. A budget's load falls with the square root of its dual, so each dual is
-multiplied by its squared load, as in matrix scaling (Sinkhorn 1964).
+allocation minimises the energy sum_e f_e^2 / rate_e subject to the budgets A rate <= 1. Each row of
+A is divided by its limit, so a budget's "load", its entry of A rate, is 1 when the budget is full.
+
+With a dual y for each budget, one unit of rate on edge e has the "dual cost" (A^T y)_e. Each sweep
+of the allocation has two steps:
+
+1. Set rate_e = f_e / sqrt(dual cost of e), clipped to the edge's own limits. This minimises the
+   energy plus the dual costs of all rates.
+2. Multiply each dual by its squared load, as in matrix scaling (Sinkhorn 1964). For a single
+   budget this is exact: at a load of 2, the dual grows fourfold, which halves all rates.
 
 The rows of A are, in this order and as far as the instance has them: the concurrent exchanges of
-each node, the clock of each node, the NICs that have a rate, and the total cost. A clock limits the
-calls that its node initiates. Its row therefore depends on how each edge's rate is split between
-the two ends, and this split shifts towards the end with the smaller dual.
+each node, the clock of each node, the NICs that have a rate, and the total cost.
 
-Each row is divided by its limit, so a budget's load, its entry of A rate, is 1 when it is full.
+A clock limits the exchanges that its node initiates, its "calls". Either end of an edge may call,
+so a clock's row depends on how each edge's rate is split between the two ends. This split shifts
+towards the end whose calls have the smaller dual cost.
 """
 
 import numpy as np
@@ -52,7 +58,7 @@ class RateAllocator:
         self._nic_nodes = np.flatnonzero(self._nic_time)
 
         blocks = [sparse.csr_array((0, view.edges))]
-        touches = abs(incidence(view.nodes, view.ends))
+        touches = abs(incidence(view.nodes, view.ends))  # 1 at the ends of each edge, shape (n, m).
         if view.concurrency is not None:
             blocks.append(touches * view.duration / view.concurrency[:, None])
 
@@ -94,7 +100,11 @@ class RateAllocator:
         self._matrix.data[entries] = share / clock[node]
 
     def _shift_calls(self, old_share: FloatArray, clock: FloatArray) -> None:
-        """Reweight the call shares by the inverse square root of each end's dual per call."""
+        """Shift each edge's calls towards the end at which a call has the smaller dual cost.
+
+        Like a rate, the share of each end is divided by the square root of its dual cost. The two
+        shares are then scaled to sum to 1 again.
+        """
         dual_root = np.sqrt(self._dual[self._clock_rows] / clock)
         first_weight = old_share / dual_root[self._first_end]
         second_weight = (1 - old_share) / dual_root[self._second_end]
@@ -103,7 +113,10 @@ class RateAllocator:
 
     @property
     def dual_cost(self) -> FloatArray:
-        """A^T y, shape (m,); a small positive value for an edge that is in no budget."""
+        """A^T y, shape (m,); a small positive value for an edge that is in no budget.
+
+        Callers divide by the dual cost, and such an edge should rise to its own maximum rate.
+        """
         cost = self._transpose @ self._dual
         if cost.all():
             return np.asarray(cost)
@@ -135,6 +148,7 @@ class RateAllocator:
         if not has_budgets:
             return view.max_rate
 
+        # Every sweep shifts the calls from the same initial shares, so the shifts do not compound.
         initial_call_share = self.call_share
         for _ in range(SWEEPS):
             if view.clock is not None:
@@ -144,6 +158,8 @@ class RateAllocator:
             if abs(load - 1).max() < 1e-12:
                 break
 
+            # A budget with free capacity would drive its dual to zero, so the dual has a lower
+            # limit.
             energy_by_row = self._membership @ (current * current / rate)
             self._dual = np.maximum(self._dual * load * load, MIN_DUAL_SHARE * energy_by_row)
         return self.rescale(rate)
@@ -159,8 +175,9 @@ class RateAllocator:
         excess = rate - view.min_rate
         load = self._matrix @ excess / self.free_share
 
-        # The positive start avoids a division by zero. The concurrency rows come first in `load`,
-        # so nodes index them directly, and the total cost comes last.
+        # Each edge takes the highest load among the budgets of its two ends and the total cost. In
+        # `load`, node i's concurrency is entry i, and the total cost is the last entry. The small
+        # positive start avoids a division by zero.
         peak_load = np.full(view.edges, MIN_DUAL_SHARE)
         if view.concurrency is not None:
             busier_end_load = np.maximum(load[self._first_end], load[self._second_end])
@@ -177,12 +194,15 @@ class RateAllocator:
         """Return duals for a bound on a linear function of the rates, given the current `rate`.
 
         By LP duality, coefficient @ rate <= sum(y) for all rates within the budgets, provided that
-        A^T y >= `coefficient` on every edge. Smaller duals thus give a tighter bound.
+        the duals cover every edge: A^T y >= `coefficient`. Smaller duals give a tighter bound, so
+        the budgets cover the coefficients in turn, each taking what is still `uncovered`:
 
-        The total cost and the NICs keep their current duals. The part of a coefficient that these
-        leave `uncovered` is met by the duals of the clocks, and then by those of the nodes'
-        concurrency. The caller's `linear_bound` raises the duals further if they still fall short.
-        The returned duals refer to the budgets before their division by the limits.
+        1. The total cost and the NICs keep their current duals.
+        2. The clocks cover the rest, though with other budgets no more than at their current duals.
+        3. The duals of the nodes' concurrency are fitted to what remains.
+
+        The caller's `linear_bound` raises the duals further if they still fall short. It uses the
+        budgets before their division by the limits, so a dual y is returned as y / limit.
         """
         view = self.view
         no_duals = np.zeros(0)
@@ -192,7 +212,8 @@ class RateAllocator:
         if view.concurrency is None and view.clock is None and nic is None:
             has_edge_limits = view.min_rate.any() or (view.max_rate < NO_LIMIT).any()
             if not has_edge_limits:
-                # With the total cost as the only limit, the optimal dual is known.
+                # With the total cost as the only limit, the best use of the budget is the edge with
+                # the largest coefficient per cost. That ratio is the optimal dual.
                 total = float((coefficient / view.cost).max())
             return BudgetDuals(total, no_duals)
 
@@ -207,18 +228,18 @@ class RateAllocator:
 
         clock = None
         if view.clock is not None:
-            # Either end may call on an edge, so only the smaller of its two clock duals counts.
-            # A clock's dual need not exceed the largest uncovered part among its node's edges, and
-            # must equal that part if there is no other budget.
+            # Either end may call on an edge, so only the smaller of its two clock duals covers it.
+            # To cover all of its edges, a node needs the largest uncovered part among them.
             clock = np.zeros(view.nodes)
             np.maximum.at(clock, view.ends.ravel(), np.repeat(uncovered, 2))
-            has_other_budgets = len(self._dual) > view.nodes
+            has_other_budgets = len(self._dual) > view.nodes  # The clocks have n rows.
             if has_other_budgets:
                 clock = np.minimum(clock, self._dual[self._clock_rows] / view.clock)
             uncovered = uncovered - clock[view.ends].min(axis=1)
 
         node = no_duals
         if view.concurrency is not None:
+            # A unit of rate occupies both ends for `duration`, and so costs (y_i + y_j) duration.
             node = self._node_duals(uncovered / view.duration, view.concurrency)
         return BudgetDuals(total, node, clock=clock, nic=nic)
 

@@ -2,21 +2,27 @@
 
 The rates act as the conductances of an electrical network with Laplacian L, algebraic connectivity
 lambda_2 and effective edge resistances R_e. Each objective is maximised as a "merit", which is
-concave and grows in proportion to the rates: lambda_2, the inverse of the total resistance, or
-sqrt(lambda_2 / max_e R_e). One step of the method:
+concave and grows in proportion to the rates. One step of the method:
 
-1. Compute the gradient of the log-merit, from the currents in the network.
+1. Compute the gradient of the logarithm of the merit.
 2. Maximise the linear function with this gradient over the budgets. By concavity, that gives an
    upper bound on the merit, and a certificate of the bound.
-3. Multiply each rate by the square root of its gain (Silvey, Titterington and Torsney 1978). The
-   gain is the edge's gradient divided by its dual cost: the price of a unit of its rate under the
-   budgets' Lagrange multipliers. At the optimum, it is 1 for rates that are not at a limit.
+3. Divide each edge's gradient by its "dual cost", the price of a unit of its rate under the
+   budgets' Lagrange multipliers. An edge with a quotient, or "gain", above 1 is worth more than it
+   costs. Multiply each rate by the root of its gain (Silvey, Titterington and Torsney 1978).
 4. Fit the new rates into the budgets with the `RateAllocator`, which also updates the dual costs.
 
-The gradient of lambda_2 is the "stretch": the squared length of each edge in an embedding of the
-nodes by the lowest eigenvectors. The largest resistance is replaced by a weighted mean, sum_e
-theta_e R_e, whose weights grow on the edges of high resistance (Lawson 1961). Minus the gradient of
-a resistance is called its sensitivity.
+The gradients are built from two quantities of an edge. Its "stretch" is the derivative of lambda_2
+by its rate: the edge's squared length when the nodes are embedded by the lowest eigenvectors. Its
+"sensitivity" is the fall of a resistance, tr L^+ or R below, per unit of its rate.
+
+    class                   merit                 gradient of the log-merit
+    MixingReweighting       lambda_2              stretch / lambda_2
+    ResistanceReweighting   1 / (n tr L^+)        sensitivity / tr L^+
+    MessagesReweighting     sqrt(lambda_2 / R)    (stretch / lambda_2 + sensitivity / R) / 2
+
+R stands for the largest R_e, which is not smooth. The steps use the weighted mean sum_e theta_e R_e
+instead, and move the weights theta towards the edges of high resistance (Lawson 1961).
 
 If workers have clocks, each may initiate only so many exchanges ("calls") per unit of time. A plan
 then also says which share of each edge's rate its first end initiates.
@@ -137,6 +143,7 @@ class Reweighting(ABC):
             if call_share is None:
                 call_share = self.allocator.call_share
             scaled, calls = scale_with_calls(self.view, rate, call_share * rate)
+            # All rates were scaled by one factor, and the merit scales with them.
             merit = merit * float(scaled.sum() / rate.sum())
             rate = scaled
 
@@ -217,7 +224,7 @@ class ResistanceReweighting(Reweighting):
         gradient = sensitivity / trace
 
         self._submit(self.rate, merit)
-        if fields := self._tighten_bound(merit, gradient, 1.0):
+        if fields := self._tighten_bound(merit, gradient, dual_scale=1.0):
             self.proof = ReferenceCertificate(reference=self.rate, **fields)
         self._update_rates(gradient / self.allocator.dual_cost)
 
@@ -238,7 +245,8 @@ class MixingReweighting(Reweighting):
         connectivity = float(stretch @ self.rate)  # The Rayleigh quotient, at least lambda_2.
         gradient = stretch / connectivity
 
-        if fields := self._tighten_bound(connectivity, gradient, connectivity):
+        # The certificate bounds stretch @ rate, and `stretch` is `gradient` times `connectivity`.
+        if fields := self._tighten_bound(connectivity, gradient, dual_scale=connectivity):
             self.proof = EmbeddingCertificate(points=self._embedding.points, **fields)
         self._update_rates(gradient / self.allocator.dual_cost)
 
@@ -249,7 +257,8 @@ class MixingReweighting(Reweighting):
         """Evaluate the moving average; a decrease means oscillation, and lowers the momentum."""
         rate = self.allocator.rescale(self._average_rate)
         merit = self._connectivity(rate)
-        if merit < self.merit and self.steps > 3 * DECAY_STEP:
+        is_past_first_steps = self.steps > 3 * DECAY_STEP
+        if merit < self.merit and is_past_first_steps:
             self._momentum *= MOMENTUM_BACKOFF
         self._submit(rate, merit)
 
@@ -281,7 +290,7 @@ class MessagesReweighting(Reweighting):
         rate_at_node = np.bincount(view.ends.ravel(), np.repeat(rate, 2))
         other_rate = rate_at_node[view.ends] - rate[:, None]  # At each end of each edge, (m, 2).
         other_rate = np.maximum(other_rate, 1e-9 * rate[:, None])
-        bypass = 1 / (1 / other_rate).sum(axis=1)
+        bypass = 1 / (1 / other_rate).sum(axis=1)  # The conductance of the two ends in series.
 
         # One factor on all bypasses makes Foster's theorem hold: sum_e rate_e R_e = n - 1. A larger
         # factor lowers the sum, so the iteration raises the factor while the sum is too high.
@@ -296,8 +305,11 @@ class MessagesReweighting(Reweighting):
         direct = self._theta * resistance**2
 
         # via_end[e, k], shape (m, 2), is the fall of theta_e R_e per unit of other rate at end k of
-        # edge e. An edge collects these terms from all the other edges at its two nodes.
+        # edge e. By the chain rule, that unit raises the bypass by (bypass / other_rate)^2, and a
+        # unit of bypass lowers theta_e R_e by bypass_factor * direct.
         via_end = bypass_factor * direct[:, None] * (bypass[:, None] / other_rate) ** 2
+
+        # An edge is part of the bypass of every other edge at its two nodes, and sums their terms.
         via_node = np.bincount(view.ends.ravel(), via_end.ravel())
         indirect = (via_node[view.ends] - via_end).sum(axis=1)
 
@@ -308,7 +320,8 @@ class MessagesReweighting(Reweighting):
         view, rate, theta = self.view, self.rate, self._theta
 
         # One sparse factorisation serves the embedding, the resistances and their sensitivities.
-        # It needs rates of at most 1.
+        # It needs rates of at most 1. Dividing the rates by `scale` multiplies the resistances by
+        # `scale` and their derivatives by its square, which is undone afterwards.
         scale = float(rate.max())
         factors = complex_step_factors(view.nodes, view.ends, rate / scale, theta)
         stretch = self._embedding.iterate(rate, grounded_solver(factors))
@@ -323,11 +336,12 @@ class MessagesReweighting(Reweighting):
         # At any rates w, the merit is at most `merit` * sqrt(a b), where
         #     a = stretch @ w / connectivity  and  b = sensitivity @ w / mean_resistance.
         # By the AM-GM inequality, sqrt(a b) <= (tilt a + b / tilt) / 2 = gradient @ w, so each tilt
-        # gives a linear bound. The certificate writes it as stretch + beta^2 sensitivity, which is
-        # `gradient` times 2 connectivity / tilt. Its duals need the same factor.
+        # gives a linear bound. The certificate states the same linear function in another scale:
+        #     stretch + beta^2 sensitivity = gradient * 2 connectivity / tilt,  beta = merit / tilt.
+        # Its duals therefore need the factor 2 connectivity / tilt as well.
         for tilt in TILTS:
             gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
-            if fields := self._tighten_bound(merit, gradient, 2 * connectivity / tilt):
+            if fields := self._tighten_bound(merit, gradient, dual_scale=2 * connectivity / tilt):
                 fields |= {"points": self._embedding.points, "theta": theta, "reference": rate}
                 self.proof = MessagesCertificate(beta=merit / tilt, inverse="selected", **fields)
 
@@ -345,18 +359,23 @@ class MessagesReweighting(Reweighting):
         gradient = (stretch / connectivity + sensitivity / mean_resistance) / 2
         gain = gradient / dual_cost
 
-        # Multiplying the rate of a weak edge beside strong ones barely changes its resistance, so
-        # its theta would overshoot. The rate therefore also grows additively, and the growth of
-        # theta is damped.
+        # `growth` is the factor by which the gain asks a rate to rise, or 1 if it should fall. But
+        # multiplying the rate of a weak edge beside strong ones barely changes its resistance, so
+        # its theta would keep growing and overshoot. The rate therefore also grows additively.
         growth = np.minimum(rate * np.sqrt(np.maximum(gain, 1.0)), view.max_rate) / rate
         additive = self._additive_step(growth, resistance, mean_resistance)
+
+        # Lawson's update raises theta where the resistance is above the mean. Dividing by `growth`
+        # damps this on edges that are about to be strengthened. No theta may reach zero, from where
+        # it could never rise.
         theta = self._theta * (resistance / mean_resistance) ** LAWSON_EXPONENT / growth
         min_theta = 1 / (view.edges * (DECAY_STEP + self.steps) ** 2)
         theta = np.maximum(theta / theta.sum(), min_theta)
         theta /= theta.sum()
 
-        # An edge's sensitivity includes the term theta_e R_e^2, so its new theta will change its
-        # gain by about this much.
+        # The gain above is for the old theta. An edge's sensitivity includes the term
+        # theta_e R_e^2, and enters its gain divided by 2 * mean_resistance * dual_cost. So this is
+        # about the change of the gain under the new theta.
         look_ahead = (theta - self._theta) * resistance**2 / (2 * mean_resistance * dual_cost)
 
         # Momentum applies only to the share of the gradient that comes from lambda_2.
@@ -376,10 +395,10 @@ class MessagesReweighting(Reweighting):
         missing_conductance = np.maximum(1 / mean_resistance - 1 / resistance, 0.0)
         additive: FloatArray = (growth - 1) * parallel_conductance + missing_conductance
 
-        # Parallel weak edges would each make the full correction, so limit its total cost to twice
-        # that of making the same changes by multiplication.
+        # Parallel weak edges would each make the full correction, and together overshoot. So the
+        # step may cost at most twice as much as making the same changes by multiplication. That
+        # would raise a rate by the share (growth - 1) + (R_e / mean - 1), the latter if positive.
         dual_cost = self.allocator.dual_cost
-        # The relative change is (growth - 1), plus the relative excess of R_e over the mean.
         relative_change = growth + np.maximum(resistance / mean_resistance, 1.0) - 2
         multiplicative_cost = float((self.rate * dual_cost) @ relative_change)
         additive_cost = max(float(additive @ dual_cost), 1e-300)

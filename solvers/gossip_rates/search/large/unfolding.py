@@ -92,7 +92,8 @@ def _weights(view: NetworkView, run: Run, gap: float) -> Answer:
     metropolis_plan = RatesPlan(rate=metropolis)
     run.report("first plan", answer=Answer(plan=metropolis_plan, objective=metropolis_radius))
 
-    # Scaling, comparison and verification each need the full spectrum.
+    # `recheck` keeps back time for three computations of the full spectrum: to scale the weights,
+    # to compare them with the Metropolis weights, and to verify the answer.
     deadline = run.part(recheck=3 * verification_seconds(view))
     if deadline.stopping() is not None:
         return Answer(plan=metropolis_plan, stopped_by=deadline.ended_by, deterministic=False)
@@ -119,6 +120,7 @@ class _ReweightingRun:
         self.view = view
         self.run = run
         self.gap = gap
+        # `recheck` keeps back the time that the final plan needs to be verified.
         self.deadline = run.part(recheck=verification_seconds(view))
 
         self.rate = equal_rates(view)
@@ -129,6 +131,7 @@ class _ReweightingRun:
         self.objective: float | None = None
         self.notes = unevaluated_note(view)
 
+        # The first bound needs no search: it embeds the nodes by their distances in the graph.
         self.proof: Proof | None = distance_certificate(view)
         self._last_verified: Proof | None = None
 
@@ -161,7 +164,9 @@ class _ReweightingRun:
         if self._can_invert(view):
             self._iterate(ResistanceReweighting(view))
         elif self.deadline.ended_by is None:
-            # The graph is too large to factorise, but its symmetry may still allow a bound.
+            # Time was not the obstacle, so the graph is too large to factorise, and the uniform
+            # rates stay. The tangent of the total resistance at these rates still gives a bound if
+            # it can be computed, which `bound_of` does without factors on a highly symmetric graph.
             reference = self.rate[self.view.usable]
             self._update_proof(ReferenceCertificate(value=0.0, reference=reference))
 
@@ -169,9 +174,10 @@ class _ReweightingRun:
         """Solve `gradient_rate` or `fewest_messages`, which need the resistance of every edge."""
         if has_heavy_fill(view.nodes, view.ends):
             # The Laplacian's factors are far from sparse, so few inversions are affordable, if any.
-            # Fastest mixing needs none, and its certificate bounds lambda_2. Foster's theorem,
-            # sum_e rate_e R_e = n - 1, bounds the largest resistance R_e from below. Together they
-            # give a first, weaker bound on the objective.
+            # Fastest mixing needs none, so it runs first, only for its embedding of the nodes. That
+            # embedding bounds lambda_2. For these objectives, `_update_proof` combines it with
+            # Foster's theorem, sum_e rate_e R_e = n - 1, which bounds the largest resistance R_e
+            # from below. The result is a first, weaker bound.
             mixing = MixingReweighting(view)
             warm_up = self.deadline.part(WARM_UP_SHARE)
             while mixing.steps < MIN_STEPS and not warm_up.is_late():
@@ -187,7 +193,11 @@ class _ReweightingRun:
             self._iterate(state)
 
     def _iterate(self, state: Reweighting) -> None:
-        """Run the steps, evaluating plan and certificate at growing intervals."""
+        """Run the steps, evaluating plan and certificate at growing intervals.
+
+        The loop ends at the step limit, at the target gap, or as soon as the time left would not
+        suffice for one more step and for the evaluations and verifications after it.
+        """
         mixing_steps = int(np.clip(MAX_WORK / state.view.edges, MIN_STEPS, MAX_STEPS))
         max_steps = mixing_steps // state.step_cost
         # Verifying a certificate of resistances costs as much as a step.
@@ -203,8 +213,8 @@ class _ReweightingRun:
                 self.notes += (f"The search ended early: {error}.",)
                 break
 
-            # Going on needs time for another step and two evaluations. A costly certificate is
-            # also verified twice: here, and with the final answer.
+            # Going on needs time for another step and two evaluations. A costly certificate adds
+            # the time of two more steps, as it is verified both below and with the final answer.
             step_seconds = self.run.elapsed() - step_start
             steps_needed = 3 if has_costly_proof else 1
             seconds_needed = steps_needed * step_seconds + 2 * evaluation_seconds
@@ -214,7 +224,9 @@ class _ReweightingRun:
             if step == next_evaluation:
                 evaluation_seconds = self._update_plan(state)
                 next_evaluation = step + max(EVALUATION_INTERVAL, step // 4)
-                if not has_costly_proof or step > 3 * EVALUATION_INTERVAL:
+                # To save time, a costly certificate is verified only from the fourth evaluation on.
+                is_early = step <= 3 * EVALUATION_INTERVAL
+                if not has_costly_proof or not is_early:
                     self._update_proof(state.proof)
                 self._report()
 
@@ -237,6 +249,7 @@ class _ReweightingRun:
         return self.run.elapsed() - start
 
     def _objective_of_merit(self, merit: float) -> float:
+        """Return the objective of a merit; the messages are the total cost over the merit."""
         if self.view.objective == "total_resistance":
             return 1.0 / merit
         if self.view.objective == "fewest_messages" and self.view.total is not None:

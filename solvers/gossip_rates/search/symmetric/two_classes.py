@@ -97,8 +97,10 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
     if label.max() > 1 or components(nodes, ends).max() > 0:
         return None
 
-    # The resistances need sparse factors. If these fill in heavily, the resistances are affordable
-    # only on a graph whose symmetries `orbits` finds.
+    # The resistances need sparse factors of the Laplacian. If these fill in heavily, the
+    # resistances are affordable only on a symmetric graph, where one edge stands for its whole
+    # orbit. `orbits` is `None` if the graph is too large for the search for symmetries, or has too
+    # many orbits.
     if is_unfactorisable(nodes, ends):
         return None
     if has_heavy_fill(nodes, ends) and orbits(nodes, ends, 1 / cost) is None:
@@ -183,13 +185,15 @@ def _shares(log_odds: float) -> FloatArray:
 class _Surrogate:
     """An upper bound on the merit, from the eigenspaces and potentials computed so far.
 
-    The Laplacian at a split is s L_0 + (1 - s) L_1, where L_k gives class k the whole budget.
+    The Laplacian at a split is s L_0 + (1 - s) L_1, where L_k gives class k the whole budget. Each
+    edge of that class then has the rate 1 / class_cost[k], so L_k = B_k^T B_k / class_cost[k].
     """
 
     def __init__(self, view: NetworkView, label: IntArray) -> None:
         self.view = view
         self.label = label
         self.class_cost = np.bincount(label, view.cost)
+        # B_k of each class k, with a row for each of its edges and a column for each node.
         self._class_incidence = [incidence(view.nodes, view.ends[label == k]).T for k in (0, 1)]
 
         # A unit current across one edge of each class, shape (n, 2).
@@ -216,13 +220,15 @@ class _Surrogate:
         lowest_cut = float((self._cuts @ _shares(log_odds)).min(initial=np.inf))
         threshold = lowest_cut * (1 - CONVERGENCE_TOLERANCE)
         if not self._eigenspaces or _is_above_lambda_2(_shifted_factors(matrix, threshold)):
-            _, rough_vectors = lowest_vectors(view.nodes, view.ends, rate, 1, 1e-4)
+            _, rough_vectors = lowest_vectors(view.nodes, view.ends, rate, count=1, tolerance=1e-4)
             eigenspace = _eigenspace(matrix, rough_vectors[:, 0])
             cut = self._project(eigenspace).trace(axis1=1, axis2=2)
             self._eigenspaces.append(eigenspace)
             self._cuts = np.vstack([self._cuts, cut])
 
-        # Extend the orthonormal basis by the exact potentials at this split.
+        # Extend the orthonormal basis by the exact potentials at this split. The SVD drops
+        # directions that the basis already spans. `evaluate` then works with matrices of the
+        # basis's size.
         if view.objective != "fastest_mixing":
             potentials = laplacian_solver(view.nodes, view.ends, rate)(self._currents)
             normalised = potentials / np.linalg.norm(potentials, axis=0)
@@ -247,15 +253,17 @@ class _Surrogate:
         if self.view.objective == "fastest_mixing":
             return _SurrogateValue(space, 0, connectivity, slope)
 
-        # A resistance is the energy of its unit current. energy[k, c] is the part that the current
-        # across an edge of class k dissipates in class c, per unit of that class's share.
+        # Solve for the potentials p_k of the unit current across an edge of class k, within the r
+        # basis vectors. That edge's resistance is the current's energy p_k^T L p_k, which is
+        # s energy[k, 0] + (1 - s) energy[k, 1] with energy[k, c] = p_k^T L_c p_k.
         projected = self._projected_laplacians
         matrix = np.tensordot(share, projected, 1)  # s L_0 + (1 - s) L_1 in the basis, (r, r).
         potential = np.linalg.solve(matrix, self._projected_currents)  # Shape (r, 2).
         energy = np.einsum("ak,cab,bk->kc", potential, projected, potential)
 
-        # The derivative of a resistance by the share of class c is -energy[k, c]. The log-merit is
-        # (log lambda_2 - log R) / 2, so that energy adds to its slope.
+        # R is the larger of the two resistances. Its derivative by the share of class c is
+        # -energy[k, c], so that of -log R by s is (energy[k, 0] - energy[k, 1]) / R. The log-merit
+        # is (log lambda_2 - log R) / 2, so this term is added to the slope, and the sum is halved.
         edge_class = int((energy @ share).argmax())
         resistance = float(energy[edge_class] @ share)
         slope += float(energy[edge_class] @ TOWARDS_CLASS_0) / resistance
@@ -269,23 +277,30 @@ class _Surrogate:
         with weights that cancel their slopes: moving budget to either class then gains nothing.
         """
         left, right = self.evaluate(low), self.evaluate(high)
+
+        # Solve left_weight * left.slope + right_weight * right.slope = 0. If the slope does not
+        # change its sign, the right side alone is used.
         left_weight = 0.0
         if left.slope > 0 > right.slope:
             left_weight = right.slope / (right.slope - left.slope)
         right_weight = 1 - left_weight
 
+        # The bound is linear in the squared distances between the points, hence the square roots.
         left_points = math.sqrt(left_weight) * self._eigenspaces[left.space]
         right_points = math.sqrt(right_weight) * self._eigenspaces[right.space]
         points = np.hstack([left_points, right_points])
         if self.view.objective == "fastest_mixing":
             return EmbeddingCertificate(value=0.0, points=points)
 
-        # The certificate replaces R by a mean of the edges' resistances, with the weights theta,
-        # which are equal within a class. It uses the AM-GM inequality lambda_2 + beta^2 R >=
-        # 2 beta sqrt(lambda_2 R), which is tight if beta is the merit, sqrt(lambda_2 / R).
+        # The certificate replaces R by a mean of the edges' resistances, with the weights theta.
+        # Each side gives its weight to its class of largest resistance, whose edges share it
+        # equally.
         classes = [left.edge_class, right.edge_class]
         class_weight = np.bincount(classes, [left_weight, right_weight], minlength=2)
         theta = class_weight / np.bincount(self.label)
+
+        # It bounds the merit through the AM-GM inequality between a term of lambda_2 and beta^2
+        # times a term of R. The two are equal, and the bound is tight, if beta is the merit.
         return MessagesCertificate(
             value=0.0,
             points=points,
@@ -331,7 +346,7 @@ def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
     rng = np.random.default_rng(0)
     for width in BLOCK_WIDTHS:
         block = rng.standard_normal((nodes, min(width, nodes - 1)))
-        space = block[:, :0]
+        space = block[:, :0]  # No vectors yet, shape (n, 0).
         for _ in range(INVERSE_ITERATIONS):
             block = factors.solve(block)
             block, _ = np.linalg.qr(block - block.mean(axis=0))
