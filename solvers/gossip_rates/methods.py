@@ -6,6 +6,10 @@ it cannot solve the instance at all. A method without `fits` runs only when the 
 
 Most instances go to `newton`, an interior-point method for the semidefinite program (SDP). Large
 ones go to `unfolding`, which reweights the edges iteratively and may leave a gap.
+
+Of the other fields of a `Method`, `entry` names the function that solves, and `opening` one that
+reports an initial plan first. `follows` says whether `auto` runs the method after another has left
+a gap, and `wins_on` names a shipped instance on which it beats all other methods.
 """
 
 from collections.abc import Callable
@@ -40,7 +44,10 @@ def _fits(why: str) -> Callable[[GossipRates], str | None]:
 
 
 def _fits_orbits(instance: GossipRates) -> str | None:
-    """Accept large graphs, unless they have slow links: symmetry reduction cannot drop those."""
+    """Accept large graphs, unless they have slow links: symmetry reduction cannot drop those.
+
+    Dropping a link that is much slower than the others may improve `gradient_rate`.
+    """
     if instance.view.edges <= newton.QUICK_EDGES or slow_sets(instance.view):
         return None
     return "symmetry leaves few rates to choose"
@@ -69,9 +76,10 @@ def _follows_unfolding(instance: GossipRates) -> bool:
     if view.edges <= newton.SLOW_EDGES and view.objective not in SYNCHRONOUS:
         return True
 
-    # What remains are the largest graphs, and synchronous mixing weights. Following `newton` is
-    # useless on both: on the former it has run `unfolding` itself, and on the latter its gap is too
-    # small for reweighting to close. So `unfolding` follows only where `orbits` may have run.
+    # What remains are the largest graphs, and synchronous mixing weights. If `newton` came first,
+    # `unfolding` cannot help: on the largest graphs `newton` has already run it, and on mixing
+    # weights it leaves too small a gap for reweighting to close. So `unfolding` follows only if the
+    # first method may have been `orbits`.
     return orbits.refuses(instance) is None
 
 

@@ -105,7 +105,7 @@ def probabilities(view: NetworkView, colour: IntArray, share: float, run: Run) -
     """
     barrier = _LogBarrier(view, colour, share)
     point = barrier.start()
-    weight = 1 / float(point[-1])
+    weight = 1 / float(point[-1])  # The last entry is the level s, so weight * s starts at 1.
     while run.stopping() is None:
         point = _centre(barrier, point, weight, lambda: run.stopping() is not None)
         duality_gap = barrier.degree / weight
@@ -181,7 +181,8 @@ class _LogBarrier:
         count = self.count
         probability, level = point[:-1], float(point[-1])
 
-        # With b_e the incidence vector of edge e: S^-1, all b_e^T S^-1 b_k, and all S^-1 b_e.
+        # With b_e the incidence vector of edge e: S^-1, all b_e^T S^-1 b_k, and all S^-1 b_e. The
+        # extra eigenvalue s of the full matrix adds 1 / (s n) to every entry of its inverse.
         full_inverse = np.linalg.inv(self._slack_matrix(probability, level))
         inverse = (full_inverse + full_inverse.T) / 2 - 1 / (level * self.nodes)
         gram = edge_gram(inverse, self.ends)

@@ -133,7 +133,8 @@ class GossipSdp:
         # Rounding errors in place of zeros would make the matrices dense.
         self.projection = (self.basis.T @ self.basis).round(12)
         # Constraints 2 and 3 limit the eigenvalues of L from above. The constant vector's
-        # eigenvalue 0 satisfies them anyway, so they use L without the change of basis.
+        # eigenvalue 0 satisfies them anyway, so they use L without the change of basis, and I for
+        # P.
         self.full_laplacian = self.incidence @ cp.diag(self.rate) @ self.incidence.T
 
     def add(self, name: str, constraint: Any, index: int = 0, label: str | None = None) -> None:

@@ -113,6 +113,7 @@ class EdgeBranchAndBound:
             # from 0, so the highest number is the count of edges that this takes.
             joining_edges = int(components(view.nodes, view.ends[subproblem.included]).max())
             joining = replace(subproblem, count=joining_edges)
+            # The edges of the tree take priority over all others, and the fastest come first.
             tree = kruskal_selection(view, joining, tree * view.max_rate)
         self.submit(tree)
 
@@ -159,7 +160,7 @@ class EdgeBranchAndBound:
 
     @property
     def cutoff(self) -> float:
-        """The bound at or below which a subproblem is pruned."""
+        """The bound at or below which a subproblem is pruned: half the target gap above the best."""
         return self.connectivity * (1 + 0.5 * self.run.budget.gap)
 
     def submit(self, selected: np.ndarray, connectivity: float | None = None) -> float:
@@ -221,6 +222,7 @@ class EdgeBranchAndBound:
         return len(self.embeddings) - 1
 
     def _bound(self, subproblem: Subproblem, embedding: int) -> float:
+        """Return a subproblem's bound by an embedding, whose size sets the rounding margin."""
         return subproblem_bound(
             subproblem, self.contributions[embedding], self.embeddings[embedding].size
         )
@@ -369,7 +371,8 @@ class EdgeBranchAndBound:
         # The selections are built lazily, because the time may run out.
         rankings = [*breadth_first_rankings(view), *priorities, *perturbed]
         selections = (self._selection_by(subproblem, ranking) for ranking in rankings)
-        self._improve_by_swaps(subproblem, itertools.chain(trees or [self.best], selections))
+        known_starts = trees or [self.best]
+        self._improve_by_swaps(subproblem, itertools.chain(known_starts, selections))
 
     def _submit_and_rank(self, selections: Iterable[np.ndarray]) -> list[np.ndarray]:
         """Submit the selections, and return them by decreasing lambda_2."""

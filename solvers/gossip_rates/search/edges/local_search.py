@@ -130,7 +130,7 @@ def greedy_augmentation(
     while remaining > 0:
         if view.nodes > SMALL_NODES:
             ends, rate = view.ends[selected], view.max_rate[selected]
-            _, vector = lowest_vectors(view.nodes, ends, rate, 1, RANKING_TOLERANCE)
+            _, vector = lowest_vectors(view.nodes, ends, rate, count=1, tolerance=RANKING_TOLERANCE)
         else:
             _, vector = fiedler_pair(view, selected)
 
@@ -211,6 +211,7 @@ def _improving_swap(
     # Rank all pairs by their first-order gain. The Rayleigh quotient bounds lambda_2 from above, so
     # a swap without such a gain cannot help.
     gain = score[addable][None, :] - score[removable][:, None]  # Shape (removable, addable).
+    # Above `SMALL_NODES`, the number of swaps tried falls in inverse proportion to the nodes.
     max_swaps = max(MIN_SWAPS, MAX_SWAPS * SMALL_NODES // max(SMALL_NODES, view.nodes))
     swaps = np.argsort(-gain, axis=None)[:max_swaps]  # Indices into the flattened `gain`.
     swaps = swaps[gain.flat[swaps] > 0]

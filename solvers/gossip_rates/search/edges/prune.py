@@ -118,6 +118,7 @@ def _optimise_support(view: NetworkView, kept: Mask, run: Run, gap: float = 1e-6
     assert model is not None
     assert model.resistance is not None
 
+    # A rough solve for a comparison builds no certificate, and stops by its own duality gap.
     is_precise = gap < COMPARISON_GAP
     solve_run = _sub_run(run, 1.0, gap)
     solution = newton.optimise(support, model, solve_run, quiet=True, prove=is_precise)
@@ -203,7 +204,9 @@ def _to_drop(view: NetworkView, current: Support) -> list[int]:
     multipliers theta, and if little of the budget is spent on it.
     """
     used = np.flatnonzero(current.kept)
-    score = current.theta[used] / current.theta.sum() - current.rate[used] * view.cost[used]
+    theta_share = current.theta[used] / current.theta.sum()
+    spent = current.rate[used] * view.cost[used]
+    score = theta_share - spent
     result: list[int] = used[np.argsort(-score, kind="stable")].tolist()
     return result
 

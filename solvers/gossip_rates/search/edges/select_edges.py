@@ -97,7 +97,10 @@ class _EdgeSelection:
         root = search.make_root(points, edge_ranking)
 
         if wants_tree(view) and root.bound > search.cutoff and self._enumerate_trees(search):
-            rounding = 2 * tree_search(view, 0.0).rounding
+            # No tree beats the incumbent. The claim leaves twice the rounding error of a computed
+            # eigenvalue, so that verification agrees. The search below is built only to read
+            # that error.
+            rounding = 2 * tree_search(view, cutoff=0.0).rounding
             bound = (search.connectivity + rounding) * (1 + ENUMERATION_MARGIN)
             return Answer(plan=_plan(view, search), certificate=TreesCertificate(value=bound))
 
@@ -133,7 +136,8 @@ class _EdgeSelection:
         search.run_greedy()
 
         # The next embedding is the Fiedler vector of all usable edges.
-        if view.edges <= MAX_FIEDLER_EDGES or not wants_tree(view):
+        is_too_costly = view.edges > MAX_FIEDLER_EDGES and wants_tree(view)
+        if not is_too_costly:
             _, fiedler_vector = fiedler_pair(view, view.usable)
             points = fiedler_vector[:, None]
             fiedler_proof = _root_certificate(view, points)
@@ -168,7 +172,7 @@ class _EdgeSelection:
         if int(subproblem.undecided.sum()) <= subproblem.count:
             return None
         return solve_relaxation(
-            self.view, subproblem, 0.0, ROOT_GAP, lambda: self.run.stopping() is not None
+            self.view, subproblem, cutoff=0.0, gap=ROOT_GAP, stop=lambda: self.run.stopping() is not None
         )
 
     def _root_embedding(self) -> tuple[FloatArray, FloatArray]:
@@ -226,6 +230,7 @@ class _EdgeSelection:
 
 def _root_certificate(view: NetworkView, points: FloatArray) -> CasesCertificate | None:
     """Return the certificate of a single embedding, without branching."""
+    # The tree is a single leaf, which embedding number 0 bounds.
     return _certificate(view, BranchTree(np.array([LEAF]), np.array([0]), points))
 
 

@@ -234,7 +234,7 @@ def _smallest_eigenvalue_by_lanczos(cholesky: FloatArray, matrix: FloatArray) ->
     for step in range(LANCZOS_STEPS):
         # One pass of Gram-Schmidt leaves too large an error once a Ritz value has converged.
         for _ in range(2):
-            vector = vector - basis @ vector @ basis
+            vector = vector - (basis @ vector) @ basis
         basis[step] = vector / (np.linalg.norm(vector) or 1.0)
         # Two triangular solves with `upper` = R^T: the inner applies R^-T, and the outer R^-1.
         vector = image[step] = dtrsv(upper, matrix @ dtrsv(upper, basis[step]), trans=1)

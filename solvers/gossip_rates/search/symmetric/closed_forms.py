@@ -162,6 +162,7 @@ def _fewest_messages(instance: GossipRates) -> tuple[FloatArray, Proof]:
     `gradient_rate` is the total cost divided by the messages, so it has the same optimum.
     """
     view = instance.view
+    # A path of two nodes is a complete graph, and is covered below.
     if is_path(view) and view.nodes > 2:
         return np.ones(view.edges), path_messages(view)
 
@@ -197,8 +198,9 @@ def path_messages(view: NetworkView) -> MessagesCertificate:
         messages >= 2 beta R / max_e [(stretch_e + beta^2 sensitivity_e) / cost_e].
 
     Equal rates attain this bound if x is their Fiedler vector, x_i = cos(pi (i + 1/2) / n), and all
-    edges attain the maximum. On a path, sensitivity_e is proportional to theta_e. The choice
-    theta_e = 2 * mean stretch - stretch_e thus makes all terms equal, for the right beta.
+    edges attain the maximum. On a path, sensitivity_e is proportional to theta_e, so some beta
+    makes each numerator stretch_e + theta_e. The choice theta_e = 2 * mean stretch - stretch_e then
+    makes them all equal.
     """
     n = view.nodes
     points = np.empty((n, 1))

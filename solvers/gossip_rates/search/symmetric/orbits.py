@@ -120,6 +120,7 @@ def _solve_two_classes(instance: GossipRates, run: Run) -> Answer:
     label = two_classes(view)
     assert label is not None, "other networks are refused"
 
+    # `recheck` keeps back time for two verifications: the one below, and that of the answer.
     deadline = run.part(recheck=2 * verification_seconds(view))
     try:
         rate, proof = best_share(view, label, deadline)
@@ -193,6 +194,8 @@ def _reduced_model(view: NetworkView, classes: EdgeClasses) -> _ReducedModel:
     matrix = dense_laplacian(view.nodes, view.ends, classes.per_edge(rate))
     connectivity = float(np.linalg.eigvalsh(matrix)[1])
 
+    # A `ClassLmi` requires L + (constant + slope @ extras) P >= 0, where P = I - 11^T / n and the
+    # extras are (tau) or (s, tau). The two cases below are thus L - P >= 0 and L - s P >= 0.
     cones: list[Cone]
     if view.objective == "fastest_mixing":
         tau = 2 / connectivity
@@ -216,8 +219,12 @@ def _reduced_model(view: NetworkView, classes: EdgeClasses) -> _ReducedModel:
     # The rates are non-negative, and their cost is at most tau.
     count = classes.count
     variable_count = len(start)
-    cones.append(VariableBounds(np.arange(count), 1.0, np.zeros(count), variable_count))
-    budget_row = np.zeros((1, variable_count))
+    cones.append(
+        VariableBounds(
+            np.arange(count), sign=1.0, limit=np.zeros(count), variable_count=variable_count
+        )
+    )
+    budget_row = np.zeros((1, variable_count))  # tau - cost @ u > 0
     budget_row[0, :count] = -classes.cost
     budget_row[0, -1] = 1.0
     cones.append(LinearRows(budget_row, np.zeros(1)))
@@ -237,7 +244,9 @@ def _starting_rates(classes: EdgeClasses) -> FloatArray:
     rate = uniform
     edge_cost = classes.cost / classes.size
     for _ in range(D_OPTIMAL_STEPS):
-        rate = rate * classes.resistances(classes.potentials(classes.inverse(rate))) / edge_cost
+        # The resistance of an edge is the potential difference under a unit current across it.
+        potentials = classes.potentials(classes.inverse(rate))
+        rate = rate * classes.resistances(potentials) / edge_cost
         rate = rate / float(classes.cost @ rate)
 
     # Both `rate` and `uniform` cost 1, so this blend of 9 to 1 costs 1/2.
