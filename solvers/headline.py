@@ -100,6 +100,7 @@ class Figures:
 
     plan: str
     """The plan in a few words: `4 replicas, 2 moves`."""
+    # The objective is added after these figures, unless it is among them.
     figures: Sequence[Figure | str] = ()
     """The figures, of which the first ranks the plans. A string stands for the metric of that
     name, if the plan has that metric. The objective comes last."""
@@ -126,6 +127,7 @@ class Headline:
     """What to do, without a full stop."""
     reason: str = ""
     """Why the plan should not be used. If given, this follows the decision instead of the gain."""
+    # For example, `predicted {} per step`.
     outcome: str = ""
     """The objective in words, for a longer sentence that also has the values and the `remark`.
 

@@ -88,7 +88,7 @@ def compile_view(instance: Fields) -> NetworkView:
         counted = duration[max_rate > 0] if budget.usable_rounds else duration
         round_time = float(counted.max()) if len(counted) else 1.0
         duration = np.full(len(ends), round_time)
-    if budget.link:
+    if budget.link:  # An edge carries one exchange at a time.
         max_rate = np.minimum(max_rate, 1 / duration)
 
     # Matchings imply a limit of one exchange at a time per node.
@@ -124,6 +124,7 @@ def compile_view(instance: Fields) -> NetworkView:
         unit="1/s" if is_in_seconds else "1",
         min_eigenvalue=instance.min_eigenvalue,
     )
+    # `budget.bandwidth` asks that the traffic fit the links and NICs, which needs a message size.
     if budget.bandwidth and is_in_seconds:
         return _with_bandwidth_limits(instance, view)
     return view

@@ -27,6 +27,7 @@ from planner.models.gossip_rates.input.fields import (
 from planner.models.gossip_rates.view import NO_LIMIT, compile_view, edge_columns, merge_parallel
 from planner.models.topologies.naming import Naming
 
+# For each code: its meaning, an example, and a suggested fix.
 INPUT_ERRORS = {
     "edges-source": (
         "The topology has no edges, or has both `edges` and `edge_table`.",
@@ -121,6 +122,7 @@ _SIZE_RULES = {
 }
 """The families whose rule differs from the default."""
 TABLE = ("topology", "edge_table")
+"""The location in the input at which errors of the edge table are reported."""
 MAX_OVERLAY_NODES = 1_000
 """The same limit as for a generated clique."""
 
@@ -403,6 +405,8 @@ def _check_selection(instance: Fields) -> Iterator[Issue]:
     # The edges of a generated family have no rates. One `None` stands for them all.
     edges = topology.edges if isinstance(topology, EdgeList) else (None,)
     for index, edge in enumerate(edges):
+        # A selected edge runs at its `max_rate`. A candidate has no `min_rate`, and an existing
+        # edge, which is always selected, has the same value for both.
         if edge is None or edge.max_rate is None or edge.min_rate not in (0.0, edge.max_rate):
             message = "a candidate edge needs a rate"
             fix = (

@@ -197,6 +197,7 @@ def _is_undescribed_connection(a: Pool, b: Pool, links: list[Link], rate: float)
     """Return whether assumed interfaces of this rate would join two pools better than described."""
     direct_links = [link for link in links if {link.a, link.b} == {a.name, b.name}]
     if not direct_links:
+        # Without a link, the user has described only the fabrics that the two pools share, if any.
         return _shared_rate(a, b) < rate
 
     # A link that names no fabric applies to all fabrics, and so describes the new one too.

@@ -101,7 +101,8 @@ class _DenseModel(Preset):
         catalog_model = Transformer.named(values["architecture"])
         fields = set(cls.model_fields)
         if not catalog_model.settings:
-            # Stored results of such models have no `positions`, and their digests depend on that.
+            # Stored results of catalog models without `settings` have no `positions`. Filling that
+            # field in would change the digests of their instances.
             fields.discard("positions")
         return catalog_model.model_dump(include=fields)
 
