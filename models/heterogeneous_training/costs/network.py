@@ -486,8 +486,8 @@ class Network:
         # A *crossing* is one replica's transfer over a trunk, and the crossings of all boundaries
         # share that trunk equally. If 8 replicas pass from one cluster to the next, each gets 1 / 8
         # of the trunk. No transfer is given more than that, even if only some replicas cross. An
-        # interleaved pipeline is a cycle that returns to each cluster, so there the limit is 1 /
-        # 16.
+        # interleaved pipeline is a cycle that returns to each cluster, so there the limit is
+        # 1 / 16.
         min_crossings = sum(part.replicas for part in places[0].parts)
         if chunks > 1:
             min_crossings *= 2

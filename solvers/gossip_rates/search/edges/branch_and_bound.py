@@ -160,7 +160,7 @@ class EdgeBranchAndBound:
 
     @property
     def cutoff(self) -> float:
-        """The bound at or below which a subproblem is pruned: half the target gap above the best."""
+        """The bound up to which a subproblem is pruned: the incumbent plus half the target gap."""
         return self.connectivity * (1 + 0.5 * self.run.budget.gap)
 
     def submit(self, selected: np.ndarray, connectivity: float | None = None) -> float:

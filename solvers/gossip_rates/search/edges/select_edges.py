@@ -172,7 +172,11 @@ class _EdgeSelection:
         if int(subproblem.undecided.sum()) <= subproblem.count:
             return None
         return solve_relaxation(
-            self.view, subproblem, cutoff=0.0, gap=ROOT_GAP, stop=lambda: self.run.stopping() is not None
+            self.view,
+            subproblem,
+            cutoff=0.0,
+            gap=ROOT_GAP,
+            stop=lambda: self.run.stopping() is not None,
         )
 
     def _root_embedding(self) -> tuple[FloatArray, FloatArray]:

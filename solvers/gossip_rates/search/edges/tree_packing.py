@@ -13,9 +13,9 @@ recurrence, in which eliminating a node passes its "load" on to the "mass" of it
     load(v)  = 1 / (1 / mass(v) - s * length(v))
 
 For s = 0, mass and load both count the nodes of v's subtree, and they grow with s. A node is
-"overloaded" if its mass is so large that its pivot is not positive, nor the denominator of its
-load. Each node thus has a capacity for more mass, as in bin packing, and all new parents of a
-subtree can be tested without an eigensolver.
+"overloaded" if its mass reaches 1 / (s * length), so that its pivot is no longer positive. Each
+node thus has a capacity for more mass, as in bin packing, and all new parents of a subtree can be
+tested without an eigensolver.
 
 The search starts from a shortest-path tree, and moves subtrees away from overloaded nodes. A move
 may overload its new branch, from which later moves then eject other subtrees. Once no node is

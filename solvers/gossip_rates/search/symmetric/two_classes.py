@@ -299,8 +299,8 @@ class _Surrogate:
         class_weight = np.bincount(classes, [left_weight, right_weight], minlength=2)
         theta = class_weight / np.bincount(self.label)
 
-        # It bounds the merit through the AM-GM inequality between a term of lambda_2 and beta^2
-        # times a term of R. The two are equal, and the bound is tight, if beta is the merit.
+        # The bound uses the AM-GM inequality lambda_2 + beta^2 R >= 2 beta sqrt(lambda_2 R), which
+        # is tight if beta is the merit, sqrt(lambda_2 / R).
         return MessagesCertificate(
             value=0.0,
             points=points,
