@@ -1,14 +1,13 @@
 """Best-case time and memory of a pipeline stage on each cluster, over all its possible placements.
 
-These are the coefficients of the lower bounds. `BestCaseModel.costs` evaluates the cost formulas
-with the fastest gradient rings that a stage could have, and `boundary_times` gives the fastest
-transfers to a neighbouring stage. Both are vectorised over *families*, which are combinations of
-parallelism degrees; the families of one *style* also share their categorical choices. A *variant*
-is a stage's own choice of TP degree and recomputation, and a *part* is a kind of layer, the
-embedding or the output layer. A stage reduces its gradients on *rings* of GPUs. Under HSDP (hybrid
-sharding), there are rings within each shard group, and rings among the copies of a shard.
+The lower bounds must hold wherever the stages lie, so they take their coefficients from here. The
+placement of a stage affects its costs in two ways:
 
-There are three kinds of stage:
+- The stage reduces its gradients on rings of GPUs. `BestCaseModel.costs` evaluates the cost
+  formulas with the fastest rings that the stage could have.
+- The stage sends to its neighbours. `BestCaseModel.boundary_times` gives the fastest such sends.
+
+What is fastest depends on the kind of stage:
 
 - A `PURE` stage lies in one cluster.
 - A `MIXED` stage has replicas in several clusters. It costs at least as much as its replicas in any
@@ -16,8 +15,18 @@ There are three kinds of stage:
 - A `SHARING` stage is mixed, and has a neighbour with the same mix in the same NVLink domain. Only
   then can a mixed stage send over NVLink, but the two stages share the domain's NICs.
 
-A stage whose replicas are *spread* round-robin over the nodes of its cluster costs at least as much
-as a pure one, but its transfers may be faster.
+The replicas of a stage may also be *spread* round-robin over the nodes of its cluster. Such a stage
+costs at least as much as a pure one, but its sends may be faster.
+
+Besides the kind of stage and the cluster, the arrays of costs have three axes:
+
+- `variant`: the choices that each stage makes for itself, which are TP degree and recomputation.
+- `part`: the parts of the model, which are each kind of layer, the embedding and the output layer.
+- `family`: combinations of parallelism degrees. One call evaluates many of them, provided that they
+  have the same `Style`, that is, the same non-numerical choices such as the sharding.
+
+The imported `Part` has nothing to do with the axis `part`. It is a range of GPUs in one cluster,
+and a `Place` lists the ranges that a stage occupies.
 """
 
 import functools
@@ -47,7 +56,9 @@ NEVER = 1e30
 """Seconds of a transfer without a fabric; finite, so that it can be multiplied by zero."""
 
 _SHARD_RINGS, _COPY_RINGS = slice(0, 2), slice(2, 4)
-"""The fields of `Rings` for the rings within a shard group, and among the copies of a shard."""
+"""The four fields of `Rings`, in two pairs with a ring for dense parameters and one for experts.
+The first pair reduces within a shard group, which is all replicas unless the sharding is hybrid
+(HSDP). Only HSDP has the second pair, among the copies of a shard in different groups."""
 
 
 class BestCaseCosts(NamedTuple):
@@ -197,6 +208,8 @@ class BestCaseModel:
                 costs.is_possible[PURE, rank, variant] = is_possible
                 rings_by_kind = [Rings(*rings)]
 
+                # A mixed stage has the same rings, except that those which cross between clusters
+                # are replaced.
                 for kind in mixed_kinds:
                     stages_in_domain = 2 if kind == SHARING else 1
                     rings[crossing_rings] = [
@@ -207,7 +220,8 @@ class BestCaseModel:
                     costs.is_possible[kind, rank, variant] = can_run & can_mix
                     rings_by_kind.append(Rings(*rings))
 
-                # The kinds of stage differ only in their rings, so one call evaluates them all.
+                # The kinds of stage differ only in their rings, so one call evaluates them all. For
+                # it, each field of `Rings` is stacked over the kinds.
                 stacked_rings = Rings._make(map(_stack_rings, *rings_by_kind))
                 self._fill(costs, rank, variant, layout, stacked_rings)
         return costs
@@ -255,18 +269,23 @@ class BestCaseModel:
         return np.asarray(has_fabric & has_gpus & (block < layout.stage_gpus))
 
     def _pure_ring_table(self, shape: _RingShape) -> FloatArray:
-        """Return `_pure_rings` for every family, as `[cluster, one of its 4 values, family]`."""
+        """Return the ring of a pure stage, as `[cluster, value, family]`.
+
+        The four values are the ring's latency, its seconds per byte, whether it uses NICs, and
+        whether it has a fabric at all. The last two are stored as 0 or 1.
+        """
         values = _map_distinct_pairs(self._cached_pure_rings, shape.stride, shape.members)
         return values.reshape(len(self.clusters), 4, -1)
 
     def _pure_rings(self, stride: int, members: int) -> list[float]:
-        """Return four values for the ring on the first GPUs of each cluster, in one flat list.
+        """Return one family's column of `_pure_ring_table`, as a flat list.
 
-        They are its latency, its seconds per byte, whether it uses NICs, and whether it exists.
+        The ring is placed on the first GPUs of each cluster.
         """
         values: list[float] = []
         for cluster in self.clusters:
-            ring = self.view.prices.gradient_ring(Place(stride, (Part(cluster, 0, members),)))
+            place = Place(stride, (Part(cluster, first=0, replicas=members),))
+            ring = self.view.prices.gradient_ring(place)
             if ring is None:
                 values += [0, 0, False, False]
             else:
@@ -301,15 +320,19 @@ class BestCaseModel:
         shares_domain = (2 * families.stage_gpus <= domain_gpus) | self.covers_spread
         inner = np.where(shares_domain, np.minimum(in_domain, over_nics), over_nics)
 
-        # A mixed stage that is not `SHARING` cannot send all replicas over NVLink. If its neighbour
-        # has the same mix, they use the cluster's NICs. If not, some cross between two clusters.
+        # A boundary takes as long as its slowest replica, and a mixed stage that is not `SHARING`
+        # has some replica that sends over NICs. If the neighbour has the same mix, that send stays
+        # within the cluster. Otherwise some replica sends between two clusters, which may be any
+        # two, so the minimum is over all clusters.
         mixed = np.minimum(in_cluster, outer.min(axis=0))
 
-        # The embedding exchange follows the last pass, and so shares no link with other sends.
+        # With interleaving, `busy` assumes that two boundaries share the link between clusters. The
+        # embedding exchange follows the last pass, and so has that link to itself.
         exchanged_bytes = self.view.prices.exchanged_bytes
+        unshared_busy = busy
         if is_interleaved and exchanged_bytes:
-            busy, _, _ = self._send_table(families, is_interleaved=False)
-        _, in_cluster_unshared, outer_unshared = busy
+            unshared_busy, _, _ = self._send_table(families, is_interleaved=False)
+        _, in_cluster_unshared, outer_unshared = unshared_busy
 
         return BoundaryTimes(
             inner=inner,
@@ -326,7 +349,9 @@ class BestCaseModel:
         """Return `_best_sends` for every family, as `[coefficient, distance, cluster, family]`."""
         best_sends = functools.partial(self._cached_best_sends, is_interleaved)
         table = _map_distinct_pairs(best_sends, families.tensor, families.data * families.context)
-        by_cluster = table.reshape(len(self.clusters), 3, 3, -1)  # [cluster, distance, coefficient]
+
+        # Restore the axes `[cluster, distance, coefficient]` of the flat lists, and reverse them.
+        by_cluster = table.reshape(len(self.clusters), 3, 3, -1)
         return by_cluster.transpose(2, 1, 0, 3)
 
     def _best_sends(self, is_interleaved: bool, tensor: int, replicas: int) -> list[float]:
@@ -351,6 +376,7 @@ class BestCaseModel:
             return [min(values) for values in zip(*coefficients, strict=True)]
 
         def stage(cluster: int, first_gpu: int, replica_count: int) -> Place:
+            """Return a stage on consecutive GPUs of one cluster."""
             return Place(tensor, (Part(cluster, first_gpu, replica_count),))
 
         def border_stages(cluster: int) -> list[Place]:
@@ -368,7 +394,10 @@ class BestCaseModel:
                 if other != cluster:
                     elsewhere += border_stages(other)
 
+            # Within a domain: from one replica to the GPUs right after it.
             values += fastest([stage(cluster, 0, 1)], [stage(cluster, tensor, 1)])
+            # Within the cluster: from a whole stage to one that starts in the next domain.
             values += fastest([stage(cluster, 0, replicas)], [in_next_domain])
+            # Out of the cluster: to whichever other cluster is fastest to reach.
             values += fastest(border_stages(cluster), elsewhere)
         return values

@@ -5,37 +5,42 @@ to GPUs then holds the model (see `relaxation`), T is a lower bound for every pl
 configuration for which this proof fails is *open*.
 
 There are p stages, m micro-batches and v chunks (virtual stages) per stage. The *work* of a layer
-is its forward and backward time for one micro-batch. The *load* of a stage is the work of its
-layers plus a *fixed* load: overheads, the embedding or the output layer, and its two transfers if
-it must wait for them. Further:
+is its forward and backward time for one micro-batch. The *load* of a stage is its whole time per
+micro-batch: the work of its layers plus a *fixed* load. That consists of overheads, the embedding
+or the output layer, and the stage's two transfers if it must wait for them. After its last pass, a
+stage *closes*: it synchronises its gradients and runs the optimizer, which takes the time z.
 
-- q is the period: the largest load.
-- R is the round trip: the sum of all loads.
-- P is the sum of the loads upstream of a stage.
-- z is the closing time of a stage: gradient synchronisation and optimizer step.
-- E is a lower bound on the end of the last backward pass.
+The limits follow from four critical paths, to which the code refers as inequalities 1 to 4.
 
-The limits follow from four inequalities:
+1. Let P be the sum of the loads upstream of a stage. The first micro-batch must come through the
+   first chunks of those stages, and the last one must return through them, which takes P/v in all.
+   In between, the stage runs all its passes, so T >= P/v + m load. The path may instead end with
+   the stage's own closing: T >= (forward share of P/v) + m load + z.
 
-1. A stage waits for the first chunks upstream, forward and backward: T >= P/v + m load. Its own
-   passes start after the forward share of P/v, and are followed by z.
-2. In plain 1F1B, the first and the last micro-batch make a round trip, and the slowest stage cycles
-   in between: E = 2 R + (m - p - 1) q. The last micro-batch passes each stage on its way back, so
-   T >= E - (backward share of P) + z.
-3. With interleaving, E is at least the right-hand side of 1 for every stage. There is also a path
-   through the losses, which the last stage computes for p micro-batches in a row. Meanwhile a stage
-   k places upstream can run only its own last chunk of each, and 2 k other chunks. Its remaining
-   layers are *exposed*: E >= P/v + m (work of the loss + work of the exposed layers).
+2. In plain 1F1B, let the *round trip* R be the sum of all loads, and the *period* q the largest.
+   Micro-batch p + 1 starts when the first has made its round trip. The last one starts m - p - 1
+   periods later, and makes a round trip too. So the passes cannot end before the time
+   E = 2 R + (m - p - 1) q. On its way back, the last micro-batch leaves a stage earlier than that
+   by the backward share of P, and the stage then closes: T >= E - (backward share of P) + z.
+
+3. With interleaving, E is again a lower bound on the end of the passes. It is at least
+   P/v + m load for every stage. Another path runs through the losses, which the last stage computes
+   for p micro-batches in a row. Meanwhile a stage k places upstream can run only its own last chunk
+   of each, and 2 k other chunks. Its remaining layers overlap with no loss, and are called
+   *exposed*: E >= P/v + m (work of the loss + work of the exposed layers).
+
 4. The first stage ends its passes only when all micro-batches have crossed the slowest boundary
-   (see `crossings`). Its z includes the exchange of a tied embedding.
+   (see `crossings`), and closes after that. Its z includes the exchange of a tied embedding.
 
-E depends on the plan. A small E limits the loads and a large E limits z, so `is_open` divides the
-range of E into intervals, and refutes each separately.
+E depends on the plan, and so is unknown. If it is small, the loads must be small. If it is large,
+little time is left for z. So `is_open` divides the range of E into intervals, and refutes each
+separately.
 
 Arguments have one entry per configuration. The limits of a stage also depend on its GPUs and on its
 position in the pipeline, as `[type of slot, cluster, variant, position, configuration]` (see
-`relaxation`). Where layers differ, the limits are on their total weight, under several *weightings*
-of the kinds of layer. The first weighting counts the layers.
+`relaxation`). Where layers differ, counting them is too coarse. Each kind of layer then gets a
+weight, and the limits are on the total weight of a stage's layers. Several such *weightings* are
+tested, of which the first gives every layer the weight 1.
 """
 
 from collections.abc import Callable
@@ -158,7 +163,9 @@ def _test_interval(
     # The limit on P/v + m load: T by inequality 1, or with interleaving E by inequality 3.
     passes_end = np.where(is_plain, seconds, high)
 
-    # Inequality 2, solved for q, limits the period. A negative limit rules out every stage.
+    # Inequality 2 has the general form E = `round_trips` R + `periods` q, which also covers few
+    # micro-batches and longer warm-ups. Solved for q with E <= `high`, it limits the period. A
+    # negative limit rules out every stage.
     time_between_trips = high - relaxation.round_trips * round_trip
     max_plain_period = time_between_trips / np.maximum(relaxation.periods, _TINY)
     period = np.clip(np.where(is_plain, max_plain_period, np.inf), -1.0, passes_end / batches)
@@ -169,7 +176,9 @@ def _test_interval(
     work_budget = np.minimum(period, (passes_end - lead) / batches) - relaxation.fixed_load
     work_budget = np.minimum(work_budget, _work_budget_after_trip(relaxation, seconds, round_trip))
 
-    # The second is for all passes and the closing together: T >= start + m load + z.
+    # The second is for all passes and the closing together: T >= start + m load + z. The start is
+    # the forward share of the wait. That share does not hold for the embedding, whose work is
+    # therefore left out.
     start = relaxation.forward_share * np.maximum(lead - relaxation.embedding_work, 0)
     total_budget = (seconds - start) - batches * relaxation.fixed_load - relaxation.fixed_closing
 
@@ -226,6 +235,7 @@ def _work_budget_after_trip(
     When the first micro-batch has made its round trip, the stage still has the backward passes of
     its warm-up to run, and both passes of all other micro-batches.
     """
+    # The warm-up has one further micro-batch for each stage downstream, plus the extra ones.
     backward_only = relaxation.max_downstream + relaxation.extra_warmup
     backward_only = np.minimum(backward_only, relaxation.batches - 1)
     both_passes = relaxation.batches - 1 - backward_only
@@ -247,7 +257,8 @@ def _closing_budget(
     is_first = upstream_stages == 0
 
     # A stage ends its passes before E, by at most the backward passes upstream of it (inequality
-    # 2). With interleaving, only the first stage is limited.
+    # 2). Each stage there has a load of at most one period. `forward_share` does not hold for the
+    # embedding, so all its work is added. With interleaving, only the first stage is limited.
     backward_upstream = (1 - relaxation.forward_share) * upstream_stages * period
     head_start = backward_upstream + relaxation.embedding_work
     head_start = np.where(relaxation.chunks == 1, head_start, np.inf)
@@ -270,7 +281,9 @@ def _layer_limit_by_loss(
     batches = relaxation.batches
     chunks = relaxation.chunks
 
-    # Per micro-batch, the stage's last chunk and `hidden_chunks` others overlap with the loss.
+    # The losses come in m / p groups, and 2 k other chunks overlap with each group but one. That
+    # makes 2 k (m / p - 1) chunks in all, or `hidden_chunks` per micro-batch. The stage's last
+    # chunk overlaps too, and the rest of its v chunks is exposed.
     hidden_chunks = 2 * relaxation.max_downstream * (batches - stages) / (batches * stages)
     exposed_share = 1 - (1 + hidden_chunks) / chunks
 

@@ -3,13 +3,20 @@
 `period` limits the number of layers that a stage can hold within a given time. This module decides
 whether any assignment of the stages to GPUs could then hold all layers of the model.
 
-A *slot* is the GPUs for one stage in one cluster, and a *position* is a run of consecutive stages.
-A stage earns a profit, such as the layers that it can hold, that depends on its slot, its position
-and its *variant* (TP degree and recomputation). With any multipliers u >= 0 on the supply of slots,
+The GPUs of each cluster are divided into *slots*, each large enough for one stage. A stage earns a
+profit, such as the number of layers that it can hold. The profit depends on the stage's slot, on
+its *variant* (TP degree and recomputation), and on where it lies in the pipeline. To keep the
+arrays small, a run of consecutive stages is treated alike, as one *position*.
 
-    total profit <= sum over slots of u + sum over stages of max over slots of (profit - u)
+No slot can serve two stages. This constraint is relaxed by charging any multiplier u >= 0 for each
+slot. Every stage then takes the slot with its best profit less u, whatever the others take. A real
+assignment pays for each slot at most once, so (Geoffrion 1974)
 
-(Geoffrion 1974). If that is less than the model's layers, the configuration has no plan.
+    total profit <= sum over slots of u + sum over stages of max over slots of (profit - u).
+
+For example, take three stages, one slot for 8 layers and five slots for 3. With u = 5 on the first
+slot and 0 on the others, the bound is 5 + 3 x 3 = 14 layers. If the bound is less than the model's
+layers, the configuration has no plan.
 
 A stage is *pure* if it lies in one cluster, and *mixed* if its replicas span several. There are
 three types of slot:
@@ -272,12 +279,16 @@ def _max_profit(problem: Relaxation | _Assignment, profit: FloatArray) -> FloatA
         return np.asarray((problem.stage_counts * by_position).sum(axis=0))
 
     sizes_differ = problem.slots_per_stage.max() > 1
+
+    # With one type of slot and one cluster, stages of equal size do not compete for better slots,
+    # so multipliers are not needed.
     slots_are_alike = profit.shape[:2] == (1, 1)
     if slots_are_alike and not sizes_differ:
         return best_total(profit)
 
     upper_bound = np.full(len(problem.stages), np.inf)
     for multiplier in _multipliers(problem, profit, sizes_differ):
+        # `slot_cost` is `[type of slot, cluster, variant, configuration]`, at any position.
         slot_cost = multiplier[:, :, None] * problem.slots_per_stage
         reduced_profit = profit - slot_cost[:, :, :, None]
         dual_value = best_total(reduced_profit) + _supply_value(problem.slots, multiplier)
@@ -303,7 +314,7 @@ def _multipliers(
     position_profit = problem.stage_counts * np.maximum(profit, lowest_profit)
     mean_profit = np.minimum(position_profit.sum(axis=_POSITION_AXIS) / problem.stages, best_profit)
 
-    # The second is the best profit of a stage other than the first and the last.
+    # The second is the best profit over the positions between the first and the last stage.
     middle_profit = profit[:, :, :, 1:-1].max(axis=_POSITION_AXIS, initial=_UNUSABLE)
     middle_profit = np.maximum(middle_profit, mean_profit)
 
@@ -340,8 +351,10 @@ def _merge_mixed(values: FloatArray, best: Callable[..., FloatArray]) -> FloatAr
 def _supply_value(slots: FloatArray, multiplier: FloatArray) -> FloatArray:
     """Return the maximum sum of multipliers over the slots that one pipeline can occupy.
 
-    A mixed stage pays the mixed multiplier of its slowest cluster. Its GPUs come from pure slots
-    that no pure stage takes, or from the mixed slots.
+    This is the term "sum over slots of u" of the bound. Without mixed stages, it is that plain sum.
+    A mixed stage counts under the slowest of its clusters, and pays that cluster's multiplier for
+    `MIXED_SLOT`. But its GPUs may come from the mixed slots, or from pure slots that no pure stage
+    takes. So each slot is valued at the most that a stage on it could pay.
     """
     has_mixed_slots = len(slots) > MIXED_SLOT
     if not has_mixed_slots:
@@ -355,9 +368,9 @@ def _supply_value(slots: FloatArray, multiplier: FloatArray) -> FloatArray:
     without_pure_stages = (slots[INNER] + slots[EDGE]) * mixed
     pure_slot_value = np.maximum(with_pure_stages, without_pure_stages)
 
-    # The mixed slots of the k fastest clusters are all that their leftover GPUs can form. So a
-    # mixed slot serves a stage whose slowest cluster is the slot's own or a slower one, and has the
-    # largest multiplier among these clusters.
+    # The leftover GPUs are collected from the fastest cluster on, and each mixed slot is listed
+    # under the cluster that completes it. A stage on that slot reaches this cluster or a slower
+    # one. So the slot gets the largest multiplier from its own cluster to the last.
     mixed_slot_value = np.maximum.accumulate(mixed[::-1], axis=0)[::-1]
     return np.asarray((pure_slot_value + slots[MIXED_SLOT] * mixed_slot_value).sum(axis=0))
 
@@ -373,6 +386,8 @@ def _in_order(values: FloatArray | IntArray, order: IntArray) -> Any:
 
 def _at_marginal_slot(values: FloatArray, order: IntArray, is_enough: BoolArray) -> Any:
     """Return each configuration's value at the first slot in `order` at which `is_enough` holds."""
+    # Find the rank in `order`, then the slot with that rank, and then its value. The first two are
+    # `[1, configuration]`, since `_in_order` takes a matrix of indices.
     marginal_rank = is_enough.argmax(axis=0)[None]
     marginal_slot = _in_order(order, marginal_rank)
     return _in_order(values, marginal_slot)[0]

@@ -3,26 +3,27 @@
 The period bound refutes an iteration time T by showing that the stages cannot hold all layers in
 that time. This module computes its coefficients, each at its best case over all placements.
 
-Each cluster is divided into *slots* with the GPUs of one stage, and the stages are grouped into
+Each cluster is divided into *slots* with the GPUs of one stage. The stages are grouped into
 *positions*: the first stage, runs of middle stages, and the last stage. For each slot and position,
 `build_relaxation` computes the time of a stage without layers, its time per layer, and the layers
-that fit into memory. Where layers differ, it does so under several weightings of their kinds.
+that fit into memory. Where layers differ, each kind of layer gets a weight, and these values are
+per unit of weight. Several such weightings are built.
 
-A stage is *pure* if it lies in one cluster, and *mixed* if its replicas span several. A pure stage
-takes an *edge* slot if it must send to another cluster, and otherwise an *inner* slot. A mixed
-stage is *sharing* if a neighbour lies in the same NVLink domains, so that it can send over NVLink.
-A *variant* is a stage's TP degree and recomputation.
+The type of a slot decides how fast its stage can send. A *pure* stage, which lies in one cluster,
+takes an *edge* slot if it must send to another cluster, and otherwise an *inner* slot. A *mixed*
+stage has replicas in several clusters, and takes a mixed slot. It can send over NVLink only if a
+neighbour lies in the same NVLink domains, and is then called *sharing*.
 
-There are p stages, m micro-batches, and v *chunks* (virtual stages) per stage. The times are:
-
-- *Work*: the forward and backward pass of one micro-batch.
-- *Handoff*: the fixed overhead of each pass of a chunk.
-- *Load*: a stage's work and handoffs, plus its transfers if it must wait for them (sends *block*).
-- *Round trip* R: the sum of all loads. *Period* q: the largest load.
-- *Closing*: gradient synchronisation and optimizer step, once per iteration.
+There are p stages, m micro-batches, and v chunks (virtual stages) per stage. The forward and the
+backward pass of one micro-batch are its *work*. Each pass of a chunk also has a fixed overhead, the
+*handoff*. The *load* of a stage is its work and its handoffs, plus its transfers if sends *block*,
+that is, if the stage must wait for them. The sum of all loads is the round trip R, and the largest
+is the period q. Once per iteration a stage *closes*, by its gradient synchronisation and optimizer
+step.
 
 Unless noted, arrays are `[type of slot, cluster, variant, part or position, configuration]`, in
-seconds or bytes. The *parts* are the kinds of layer, then the embedding, then the output layer.
+seconds or bytes. A variant is a stage's choice of TP degree and recomputation. The parts are the
+kinds of layer, then the embedding, then the output layer.
 """
 
 from collections.abc import Iterator
@@ -160,7 +161,7 @@ def build_relaxation(
     stages = configs.stages
     chunks = configs.interleave
     batches = view.batches(degrees.data, degrees.micro_batch)
-    sizes_differ = "tensor" in view.search.per_stage
+    sizes_differ = "tensor" in view.search.per_stage  # Each stage chooses its own TP degree.
 
     # The slots, the positions, and the costs of a stage in each type of slot.
     stage_kinds = _stage_kinds(best_case)
@@ -170,9 +171,11 @@ def build_relaxation(
 
     # Transfers add to a stage's load only if sends block. Their times are known only between
     # stages of equal size.
-    blocks_sends = (chunks == 1) & view.blocks_sends(1) & (not sizes_differ)
+    blocks_sends = (chunks == 1) & view.blocks_sends(interleave=1) & (not sizes_differ)
     slot_transfers = _transfers(inputs.boundaries, slots, positions)[: len(stage_kinds)]
     transfers = np.where(blocks_sends, slot_transfers[:, :, None], 0)  # Equal for all variants.
+
+    # Each chunk makes two passes per micro-batch, and the handoff is equal at all positions.
     handoffs = 2 * chunks * costs.handoff[:, :, :, None]
 
     layer_counts = np.bincount(view.prices.kinds)[:, None]
@@ -186,7 +189,8 @@ def build_relaxation(
     end_work = min_work[EMBEDDING:].sum(axis=0)  # The embedding and the output layer.
 
     # The shortest round trip has every part on its fastest slot. It has the handoffs of all stages,
-    # and crosses each of the p - 1 boundaries twice, at the speed of the fastest.
+    # and crosses each of the p - 1 boundaries twice, at the speed of the fastest. That is the one
+    # of a sharing stage if stages may mix, and otherwise the one of an inner stage.
     min_round_trip = layers_work + end_work
     boundary_times = inputs.boundaries.sharing if best_case.may_mix else inputs.boundaries.inner
     blocking_sends = np.where(blocks_sends, 2 * (stages - 1), 0)
@@ -239,10 +243,14 @@ def build_relaxation(
         empty_chunk=first_chunks.empty_chunk,
     )
 
-    # A long pipeline must send over NICs somewhere. That does not hold for stages that are spread
-    # over the nodes, which can all send over NVLink.
+    # A pipeline that is too long for one NVLink domain must send over NICs somewhere. The bound on
+    # these crossings needs stages of equal size, and a cost model in which sends share the NICs
+    # (`shared_nics`). It does not hold for stages that are spread over the nodes, which can all
+    # send over NVLink.
     if not view.training.shared_nics or sizes_differ or best_case.covers_spread:
         return relaxation
+
+    # The fewest bytes that all tensor groups of a stage together send per micro-batch.
     sent = costs.sent.min(axis=(0, 1, 2)) * degrees.data * degrees.context
     crossings = least_crossings(best_case, inputs.boundaries, configs, degrees.stage_gpus, sent)
     return crossings.added_to(relaxation, blocks_sends, min_work[:EMBEDDING].min(axis=0))
@@ -301,7 +309,11 @@ def _first_chunks(costs: BestCaseCosts, layer_counts: IntArray, chunks: IntArray
 
 
 def _positions(stages: IntArray, max_middle: int) -> _Positions:
-    """Group the stages into the first, at most `max_middle` nearly equal runs, and the last."""
+    """Group the stages into the first, at most `max_middle` nearly equal runs, and the last.
+
+    For example, 7 stages with two middle runs give positions of 1, 2, 3 and 1 stages. All
+    configurations get equally many positions, so those of a short pipeline may be empty.
+    """
     middle = min(max_middle, max(int(stages.max()) - 2, 0))
     middle_stages = np.maximum(stages - 2, 0)
     middle_offsets = middle_stages * np.arange(middle + 1)[:, None] // max(middle, 1)
@@ -342,6 +354,7 @@ def _variant_sizes(best_case: BestCaseModel, costs: BestCaseCosts) -> FloatArray
     if "tensor" not in view.search.per_stage:
         return np.ones(variant_count)
 
+    # The variants are ordered by TP degree, the smallest first, and then by recomputation.
     variant_tensors = np.repeat(view.tensors, variant_count // len(view.tensors))
     return np.asarray(variant_tensors / view.tensors[0])
 
@@ -364,8 +377,10 @@ def _count_slots(
     pure = np.where(is_possible[PURE], cluster_gpus // stage_gpus, 0)
     edges = np.where(pure < stages, np.minimum(pure, 2), 0)
 
-    # The GPUs that are left over are accumulated from the fastest cluster on. Each mixed slot is
-    # credited to the cluster that completes it.
+    # Mixed slots are formed from the GPUs that the pure slots leave over, in whole blocks. These
+    # GPUs are accumulated from the fastest cluster on, and each slot is credited to the cluster
+    # that completes it. For example, if a stage has 4 GPUs and three clusters leave 2 each, the
+    # mixed slots are (0, 1, 0).
     can_mix = is_possible[MIXED:].any(axis=0)
     gpus_in_blocks = cluster_gpus // inputs.block * inputs.block
     left_over = np.where(can_mix, gpus_in_blocks - pure * stage_gpus, 0)
@@ -403,6 +418,8 @@ def _stage_memory(
     # A negative amount rules out the slots on which a stage cannot run.
     free_memory = np.where(costs.is_possible, costs.free_memory, -1)[:, :, :, None]
     available = free_memory - _end_costs(costs.resident, positions)
+
+    # The embedding keeps activations for each micro-batch in flight, of which there are at most m.
     available -= _end_costs(costs.activations, positions, embeddings=np.minimum(depth, batches))
     return _Memory(available, costs.resident[_LAYERS], costs.activations[_LAYERS], depth)
 
@@ -427,6 +444,7 @@ def _weightings(
     total_time = batches * work + closing
     min_layer_work = min_work[:EMBEDDING]
 
+    # Any weights give a valid bound, so a layer's bytes at the mean depth of the positions will do.
     mean_in_flight = memory.depth.mean(axis=0) / chunks
     typical_bytes = _min_over_slots(costs, memory.resident + mean_in_flight * memory.activations)
     min_total_time = _min_over_slots(costs, total_time)

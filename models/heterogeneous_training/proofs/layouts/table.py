@@ -174,6 +174,8 @@ class FamilyTable:
         # That never makes its parts cheaper, so it is dropped.
         costs = BestCaseCosts._make(values[:SHARING] for values in costs)
         is_possible = costs.is_possible
+
+        # How often each part occurs: the layers of each kind, one embedding and one output layer.
         part_counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]
 
         def cheapest_total(values: FloatArray) -> FloatArray:
@@ -188,8 +190,9 @@ class FamilyTable:
         gpu_seconds = seconds * stage_gpus[:, None]
         self._lower_single_cluster_bounds(gpu_seconds[PURE], is_possible[PURE], part_counts)
 
-        # The dual values are `[cluster, family]`. A plan lies within one island, which is a
-        # connected set of clusters, so the island with the largest supply counts.
+        # `dual` is y_c as `[cluster, family]`, for the best kind of stage and variant. A plan lies
+        # within one island, which is a connected set of clusters. So `supply`, the sum of y_c
+        # GPUs_c, is that of the island where it is largest.
         model_gpu_seconds = np.where(is_possible, (part_counts * gpu_seconds).sum(axis=3), np.inf)
         dual = 1 / model_gpu_seconds.min(axis=(0, 2))
         is_in_island = np.array([np.isin(self.best_case.clusters, list(x)) for x in view.islands])
@@ -239,7 +242,7 @@ class FamilyTable:
     def _factors(self, configs: Configurations) -> FloatArray:
         """Return the smallest factor that measured runs put on the time of each configuration."""
         corrections = self.view.corrections
-        if not corrections.timed:
+        if not corrections.timed:  # No run has a measured time.
             return np.full(len(configs.bound), corrections.least_factor)
         return np.array([corrections.factor_bound(degrees) for degrees in self.degrees(configs)])
 
@@ -249,6 +252,7 @@ class FamilyTable:
 
     def batches(self, configs: Configurations, positions: int = FINE) -> Iterator[Configurations]:
         """Yield the configurations in batches of a suitable size and order for `relaxation`."""
+        # The first and the last stage are two further positions.
         entries_per_config = max(len(self.best_case.clusters), 1) * (positions + 2)
         size = _ENTRIES_AT_ONCE // entries_per_config
 
@@ -278,6 +282,7 @@ class FamilyTable:
                 offsets = rows - first_row_of_style
                 style_costs = BestCaseCosts._make(array.take(offsets, axis=-1) for array in cached)
 
+            # The fewest bytes per send of each family, over kinds of stage, clusters and variants.
             sent = style_costs.sent.min(axis=(0, 1, 2))
             costs.append(style_costs)
             boundaries.append(self.best_case.boundary_times(families, sent, style.is_interleaved))
@@ -376,6 +381,8 @@ def _bisect_bounds(
         if len(unsettled) == 0:
             return low
 
+        # The probes divide the range above `low` into equal ratios. The range spans at most the
+        # factor `growth` squared, so that a single probe, in its middle, is at `growth` x `low`.
         probes = max(_PROBES_AT_ONCE // len(unsettled), 1)
         range_ratio = np.minimum(high[unsettled] / low[unsettled], growth**2)
         exponents = np.arange(1, probes + 1)[:, None] / (probes + 1)
