@@ -4,8 +4,10 @@ They are for per-layer costs, and are valid for every placement. Let T be the it
 number of micro-batches, v the chunks per stage, and a_j the time of stage j per micro-batch.
 
 - Bubble: stage j waits for the first chunks of all earlier stages, forward and backward, so
-  T >= (a_0 + ... + a_(j-1)) / v + m a_j. With equality throughout, a_j = (T/m) (1 - 1/(m v))^j.
-  Later stages thus get less time, and the fastest GPUs are best placed first.
+  T >= (a_0 + ... + a_(j-1)) / v + m a_j. With equality throughout, a_0 = T/m, and the difference of
+  two consecutive equations gives a_(j+1) = a_j (1 - 1/(m v)). Later stages thus get less time, and
+  the fastest GPUs are best placed first. In these times, the stages must together do the work of
+  all layers, which bounds T.
 - Work: no GPU is busy for longer than T. Give the GPUs of each cluster any weight (a dual
   variable). Then T is at least the smallest weighted GPU time of m passes through all layers,
   divided by the total weight of a pipeline's GPUs.
@@ -86,8 +88,10 @@ class _WorkBounds:
         batches = view.batches(data, family.micro_batch)
         speeds = self._cached_speeds(runners, family._replace(data=0))
 
-        # For each cluster, the best of its runners. `total_speed` is the sum over the stages that
-        # it can host, and `pipeline_gpus` is the GPUs that it gives each of the `data` pipelines.
+        # These have one entry per cluster, each at its best over the cluster's runners. `top_speed`
+        # is the relative speed of one stage, and `replicas` the number of TP groups. `total_speed`
+        # is the sum of the speeds of all stages that the cluster can host, and `pipeline_gpus` is
+        # the GPUs that it gives each of the `data` pipelines.
         top_speed, replicas, total_speed, pipeline_gpus = np.zeros((4, len(view.clusters)))
         for (cluster, tensor), speed in zip(runners, speeds.relative_speeds, strict=True):
             gpus = view.clusters[cluster].gpus
@@ -105,14 +109,17 @@ class _WorkBounds:
         max_stages = min(int(replicas.sum()) // data, view.layers, view.pipelines[-1])
         stage = np.arange(max_stages)
 
-        # Fill the stages from the fastest cluster on. Each runs at the speed of its last replica.
+        # Fill the stages from the fastest cluster on, with `data` replicas each. A stage runs at
+        # the speed of its last replica, which is its slowest.
         by_speed = np.argsort(-top_speed)
         cumulative_replicas = replicas[by_speed].cumsum()
         last_cluster = by_speed[np.searchsorted(cumulative_replicas, (stage + 1) * data)]
         stage_speed = top_speed[last_cluster]
 
         # With equality in the bubble inequality, stage j is busy for the share (1 - 1/(m v))^j of
-        # the iteration. `pipeline_speed` adds up the speeds of 1, 2, ... stages at these shares.
+        # the iteration. `pipeline_speed` adds up the speeds of 1, 2, ... stages at these shares. A
+        # cluster's top speed and its most replicas may need different TP degrees, so the sum is
+        # also capped by the total speed of all clusters.
         busy_share = (1 - 1 / (batches * family.interleave)) ** stage
         pipeline_speed = np.minimum((stage_speed * busy_share).cumsum(), total_speed.sum())
         by_bubble = speeds.model_time / pipeline_speed
@@ -166,7 +173,8 @@ class _WorkBounds:
             for recompute in family.recomputes:
                 costs = view.layer_costs(cluster, tensor, family.micro_batch, recompute)
 
-                # A tied embedding counts to both end layers, but one stage would hold it once.
+                # A tied embedding counts to both end layers, but one stage would hold it once. With
+                # at most two layers, the smallest layer is one of these.
                 parameters = costs.parameters.min()
                 if view.layers <= 2:
                     parameters -= costs.tied

@@ -6,8 +6,11 @@ and `LayerCapacity` derives from them each stage's *capacity*: the most layers t
 
 A *runner* is a cluster with a TP degree, and a *slot* is the GPUs of one stage on a runner. A stage
 that spans clusters holds no more than on its weakest runner, and takes a fraction of a slot from
-each. Assigning stages to slots is a transportation problem, which is bounded by weak duality. For
-any dual values of the slots,
+each.
+
+The stages compete for the best slots, which is a transportation problem. To bound it, give each
+slot any dual value >= 0, and let every stage take the runner with its best capacity less that
+value. A real assignment uses each slot at most once, so
 
     layers <= (value of all slots) + sum over stages of max over runners of (capacity - slot value).
 
@@ -65,6 +68,8 @@ class LeastLayerCosts:
             self._clusters, return_index=True, return_inverse=True
         )
 
+        # A fraction of a slot is of use only to a stage that spans clusters, or that has another TP
+        # degree. Without either, the slots are rounded down.
         self._slot_gpus = (tensors * family.data)[:, None]
         self._has_integer_slots = not view.may_mix and len(family.tensors) == 1
         self.all_slots = self.slots(np.array([[cluster.gpus for cluster in view.clusters]]))[:, 0]
@@ -187,6 +192,8 @@ class LayerCapacity:
             if not self.is_enough:
                 return
 
+            # The layers that a stage and the later ones cannot hold must come before it, and each
+            # earlier stage has at least one.
             layers_before = np.clip(view.layers - self._suffix_capacity[:-1], stage, view.layers)
             round_trip = max(round_trip, self._min_round_trip())
 
@@ -196,6 +203,7 @@ class LayerCapacity:
         layer_time = costs.work[:, 0]  # That of each runner's fastest layer.
         by_speed = np.argsort(layer_time)
 
+        # Each runner takes as many layers as its slots can hold, until the model is used up.
         runner_capacity = self._capacity.max(axis=0) * costs.all_slots
         cumulative_layers = np.minimum(runner_capacity[by_speed].cumsum(), costs.view.layers)
         runner_layers = cumulative_layers - np.append(0, cumulative_layers[:-1])
@@ -263,7 +271,9 @@ class LayerCapacity:
         slots = np.where(later_capacity > 0, costs.slots(gpus), 0.0)
 
         # The dual bound: for any threshold, each stage holds at most the threshold, plus the excess
-        # of its slot's capacity over it. `excess` is `[runner, threshold, pipeline]`.
+        # of its slot's capacity over it. At most, the stages collect the excess of all slots. For
+        # example, three stages on one slot for 8 layers and five for 3 hold at most 3 x 3 + 5. The
+        # thresholds tried are 0 and the capacities; `excess` is `[runner, threshold, pipeline]`.
         thresholds = np.vstack([later_capacity, np.zeros_like(stage_layers)])
         excess = np.maximum(later_capacity[:, None] - thresholds, 0) * slots[:, None]
         some_cluster_has_several_runners = len(costs.first_runners) < len(costs.runners)

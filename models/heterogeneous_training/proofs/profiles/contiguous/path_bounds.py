@@ -1,14 +1,22 @@
 """Critical-path lower bounds on the iteration time of partial pipelines.
 
-Any chain of dependent passes and transfers in the schedule is a lower bound. The chains used here
-follow from this argument. With m micro-batches, take a stage that needs the time a for each and
-holds w of them in flight. From its first pass to its last, it takes at least m a, and at least
+Any chain of dependent passes and transfers in the schedule is a lower bound. With m micro-batches,
+take a stage that needs the time a for each and holds w of them in flight. From its first pass to
+its last, it takes at least m a. If m > w, another chain has three sections:
+
+1. The first micro-batch makes the round trip R from the stage to the end of the pipeline and back.
+   Only then can the stage start micro-batch w + 1.
+2. The chain advances by m - w - 1 micro-batches to the last one. It can stay on the stage, which
+   takes the time a for each. Or it can follow a micro-batch to a later stage that holds w' in
+   flight, and return with that stage's next backward pass. Such a short round trip C advances
+   q = w - w' + 1 micro-batches, so there are at most N = floor((m - w - 1) / q) of them.
+3. The last micro-batch makes the round trip R.
+
+The length of this chain is
 
     2 R + N C + (m - w - 1 - N q) a.
 
-R is the round trip from the stage to the end of the pipeline, which the first and the last
-micro-batch make. In between, the chain makes N = floor((m - w - 1) / q) round trips C to some later
-stage. If that stage holds w' micro-batches, each such trip advances q = w - w' + 1 of them.
+For example, with m = 10, w = 4 and trips to the next stage, q is 2 and the length is 2 R + 2 C + a.
 
 A pipeline prefix is summarised by the lengths of a few chains, in an array `prefix` of the shape
 `[path, prefix]`. `append_stage` and `append_boundary` extend prefixes, and `bound` combines them
@@ -63,7 +71,7 @@ class Suffixes(NamedTuple):
 
 def _distinct_pairs(a: IntArray, b: IntArray) -> tuple[list[tuple[int, int]], IntArray]:
     """Return the distinct pairs of `a[i]` and `b[i]`, and for each i the index of its pair."""
-    packed, inverse = np.unique(a << 32 | b, return_inverse=True)
+    packed, inverse = np.unique(a << 32 | b, return_inverse=True)  # `a` is the upper 32 bits.
     return [divmod(number, 1 << 32) for number in packed.tolist()], inverse
 
 
@@ -90,16 +98,18 @@ class OverlappingPaths:
         self.stage_count = tables.config.stages
         self.chunks = tables.config.interleave
 
-        # The counts of the module's formula, as `[last stage of the prefix, run]`: `in_flight` is
-        # w, `cycles` is N, and the leftover is m - w - 1 - N q. The deepest warm-up gives the
-        # smallest counts.
+        # The counts of the module's formula for the first stage of each run, as `[last stage of
+        # the prefix, run]`. `in_flight` is w, `cycles` is N, and the leftover is m - w - 1 - N q.
+        # Each stage holds one micro-batch fewer than the one before it, so q is the length of the
+        # run plus any extra warm-up. The deepest warm-up gives the smallest counts.
         in_prefix, length = np.array(_RUNS).T
         first_stage = np.arange(self.stage_count)[:, None] - in_prefix + 1
         in_flight = self.stage_count - first_stage + tables.max_extra_warmup
         steady_batches = self.batches - in_flight - 1
         cycles, self._leftover_batches = np.divmod(steady_batches, length + tables.max_extra_warmup)
 
-        # The chain passes the stages of a run N + 2 times; 0 where there is no such chain.
+        # The chain passes the stages of a run N + 2 times: on N trips C and two trips R. The count
+        # is 0 where there is no such chain.
         self._run_trips = np.where(steady_batches >= 0, cycles + 2, 0)
 
     def append_stage(
@@ -108,6 +118,8 @@ class OverlappingPaths:
         """Append a candidate for `stage` to each prefix; return the bounds and the new prefixes."""
         work = candidates.work
         closing = candidates.sync + candidates.update
+
+        # `ROUND_TRIP` includes the closing of the first stage, so at stage 0 it starts with that.
         upstream_trip = prefix[ROUND_TRIP] if stage > 0 else closing
 
         extended = np.full_like(prefix, -np.inf)
@@ -175,6 +187,8 @@ class OverlappingPaths:
         transfer = suffix.busy + suffix.delay
         later_span, later_until_closed = later_spans
 
+        # Index 0 is the suffix's first stage. Its span covers its own passes. It also covers the
+        # way to the next stage, that stage's span, and the way back.
         via_next_stage = stages.lead[0] + 2 * transfer[0] + later_span
         span = np.maximum(self.batches * stages.work[0], via_next_stage)
 
@@ -186,10 +200,14 @@ class OverlappingPaths:
             span = np.max([span, link_bound, self._span_by_trips(stages, trip)], axis=0)
             by_prefix_chains = self._completed_chains(prefix, trip)
 
+        # The last stage to close is either the suffix's first stage or a later one.
         until_closed = np.maximum(
             span + stages.sync[0] + stages.update[0],
             stages.lead_forward[0] + transfer[0] + later_until_closed,
         )
+
+        # A whole chain runs through all passes of a stage in the prefix, or else enters the suffix.
+        # From there it either returns to the first stage, or ends with a closing in the suffix.
         bounds = [by_prefix_chains, prefix[ROUND_TRIP] + span, prefix[_FORWARD_ONLY] + until_closed]
         return np.max(bounds, axis=0), np.array([span, until_closed])
 
@@ -197,6 +215,8 @@ class OverlappingPaths:
         """Return the module's formula for the first stage of each suffix, with its best C."""
         batches = self.batches
         backward = stages.work - stages.forward
+
+        # The micro-batches in flight on each stage, as `[stage, plan]`; `depth[0]` is w.
         depth = np.arange(len(trip), 0, -1)[:, None] + stages.extra_warmup
 
         # On their way, the first and the last micro-batch may queue behind the others in flight,
@@ -205,7 +225,7 @@ class OverlappingPaths:
         first_trip = (trip + queued * np.maximum.accumulate(stages.forward)).max(axis=0)
         last_trip = (trip + queued * np.maximum.accumulate(backward)).max(axis=0)
 
-        # N and m - w - 1 - N q, if the trips C turn at each stage of the suffix.
+        # q, N and m - w - 1 - N q, if the trips C turn at each stage of the suffix.
         batches_per_cycle = depth[0] - depth + 1
         cycles, leftover_batches = np.divmod(batches - depth[0] - 1, batches_per_cycle)
         steady_state = (cycles * trip + leftover_batches * stages.work[0]).max(axis=0)
@@ -229,12 +249,14 @@ class OverlappingPaths:
         for run, (in_prefix, length) in enumerate(_RUNS):
             in_suffix = length - in_prefix
             if in_suffix <= len(trip):
+                # The N trips C turn at the run's last stage, and the two trips R go to the end.
                 cycle_time = (self._run_trips[prefix_stages - 1, run] - 2) * trip[in_suffix - 1]
                 longest = np.maximum(longest, prefix[_FIRST_RUN + run] + cycle_time + 2 * full_trip)
         return np.asarray(longest)
 
     def steps(self, plans: int, schedules: int) -> float:
         """Estimate the effort of `times` for `plans` plans with `schedules` different warm-ups."""
+        # Each warm-up needs its own simulation, whose overhead counts as 600 plans.
         return 2 * self.stage_count * self.chunks * self.batches * (plans + 600 * schedules)
 
     def times(self, plans: Suffixes, tick: Callable[[], None]) -> FloatArray:
@@ -315,6 +337,7 @@ class BlockingPaths(OverlappingPaths):
         """Extend the prefixes as `OverlappingPaths` does, and add the passes to `_BLOCKING`."""
         bound, extended = super().append_stage(stage, prefix, candidates)
 
+        # The chain ends with the closing of the first stage, which is therefore added at stage 0.
         before_passes = prefix[_BLOCKING] if stage > 0 else candidates.sync + candidates.update
         extended[_BLOCKING] = before_passes + self.batches * candidates.work
         return np.maximum(bound, extended[_BLOCKING]), extended
@@ -387,6 +410,9 @@ class SailorPaths(OverlappingPaths):
         # Sailor sizes the send back by the output of the next stage's first layer.
         forward_send = sends[pair_of_edge, 0, end]
         backward_send = sends[pair_of_edge, 1, end + 1]
+
+        # Sailor charges a send once per micro-batch, but may charge it twice at an end of the
+        # pipeline. `send_counts` has these factors for a stage's sends forward and back.
         forward_count, _ = sailor.send_counts(stage, self.stage_count)
         _, backward_count = sailor.send_counts(stage + 1, self.stage_count)
         return forward_send * forward_count, backward_send * backward_count

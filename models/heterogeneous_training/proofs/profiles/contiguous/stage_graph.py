@@ -125,7 +125,7 @@ class StageGraph:
         self.cutoff = cutoff
 
         self.paths: OverlappingPaths
-        if tables.view.sailor_fits:
+        if tables.view.sailor_fits:  # The instance is timed by the Sailor simulator's formula.
             self.paths = SailorPaths(tables)
         elif tables.view.blocks_sends(self.config.interleave):
             self.paths = BlockingPaths(tables)
@@ -215,6 +215,7 @@ class StageGraph:
         chunks = self.config.interleave
         later_stages = self.config.stages - stage - 1
 
+        # The first micro-batch must come through the prefix, and the last must return through it.
         # This stage and all later ones must process all micro-batches in the time that is left.
         seconds_per_batch = (self.cutoff - prefix[ROUND_TRIP]) / self.tables.batches
         stage_capacity, later_capacity = self._capacity.max_layers(
@@ -225,6 +226,8 @@ class StageGraph:
         min_end = np.maximum(start + chunks, view.layers - later_capacity)
         max_end = np.minimum(start + stage_capacity, view.layers - later_stages * chunks)
 
+        # If a plan must use every cluster, the last stage is possible only where the bit mask
+        # `entered` has them all. Elsewhere, an end of 0 leaves it no range of layers.
         if view.search.every_cluster and later_stages == 0:
             cluster_counts = [placements.states[number].entered.bit_count() for number in state]
             max_end = np.where(np.array(cluster_counts) == len(view.alive), max_end, 0)
@@ -340,6 +343,7 @@ class StageGraphBuilder:
         `config` must be one of `bounded_configurations`. An `order` allows only these clusters,
         and only in this order.
         """
+        # Only these values affect the placements and the costs of their rings and sends.
         key = config.tensors, config.data, config.interleave > 1, order
         if key not in self._placements:
             cached_states = sum(len(graph.states) for graph in self._placements.values())

@@ -96,6 +96,7 @@ class PlacementGraph:
         self._numbers: dict[PlacementState, int | None] = {}
         self._edge_rows: dict[int, FloatArray] = {}
         self._pending: list[tuple[int, list[tuple[float, float]], list[int]]] = []
+        """The rows of `kind`, `rings` and `free_gpus` for new states, to be appended together."""
 
     def first(self, stages: int) -> IntArray:
         """Return the states of the first stage in a pipeline with this number of stages."""
@@ -282,15 +283,17 @@ class StageCostTables:
 
         # The *lead* is the stage's first and largest chunk: 1 / `chunks` of the layers, rounded up.
         # Each chunk in flight counts with the activations of the lead.
-        lead_end = start - (start - end) // chunks
+        lead_end = start - (start - end) // chunks  # Floor division of a negative rounds up.
 
-        # Merging the axes `kind` and `layers before` lets one index select a prefix sum.
+        # Merging the axes `kind` and `layers before` lets one index select a prefix sum. Parameters
+        # and logits do not depend on the recomputation, so they are read at its index 0.
         sums = self._sums.reshape(_QUANTITY_COUNT, len(config.recomputes), -1)
         at_start, at_lead_end, at_end = kind * (view.layers + 1) + np.array([start, lead_end, end])
         parameters = sums[_PARAMETERS, 0][at_end] - sums[_PARAMETERS, 0][at_start]
         logits = sums[_LOGITS, 0][at_end] - sums[_LOGITS, 0][at_start]
         activations = sums[_ACTIVATIONS][:, at_lead_end] - sums[_ACTIVATIONS][:, at_start]
 
+        # A stage cannot hold more chunks than an iteration has, but Sailor's model ignores that.
         in_flight = usual_depth(stage, config.stages, chunks) + extra_warmup
         if not view.sailor_fits:
             in_flight = np.minimum(in_flight, self.batches * chunks)
@@ -365,6 +368,7 @@ class StageCostTables:
         self, state: IntArray, parameters: FloatArray, layers: IntArray, times: FloatArray
     ) -> FloatArray:
         """Return the synchronisation time that no pass hides, on the better of the two rings."""
+        # Both are `[flat or hierarchical ring, candidate]`.
         latency, per_byte = np.ascontiguousarray(self.placements.rings[state].T)
         by_ring = exposed_sync(
             self.view.training,
@@ -405,6 +409,7 @@ class StageCostTables:
             memory_limit = min(view.memory_limit(cluster, tensor) for cluster in clusters)
             by_recompute = []
             for choice, mode in enumerate(config.recomputes):
+                # The leading fields of `LayerCosts` are the arrays of the `quantity` axis.
                 costs = [view.layer_costs(x, tensor, config.micro_batch, mode) for x in clusters]
                 by_recompute.append([layers[:_QUANTITY_COUNT] for layers in costs])
                 free_memory[choice, index] = memory_limit - max(x.workspace for x in costs)
@@ -419,6 +424,9 @@ class StageCostTables:
             if config.stages == 1:  # A single stage holds a tied embedding only once.
                 sums[_PARAMETERS, :, index, -1] -= costs[0].tied
 
+            # The sum of the worst values overstates a range's time if the worst cluster changes
+            # from layer to layer. Such a kind also keeps each cluster's own prefix sums, which
+            # start at 0.
             if len(clusters) > 1:
                 is_worst_on_all_layers = (by_cluster == worst).all(axis=3)
                 has_worst_cluster = is_worst_on_all_layers.any(axis=0)  # [quantity, recompute]
