@@ -237,8 +237,8 @@ def _undominated(prefixes: PrefixBounds, labels: _Labels) -> IntArray:
     state = np.column_stack([labels.kind, labels.start, labels.free_gpus])
     times = labels.times
 
-    # Sort by a hash of the state, and within a state the best label first. Neighbouring states are
-    # then compared in full, so a collision of hashes does no harm.
+    # Sort by a hash of the state, and within a state the best label first, by its bound without a
+    # prefix. Neighbouring states are then compared in full, so a collision of hashes does no harm.
     state_hash = state @ _HASH_BASE ** np.arange(state.shape[1])
     [seconds] = prefixes.seconds(times.T, np.zeros(1), prefixes.boxes.hull())
     rows = np.lexsort((times.sum(axis=1), seconds, state_hash))
@@ -248,6 +248,7 @@ def _undominated(prefixes: PrefixBounds, labels: _Labels) -> IntArray:
     # Accept the first label of each group, and remove all that it dominates, including itself.
     accepted = []
     for _ in range(_DOMINANCE_TESTS):
+        # `group` is sorted, so searching it for itself finds the first entry of each row's group.
         leader = rows[group.searchsorted(group)]
         accepted.append(rows[leader == rows])
 

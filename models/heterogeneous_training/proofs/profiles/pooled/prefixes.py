@@ -2,22 +2,28 @@
 
 The labelling algorithm builds pipelines from the last stage backwards. For each suffix, it needs a
 lower bound on the stages that must still come before it. These stages are a path in a DAG whose
-nodes are the layer boundaries. Its arcs are the *options*: a *kind* of stage with a range of
-layers. A kind is a pool of similar clusters, a TP degree and a recomputation (see `pools`).
+nodes are the layer boundaries. Each arc is a possible stage, called an *option*: a range of layers
+on a *kind* of stage, which is a pool of similar clusters, a TP degree and a recomputation (see
+`pools`). The *load* of an option is its time per micro-batch.
 
-Clusters are ranked by speed into *tiers*. A *limit* is a set of clusters, whose GPUs the stages
-together must not exceed. The limits are relaxed with several vectors of weights on the GPUs (dual
-variables), in two ways:
+The iteration time depends on the sum of the loads, which a shortest path minimises. Two things keep
+this from being a plain shortest path problem.
+
+First, GPUs are scarce. A *limit* is a set of clusters, from which all stages together cannot take
+more GPUs than it has. The limits are relaxed by giving each GPU a weight (a dual variable) that
+grows with its speed. An option then weighs as much as its GPUs. Several vectors of weights are
+tried, and they are used in two ways:
 
 - If the lightest path through the prefix outweighs the GPUs that are left, there is no completion.
-- The *load* of an option is its time per micro-batch. For any multiplier u >= 0, the loads of the
-  prefix add up to at least (shortest path by load + u x weight) - u x (weight of the GPUs left).
+- For any multiplier u >= 0, the loads of the prefix add up to at least
+  (shortest path by load + u x weight) - u x (weight of the GPUs left).
 
-The iteration time depends on that sum, and on two maxima over the stages: the largest load (the
-*peak*), and the largest *tail*. A subclass defines the tail, for example as the time of a stage's
-gradient synchronisation. Maxima are not additive along a path. So their ranges are split into
-*boxes*, each of which admits only the options within its ranges' upper ends, and shortest paths
-are computed for each box.
+Second, the iteration time also depends on two maxima over the stages, and maxima are not additive
+along a path. One is the largest load, or *peak*. The other is the largest *tail*, a further time of
+each stage that a subclass defines, such as its gradient synchronisation. So the plans are divided
+into *boxes*, such as "peak from 10 to 12 ms, and largest tail from 50 to 70 ms". A plan in this box
+has no option above 12 ms or 70 ms, and is charged at least 10 ms and 50 ms for the two maxima.
+Shortest paths are computed for each box, and boxes whose bound reaches the cutoff are discarded.
 
 The arguments of `effort.spend` are tuning values that estimate microseconds.
 """
@@ -38,16 +44,20 @@ SLACK = 1 + 1e-9
 
 # Any values of the following give valid bounds; these are tuning values.
 _EXPONENTS = np.array([1.0, 0.0, 0.7, 1.3])
-"""Each weight vector gives a GPU the speed of its tier to one of these powers."""
+"""Each weight vector gives a GPU its speed to one of these powers. The speed is that of the GPU's
+*tier*, a class of similarly fast clusters. The power 0 simply counts the GPUs."""
 _MULTIPLIERS = np.array([0.0, 1.0, 3.0, 8.0])
 """Lagrange multipliers of the first weight vector, in units of the smallest sum of loads."""
 _ROUNDS = 3
 """How often `narrow` splits the boxes that remain."""
 
+# Shortest paths are computed for several costs at once, each in a column. The first columns have
+# the weight of the GPUs, by each weight vector. The others have load + u x weight, for each
+# multiplier u.
 _FIRST_WEIGHT = 0
-"""The column of the shortest paths for the first weight vector."""
+"""The index of the first weight vector, and so of its column."""
 _PLAIN_LOAD = len(_EXPONENTS)
-"""The column of the shortest paths for the multiplier 0."""
+"""The first column after the weights. Its multiplier is 0, so it has the load alone."""
 
 
 class StageOptions(NamedTuple):
@@ -97,6 +107,9 @@ def geometric_edges(low: float, high: float, cells: int) -> FloatArray:
     """
     high = max(low, high) * SLACK
     ratio = max(low / high, 0.01) if high else 1.0
+
+    # The exponents fall from 1 to 0, so the edges rise from `ratio` x `high` to `high`. The first
+    # edge is then replaced by `low`.
     return np.append(low, high * ratio ** np.linspace(1, 0, cells + 1)[1:])
 
 
@@ -147,8 +160,11 @@ class PrefixBounds(ABC):
 
     def _weights_of_limits(self) -> FloatArray:
         """Return the weight of one GPU in each limit, as `[limit, weight vector]`."""
-        # The first limits are nested: a GPU counts in that of its own tier and of all slower ones.
-        # So each gets the difference between the weights of its tier and the next.
+        # Limit t holds the tiers from the fastest to t, so a GPU counts in the limit of its own
+        # tier and in those of all slower tiers. For these weights to add up to that of its tier,
+        # each limit gets the difference to the next tier. For example, tier weights (5, 3, 2) give
+        # the limits (2, 1, 2). The remaining limits, which are those of single pools, get no
+        # weight.
         tier_weights = self.pools.speeds[:, None] ** _EXPONENTS
         weights = np.zeros((len(self.pools.limits), len(_EXPONENTS)))
         weights[: len(tier_weights)] = -np.diff(tier_weights, axis=0, append=0)
@@ -221,7 +237,11 @@ class PrefixBounds(ABC):
         """Return where `times` are no worse than `others`, whatever stages come before them."""
 
     def in_flight(self, stage_count: int) -> int:
-        """Return the fewest micro-batches that the first of the last `stage_count` stages holds."""
+        """Return the fewest micro-batches in flight on the first stage of a suffix of this length.
+
+        Under 1F1B, the stage holds one for itself and one for each later stage, but no more than an
+        iteration has. The memory model of the Sailor simulator ignores that cap.
+        """
         if self.pools.view.sailor_fits:
             return stage_count
         return min(stage_count, self.batches)
@@ -237,6 +257,7 @@ class PrefixBounds(ABC):
 
     def min_sums(self, costs: FloatArray) -> FloatArray:
         """Return for each row of `costs[row, option]` its smallest sum over a plan's stages."""
+        # A single box without penalties admits every option. The last node ends the whole model.
         one_open_box = np.zeros((costs.shape[1], 1))
         paths = self._shortest_paths(costs.T, one_open_box)
         return np.asarray(paths[-1, 0] / SLACK)
@@ -310,6 +331,8 @@ class PrefixBounds(ABC):
         """
         self.effort.spend(60 + len(start) * len(self.boxes.low_peak) // 20)
         paths = self._paths.T  # [column, box, layer]
+
+        # The columns of the weight vectors come before those of the multipliers.
         lightest_paths = paths[:_PLAIN_LOAD]
         lagrangian_paths = paths[_PLAIN_LOAD:]
         free_weights = self.gpu_weights(free_gpus).T * SLACK
@@ -320,6 +343,7 @@ class PrefixBounds(ABC):
             [weight[:, start] <= free_weight for weight, free_weight in pairs], axis=0
         )
 
+        # Each multiplier gives a Lagrangian bound on the loads of the prefix, and the best counts.
         prefix_loads = np.zeros(has_gpus.shape)
         for lagrangian, multiplier in zip(lagrangian_paths, _MULTIPLIERS, strict=True):
             value_of_free_gpus = multiplier * self.min_load_sum * free_weights[_FIRST_WEIGHT]

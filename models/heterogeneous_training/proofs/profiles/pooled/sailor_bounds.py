@@ -9,8 +9,9 @@ The relaxation merges similar clusters into pools, and replaces each cost of a s
 over the clusters of the stage's pool, which gives a lower bound. The *kind* of a stage is its pool,
 TP degree and recomputation. A *label* holds the four terms for a pipeline suffix.
 
-`PrefixBounds` bounds the stages before a suffix. It divides the ranges of two maxima into *boxes*:
-the largest load, or *peak*, and the largest *tail*. Here the tail of a stage is its gradient sync.
+`PrefixBounds` bounds the stages before a suffix, from a list of all possible stages (*options*). It
+divides the plans into *boxes* by two maxima over their stages, which it calls the *peak* and the
+*tail*. Here these are the largest load and the longest gradient sync.
 """
 
 import functools
@@ -58,19 +59,24 @@ class SailorTransfers:
         self._cached_ring_times = functools.lru_cache(512)(self._ring_times)
 
         # A *fit* is the coefficients of a bandwidth curve, between two clusters and TP degrees.
-        # Rings use the fits of TP degree 1. The last axis is kept to broadcast over sizes.
+        # Rings use the fits of TP degree 1. They are `[coefficient, sending cluster, receiving
+        # cluster, 1]`, where the last axis broadcasts over message sizes.
         self._ring_fits = self._fits([1])[..., 0, :]
 
-        # The gradient bytes of every range of layers, for each distinct profile of a cluster.
+        # The gradient bytes of every range of layers, as `[profile, TP degree, start, end]`. They
+        # come from a cluster's *profile*, its table of measured layers. Profiles may differ in
+        # their parameter counts, so one entry is kept for each distinct table of sizes.
         view = pools.view
         layers = np.arange(view.layers + 1)
         sizes_by_profile = {}
-        for cluster in pools.tier:
+        for cluster in pools.tier:  # Its keys are the clusters that can run the model.
             by_tensor = [
                 sailor.gradient_size(view, cluster, tensor, layers[:, None], layers)
                 for tensor in view.tensors
             ]
             sizes_by_profile[by_tensor[0].tobytes()] = by_tensor
+
+        # A range that ends before it starts has a negative size, which is replaced by 0.
         all_sizes = np.maximum(list(sizes_by_profile.values()), 0)
 
         # Ring times are computed once for each distinct size. `_size_index` locates the size of
@@ -107,11 +113,15 @@ class SailorTransfers:
 
     def _sends(self, micro_batch: int) -> FloatArray:
         """Return the send time of a layer's output, as `[sending kind, receiving kind, layer]`."""
-        # `seconds` is `[sending cluster, receiving cluster, sending TP, receiving TP, profile,
-        # layer]`. The time need not rise with the size, so the output of every profile is tried.
+        # Both arguments broadcast to the axes of `seconds`, which are `[sending cluster, receiving
+        # cluster, sending TP, receiving TP, profile, layer]`.
         fits = self._fits(self.pools.view.tensors)[..., None, None]
-        seconds = sailor.transfer(fits, self.pools.outputs(micro_batch)[:, None])
-        return self.pools.boundary_bounds(seconds.min(axis=4))
+        sizes = self.pools.outputs(micro_batch)[:, None]  # [sending TP, 1, profile, layer]
+        seconds = sailor.transfer(fits, sizes)
+
+        # The time need not rise with the size, so the minimum over the profiles is taken last.
+        profile_axis = 4
+        return self.pools.boundary_bounds(seconds.min(axis=profile_axis))
 
     def _ring_times(self, data: int) -> FloatArray:
         """Return the seconds of an all-reduce among `data` replicas, as `[kind, distinct size]`."""
@@ -139,6 +149,8 @@ class SailorBounds(PrefixBounds):
         self, kind: IntArray, start: IntArray, end: IntArray, allowed_kinds: IntArray
     ) -> StageOptions:
         """Return the stages with their loads and, as their tails, their gradient sync."""
+        # `fastest_send` is `[kind, layer]`, to the best neighbour. Sailor sizes the send forward by
+        # the output of the stage's last layer, and the send back by that of its first.
         fastest_send = self._send[:, allowed_kinds].min(axis=1, initial=np.inf)
         is_last = end == self.pools.view.layers
         to_next = np.where(is_last, 0, fastest_send[kind, end - 1])
@@ -155,13 +167,17 @@ class SailorBounds(PrefixBounds):
         options = self.options
         updates = self.tables.update[options.kind, options.start, options.end]
 
-        # A maximum is at least the mean, weighted by the stages' shares of the GPUs. Unlike the
-        # maximum, that mean is a sum over the stages, which a shortest path minimises.
+        # `shares` is each stage's weighted fraction of all GPUs, so those of a plan add up to at
+        # most 1. The largest value of any stage is therefore at least the sum of share x value.
+        # Unlike the maximum, that sum is additive, and a shortest path minimises it.
         weighted = self.shares * [options.load, options.tail, updates]
         weighted_load, weighted_sync, weighted_update = weighted
         total = options.load + (self.batches - 1) * weighted_load + weighted_sync + weighted_update
+
+        # Four shortest paths bound Sailor's whole formula, and each of its three maxima.
         min_sums = self.min_sums(np.vstack([total, weighted])).tolist()
-        bound, min_peak, min_sync, self._min_update = min_sums
+        bound, min_peak, min_sync, min_update = min_sums
+        self._min_update = min_update
 
         # An option's load has the fastest sends; its actual neighbours may make them slower.
         slowest_send = self._send[np.isfinite(self._send)].max(initial=0)
@@ -207,6 +223,10 @@ class SailorBounds(PrefixBounds):
         # The new stage sends forward, and the suffix's first stage now sends back.
         forward_send = backward_send = np.zeros(len(next_kind))
         if stage_count > 1:
+            # `send_counts` says how often Sailor charges a stage for its sends forward and back.
+            # That is once, except at the ends of the pipeline. In the new suffix, the new stage has
+            # the index 0 and its neighbour 1. The new stage is the pipeline's first only if it
+            # starts at layer 0.
             count_if_first, _ = sailor.send_counts(0, stage_count)
             _, backward_count = sailor.send_counts(1, stage_count)
             forward_count = np.where(stages.start == 0, count_if_first, 1)
@@ -215,6 +235,9 @@ class SailorBounds(PrefixBounds):
 
         load = self.tables.work[table_index] + forward_send
         next_load = suffix.front_load + backward_send
+
+        # `load` has the actual send forward, but no send back yet. `stages.load` has both sends, at
+        # their fastest. Each is a lower bound on the new stage's load, and either may be larger.
         extended = _SuffixTimes(
             front_load=load,
             load_sum=suffix.load_sum + backward_send + load,

@@ -88,7 +88,7 @@ class PoolTransfers:
 
         # Rates are `[sending cluster, receiving cluster, sending TP, receiving TP]`. The replicas
         # on a node share its NICs, and all replicas share the trunk.
-        replicas_per_node = np.minimum(data, self._node_gpus[:, None] / tensors)
+        replicas_per_node = np.minimum(data, self._node_gpus[:, None] / tensors)  # [cluster, TP]
         outbound = self._sender_rate / replicas_per_node[:, None, :, None]
         inbound = self._receiver_rate / replicas_per_node[:, None]
         rate = np.minimum(np.minimum(outbound, inbound), self._trunk / data)
@@ -100,6 +100,8 @@ class PoolTransfers:
         nvlink_rate = inside_rate * np.minimum(tensors[:, None], tensors)
         rate = np.maximum(rate, np.where(may_share_domain, nvlink_rate, 0.0))[..., None]
 
+        # Clusters may be profiled with different outputs, and the smallest counts. The sizes are
+        # `[sending TP, 1, layer]`, and `rate` has gained an axis for the layers.
         sizes = self.pools.outputs(micro_batch).min(axis=1)[:, None]
         busy = np.where(rate > 0, sizes / np.maximum(rate, 1e-300), np.inf)
         total = busy + np.where(may_share_domain, 0, self._latency)[..., None]
@@ -122,19 +124,20 @@ class PoolTransfers:
         ring_count = np.minimum(self._tensors, smaller_domain[..., None])
         node_rate = np.minimum(np.minimum(self._sender_rate, self._receiver_rate), self._trunk)
         rate = node_rate[..., 0] / ring_count
-        rate *= (domain_gpus // self._node_gpus).max()
+        rate *= (domain_gpus // self._node_gpus).max()  # The most nodes in any domain.
 
         if view.training.collectives != "flat" and view.may_mix:
             # A hierarchical reduction works within each cluster first, and may be faster between
-            # clusters. Half of the bytes still pass the NICs of a node, at the rate within its
-            # cluster. A flat ring sends 1 - 1 / `data` of the bytes, so it would need
-            # `hierarchical_rate` to take the same time.
+            # clusters. Half of the bytes still pass the NICs of a node, so a byte takes at least 1
+            # / (2 `within_cluster`) seconds. The formula below charges (1 - 1 / `data`) / rate, as
+            # for a flat ring. The two are equal at `hierarchical_rate`.
             within_cluster = np.einsum("aat->at", rate)[:, None]  # The diagonal of `rate`.
             hierarchical_rate = within_cluster * 2 * (1 - 1 / data)
-            clusters_differ = self._inside_rate == 0
+            clusters_differ = self._inside_rate == 0  # That matrix is diagonal.
             joins_two_clusters = (rate > 0) & clusters_differ[..., None]
             rate = np.maximum(rate, np.where(joins_two_clusters, hierarchical_rate, 0.0))
 
+        # If the whole stage fits into an NVLink domain, its ring may avoid the NICs.
         fits_domain = data * self._tensors <= domain_gpus[:, None, None]
         rate = np.maximum(rate, np.where(fits_domain, self._inside_rate[..., None], 0.0))
 
@@ -157,7 +160,7 @@ class ScheduleBounds(PrefixBounds):
         effort.spend(300 + 60 * len(pools.pools) ** 2)
         self._busy, self._send = transfers.sends(family.micro_batch, family.data)
         self._ring_per_byte = transfers.rings(family.data)
-        self._blocks_sends = pools.view.blocks_sends(1)
+        self._blocks_sends = pools.view.blocks_sends(interleave=1)
 
         # `_with_costs` sets these two lower bounds: on the forward pass's share of any load, and
         # on the closing time of the first stage.
@@ -195,7 +198,8 @@ class ScheduleBounds(PrefixBounds):
         to_next = fastest_send[kind, end - 1]
         to_next[end == self.pools.view.layers] = 0
 
-        # Sends take equally long in both directions, so the share is at most a half.
+        # A load also has sends, of which exactly half are forward. So the share that holds for
+        # every load is at most a half.
         forward_shares = tables.forward[kind, start, end] / np.maximum(work, 1e-300)
         self._forward_share = forward_shares[work > 0].min(initial=0.5)
         self._first_closing = closing[start == 0].min(initial=np.inf)
@@ -215,8 +219,9 @@ class ScheduleBounds(PrefixBounds):
 
     def _first_box(self) -> tuple[float, Boxes]:
         """Return a bound on all plans, and one box that contains them."""
-        # The largest tail is at least the mean, weighted by the stages' shares of the GPUs. That
-        # mean is a sum over the stages, so a shortest path minimises it.
+        # `shares` is each stage's weighted fraction of all GPUs, so those of a plan add up to at
+        # most 1. The largest tail is therefore at least the sum of share x tail, which a shortest
+        # path minimises.
         tails = self.options.tail
         min_tail = float(self.min_sums((self.shares * tails)[None])[0])
 
@@ -292,9 +297,15 @@ class ScheduleBounds(PrefixBounds):
     def seconds(self, times: FloatArray, prefix_loads: FloatArray, boxes: Boxes) -> FloatArray:
         """Return a bound as `[box, label]`, given the sum of the loads before each suffix."""
         suffix = _SuffixTimes(*times)
+
+        # A chain reaches the suffix through the prefix. It then returns through the prefix and ends
+        # with the first stage's closing, or it ends with a closing in the suffix.
         ending_at_first_stage = prefix_loads + suffix.passes_end + self._first_closing
         ending_in_suffix = self._forward_share * prefix_loads + suffix.end
         longest_chain = np.maximum(ending_at_first_stage, ending_in_suffix)
+
+        # A tail is itself a bound on the iteration time, and every plan of a box has one this
+        # large.
         return np.asarray(np.maximum(longest_chain, boxes.low_tail[:, None]))
 
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
