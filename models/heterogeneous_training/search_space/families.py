@@ -264,12 +264,14 @@ def configurations_of(
     stage_counts = np.array([count for count in view.pipelines if count <= view.layers], np.int64)
     is_possible = selected.stage_gpus[:, None] * stage_counts <= view.most_gpus
     is_possible &= has_pipeline == (stage_counts > 1)
+
+    # The interleaved schedule needs the number of stages to divide that of the micro-batches.
     is_possible &= ~is_interleaved | (batches % stage_counts == 0)
     if view.search.every_cluster:
         # Each cluster needs a stage, or a replica of a stage that spans clusters.
         clusters_per_stage = selected.data if view.may_mix else np.ones_like(selected.data)
         is_possible &= clusters_per_stage[:, None] * stage_counts >= len(view.alive)
-    if view.costs.needs_full_pipeline:
+    if view.costs.needs_full_pipeline:  # TorchTitan rejects fewer micro-batches than stages.
         is_possible &= batches >= stage_counts
     family, stage_choice = np.nonzero(is_possible)
     stages = stage_counts[stage_choice]

@@ -44,7 +44,8 @@ _PASSES = slice(FORWARD, BACKWARD + 1)
 _TIMES = slice(FORWARD, UPDATE + 1)
 
 OVERHEAD = EMBEDDING - 1
-"""A pseudo-part for the costs that every stage has once: workspace and synchronisation latency."""
+"""A pseudo-part for the costs that every stage has once: workspace and synchronisation latency.
+Like `EMBEDDING` and `OUTPUT`, it is a negative index, from the end of the `part` axis."""
 _LAYER_KINDS = slice(0, OVERHEAD)
 
 OUT_OF_MEMORY = 1e9
@@ -153,6 +154,7 @@ class PipelineFactory:
                 return None
             coefficients.append(stage)
 
+        # Without interleaving, the last stage sends to no other, so there is one send fewer.
         sends = self.view.sends(places, degrees.interleave)
         boundaries = []
         for send, sender in zip(sends, coefficients, strict=False):
@@ -295,6 +297,8 @@ class PlacedPipeline:
 
         depths = usual_depth(np.arange(self.stages), self.stages, self.chunks) + self.extra_warmup
         self.depths = np.minimum(depths, self.batches * self.chunks)
+
+        # Each chunk needs a layer, but the embedding and the loss may be chunks of their own.
         self.min_layers = np.full(self.stages, self.chunks)
         self.min_layers[[0, -1]] = self.view.costs.least_layers(self.chunks)
 
@@ -389,7 +393,8 @@ class PlacedPipeline:
         passes = chunks[_PASSES] + self.handoff[:, :, None, :, None]
         part_passes = self.part_costs.transpose(4, 0, 1, 2, 3)[_PASSES]
 
-        # The model's first chunk also runs the embedding, and its last chunk the output layer.
+        # The model's first chunk, which is the first turn of the first stage, also runs the
+        # embedding. Its last chunk, the last turn of the last stage, also runs the output layer.
         passes[..., 0, 0, :] += part_passes[..., 0, EMBEDDING, None]
         passes[..., -1, -1, :] += part_passes[..., -1, OUTPUT, None]
         passes = passes.max(axis=2)  # The slowest cluster.
@@ -427,9 +432,10 @@ class PlacedPipeline:
         backward = costs.backward.sum(axis=0)
         load = forward + backward + boundary_wait
 
-        # `upstream` is the way to a stage and back through the first chunks of all earlier stages,
-        # less the transfer that the stage's load includes. `passes_end` bounds the end of the
-        # first stage's last backward pass.
+        # Each stage adds its first chunk (turn 0) and its outbound transfer to a micro-batch's way
+        # there and back. `upstream` sums this over all earlier stages. It leaves out one inbound
+        # transfer if the stage's load already includes it. `passes_end` bounds the end of the first
+        # stage's last backward pass.
         round_trip_share = costs.forward[0] + costs.backward[0] + 2 * outbound
         upstream = round_trip_share.cumsum(axis=0) - round_trip_share - inbound_wait
         passes_end = upstream + batches * load
@@ -439,9 +445,12 @@ class PlacedPipeline:
         end_via_last_stage = np.zeros((1, 1))
 
         if self.chunks == 1:
-            # `downstream` is the time of a micro-batch from a stage to the last one and back.
+            # With blocking sends, one exchange normally carries an activation and a gradient. Those
+            # of the `warmup` further micro-batches in flight travel separately, and wait once more.
             warmup = self.depths[:, None] - 1
             passes_end += warmup * boundary_wait
+
+            # `downstream` is the time of a micro-batch from a stage to the last one and back.
             downstream = round_trip_share.sum(axis=0) - upstream - load
 
             # While the first micro-batch is downstream, the stage has only `warmup` forward passes
@@ -559,13 +568,17 @@ class PlacedPipeline:
         length, so that the times are lower bounds.
         """
         layer_costs = self.part_costs[:, :, :, _LAYER_KINDS]
+
+        # A stage has the most layers if all others have their minimum.
         max_layers = self.view.layers - self.min_layers.sum() + self.min_layers.max()
 
         # For each layer count, chunks have `small_size` layers, and `large_chunks` have one more.
         small_size, large_chunks = np.divmod(np.arange(max_layers + 1), self.chunks)
         large_size = np.where(large_chunks, small_size + 1, small_size)
 
-        # The costs of one chunk, as `[recomputation, cluster, stage, size, metric]`.
+        # `by_size` is the costs of one chunk, as `[recomputation, cluster, stage, size, metric]`.
+        # With `windows`, the product first has an axis for the runs of each size, of which the
+        # cheapest counts.
         sizes = np.minimum(np.arange(small_size[-1] + 2), self.view.layers)
         if mix is None:
             by_size = (self.windows[sizes] @ layer_costs[:, :, :, None]).min(axis=4)
@@ -574,6 +587,8 @@ class PlacedPipeline:
         small = by_size[:, :, :, small_size]
         large = by_size[:, :, :, large_size]
 
+        # Count all chunks as small, and add the difference for the large ones. The axis `size` has
+        # become the layer count of the stage.
         remainder = large_chunks[:, None] * (large - small)
         totals = self.fixed[:, :, :, None] + self.chunks * small + remainder
         memory = totals[..., RESIDENT] + self.depths[:, None] * large[..., ACTIVATIONS]

@@ -150,7 +150,7 @@ class Placements:
                 # One cluster stays short by the surplus. Without one, all choices are the same.
                 short_choices = clusters if surplus > 0 else clusters[:1]
                 for short_cluster in short_choices:
-                    if surplus >= capacity[short_cluster]:
+                    if surplus >= capacity[short_cluster]:  # It would hold no pipeline.
                         continue
 
                     replicas = {cluster: capacity[cluster] for cluster in sorted(clusters)}

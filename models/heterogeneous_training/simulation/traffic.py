@@ -5,11 +5,12 @@ The cost model gives the bytes that one GPU sends in each process group and to t
 result is described by parallelism degrees and message sizes. Otherwise it is a list of node-to-node
 flows. Its sizes are bytes per NIC and iteration.
 
-Throughout, `ports` is the number of NICs of a node, and `index` is the number of a stage. A process
-group has `members` GPUs whose ranks are `stride` apart. The group "experts" makes an all-to-all,
-and all other groups are rings. The *position* of a node is its place in the rank order. With
-interleaving, a stage has several *chunks* of layers, and sends after each. DeepEP is a library
-for the experts' all-to-all.
+Throughout, `ports` is the number of NICs of a node, and `index` is the number of a stage. The
+*position* of a node is its place in the rank order. With interleaving, a stage has several *chunks*
+of layers, and sends after each.
+
+A process group has `members` GPUs whose ranks are `stride` apart. The group "experts" makes an
+all-to-all, for which it may use the library DeepEP. All other groups are rings.
 """
 
 import math
@@ -88,9 +89,11 @@ def tensor_rings(iteration: Iteration, ports: int) -> tuple[Exchange, ...]:
     if layout.tensor <= node_gpus:
         return ()
 
-    # A ring all-reduce among n GPUs makes each send 2 (n - 1) / n times the buffer.
+    # The buffer is a layer's whole output, of which sequence parallelism leaves each GPU a slice.
     buffer_size = gpu_traffic(iteration, 0, node_gpus).output * layout.sequence_split
     all_reduces = 4 * view.layers / layout.pipeline * iteration.batches  # Two per layer and pass.
+
+    # A ring all-reduce among n GPUs makes each send 2 (n - 1) / n times the buffer.
     size = all_reduces * buffer_size * 2 * (layout.tensor - 1) / layout.tensor
     sent = Sent(members=layout.tensor, stride=1, size=size)
     return (_between_nodes("tensor", [sent], node_gpus, ports),)
@@ -142,13 +145,16 @@ def _stage_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTra
     """
     group_gpus = iteration.layouts[index].expert_gpus
     cluster = iteration.view.clusters[iteration.places[index].parts[0].cluster]
+
+    # The fewest GPUs that any expert group has in one of its domains.
     domain_gpus = smallest_piece(group_gpus, cluster.gpus_per_domain, cluster.gpus)
     spans_multi_node_domains = cluster.gpus_per_node < domain_gpus < group_gpus
     if not spans_multi_node_domains:
         return gpu_traffic(iteration, index, node_gpus)
 
-    # The size will be divided among all other nodes, of which only those in other domains need
-    # NICs. It is scaled up so that each of these receives the right amount.
+    # With domains in the place of nodes, the size is what goes to the GPUs outside the sender's
+    # domain. The caller will divide it among all GPUs outside the sender's node, which are more. So
+    # it is scaled up by their ratio, and each GPU in another domain receives the right amount.
     stage = gpu_traffic(iteration, index, domain_gpus)
     sent = stage.groups["experts"]
     to_all_nodes = sent.size * (group_gpus - node_gpus) / (group_gpus - domain_gpus)
@@ -208,6 +214,8 @@ def _traffic_by_degrees(
         if not any(sent.size for sent in sent_by_stage):
             continue
 
+        # `TrainingTraffic` has its own fields for a data-parallel ring through consecutive nodes,
+        # and for the experts. All other groups are listed under `other`.
         exchange = _between_nodes(name, sent_by_stage, node_gpus, ports)
         if name == "data" and exchange.stride == 1:
             fields["data_size"] = exchange.size
@@ -233,13 +241,17 @@ def _pipeline_fields(
 
     chunks = iteration.plan.interleave
     fields: dict[str, Any] = {"pipeline_size": chunk_size * chunks}
-    if chunks > 1:
+    if chunks > 1:  # The last stage sends back to the first after each chunk but its last.
         fields |= {"interleaved": True, "wraparound_size": chunk_size * (chunks - 1)}
     return fields
 
 
 def _between_nodes(name: str, sent_by_stage: list[Sent], node_gpus: int, ports: int) -> Exchange:
-    """Return the traffic of one kind of process group as an exchange between whole nodes."""
+    """Return the traffic of one kind of process group as an exchange between whole nodes.
+
+    For example, with 8 GPUs per node, take rings of 8 members whose ranks are 2 apart. Each spans 16
+    ranks, and so is a ring of 2 consecutive nodes. Two such rings leave each node.
+    """
     members, stride, _ = sent_by_stage[0]
     rank_span = members * stride
     node_stride = max(stride // node_gpus, 1)
@@ -247,7 +259,7 @@ def _between_nodes(name: str, sent_by_stage: list[Sent], node_gpus: int, ports: 
     if name == "experts":
         sending_gpus = node_gpus
     else:
-        # A ring leaves a node once, however many of its members are there.
+        # A node has members of this many rings, and each leaves it once.
         sending_gpus = min(stride, node_gpus)
     sizes = tuple(float(sent.size * sending_gpus / ports) for sent in sent_by_stage)
 
@@ -373,6 +385,7 @@ def _check_tensor_groups(iteration: Iteration, nodes: list[_Node]) -> None:
         domains = [iteration.view.clusters[part.cluster].gpus_per_domain for part in place.parts]
         domain_gpus = math.gcd(*domains, *(part.first for part in place.parts))
 
+        # So a TP degree may divide either count, and their least common multiple admits both.
         for field, degree, gpus in (
             ("tensor", place.tensor, math.lcm(node_gpus, domain_gpus)),
             ("expert_tensor", iteration.plan.expert_tensor, node_gpus),

@@ -8,6 +8,9 @@ a *pool* for each stage, and charges the lowest cost of any replicas in that poo
 - The pool of a stage is given by the slowest tier among its replicas, and by its region, or by the
   fact that it spans several regions.
 
+For example, one region with H100 and A100 clusters has two pools. One is for stages on H100s alone.
+The other is for stages with a replica on A100s, whose other replicas may be on either type.
+
 The *kind* of a stage is its pool, its TP degree and its recomputation. GPUs are not assigned to
 stages. Instead, several *limits* each restrict the total number of GPUs taken from a set of
 clusters. The costs are lower bounds however tiers and regions are drawn; these only decide how
@@ -260,6 +263,7 @@ class Pools:
                 if view.sailor_fits:  # Sailor counts the update of the first layer alone.
                     update = np.broadcast_to(np.append(layers.update, 0)[start], work.shape)
 
+                # The micro-batches whose activations fit beside the state; 0 for an empty range.
                 usable_memory = view.memory_limit(cluster, tensor) - layers.workspace
                 free_memory = usable_memory - parameters * state_bytes
                 in_flight = np.where(end > start, free_memory / np.maximum(activations, 1e-30), 0)
