@@ -121,7 +121,7 @@ class HeterogeneousTraining(Fields):
     def _with_training(self, job: Training, **fields: Any) -> Self:
         """Return a variant that stands for the same written input."""
         variant = self.model_copy(update={"training": job.model_copy(update=fields)})
-        variant._written = self._written
+        variant._written = self._written  # A changed copy forgets what the user wrote.
         return variant
 
     def _with_flash_attention(self, is_on: bool) -> Self:
@@ -146,6 +146,7 @@ class HeterogeneousTraining(Fields):
 
     @property
     def _shares_bounds_with_variants(self) -> bool:
+        # The variants differ in their attention kernel and their GPUs, so either may be faster.
         return False
 
     @property
@@ -174,7 +175,7 @@ class HeterogeneousTraining(Fields):
             yield even
 
     def _named_figures(self) -> dict[str, Any]:
-        """Return the fields with the values behind each name, so that a result is complete."""
+        """Return the clusters and the model, with values in place of names from the catalogue."""
         clusters = []
         for cluster in self.clusters:
             nics = tuple(nic.model_copy(update={"profile": None}) for nic in cluster.nics)

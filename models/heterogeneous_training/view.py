@@ -124,6 +124,8 @@ class View(BaseView):
         self.datas = sorted(set(search.data or self._default_datas()))
         recomputes = search.recompute or self._default_recomputes()
         self.recomputes = [each for each in RECOMPUTE if each in recomputes]
+
+        # By default, the optimizer state is sharded for a `model`, but not for `profiles`.
         self.shardings = sorted(set(search.sharded_optimizer or [self.model is not None]))
         """The allowed values of `Configuration.sharded`, which says whether ZeRO-1 is used."""
 
@@ -451,6 +453,8 @@ class Ranges:
         divisors = [degree for degree in degrees if experts % degree == 0]
         self.experts = sorted(set(search.expert or divisors))
 
+        # By default, expert TP is 1 or equal to TP. All stages share it, so it is 1 if their TP
+        # degrees may differ.
         follows_tensor = view.transformer.moe_layers and "tensor" not in search.per_stage
         default_expert_tensors = [1, *view.tensors] if follows_tensor else [1]
         self.expert_tensors = sorted(set(search.expert_tensor or default_expert_tensors))
@@ -462,6 +466,7 @@ class Ranges:
         self._min_tensor = view.tensors[0] if "tensor" in search.per_stage else None
         """The smallest TP degree, if each stage chooses its own."""
 
+        # The pieces of the loss are searched only for the exported recipe of TorchTitan.
         has_chunks = Layout(recipe=view.training).follows_torchtitan
         chooses_chunks = has_chunks and view.training.loss_chunks is None
         self.loss_chunks: list[int | None] = [1, LOSS_CHUNKS] if chooses_chunks else [None]

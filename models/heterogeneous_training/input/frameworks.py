@@ -47,7 +47,9 @@ def offered_shardings(recipe: Recipe) -> tuple[Sharding, ...]:
     """Return the shardings that a search tries by default for the framework of a recipe."""
     layout = Layout(recipe=recipe)
     if layout.follows_torchtitan:
-        return (*FSDP, "optimizer")  # The last is FSDP with `fsdp_defer_gradient_reduction`.
+        # The job is priced as the exported recipe of TorchTitan 0.4 runs it. In that recipe,
+        # "optimizer" stands for FSDP with `fsdp_defer_gradient_reduction`.
+        return (*FSDP, "optimizer")
     return _SHARDINGS.get(layout.framework, ("optimizer", *FSDP))
 
 
@@ -309,6 +311,7 @@ def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     text = "TorchTitan does not support multi-token prediction layers with several stages"
     yield Rule(bool(model.prediction_layers) and has_stages, "model.prediction_layers", text)
 
+    # Only the exported recipe gives "optimizer" a meaning in TorchTitan; see `offered_shardings`.
     if layout.sharding == "optimizer" and not layout.follows_torchtitan:
         text = "TorchTitan cannot shard the optimizer state alone"
         yield Rule(layout.replicas > 1, "search.sharding", text)
@@ -317,7 +320,7 @@ def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
 
     text = f"in TorchTitan, TP must divide the vocabulary ({model.vocabulary})"
     yield Rule(model.vocabulary % layout.tensor != 0, "model.vocabulary", text)
-    if not model.key_value_rank:
+    if not model.key_value_rank:  # The model has no latent attention (MLA).
         groups = model.effective_key_value_heads
         text = f"in TorchTitan, TP must divide the key-value heads ({groups})"
         yield Rule(groups % layout.tensor != 0, "search.tensor", text)

@@ -80,7 +80,7 @@ def _split_by_speed(view: View, config: Configuration, places: list[Place]) -> l
         cluster = place.parts[0].cluster
         costs = view.layer_costs(cluster, place.tensor, config.micro_batch, config.recomputes[0])
         seconds = batches * (costs.forward + costs.backward).sum()
-        for ring in view.network.rings(place):
+        for ring in view.network.rings(place):  # An all-reduce is two passes round a ring.
             seconds += 2 * ring.per_byte * costs.parameters.sum() * view.training.gradient_bytes
         speeds_by_cluster.setdefault(cluster, []).append(1 / seconds)
 
@@ -112,13 +112,16 @@ def _plan_in_listed_order(
         and not view.cannot_run(index, tensor, config.micro_batch)
     ]
 
-    # Each stage takes the first place that is offered after the previous stage.
+    # Each stage takes the first place that is offered after the previous stage. Asking for the
+    # start of a one-stage pipeline leaves out the placements in which all stages are mixed alike.
     placements = Placements(view, (tensor,), config.data, usable_clusters)
     options = placements.first(1)
     places = []
     for _ in range(config.stages):
         allowed = (option for option in options if may_mix or len(option.place.parts) == 1)
         state = next(allowed, None)
+
+        # `Placements` takes an empty list of clusters as no restriction, so that is tested here.
         if state is None or not usable_clusters:
             return None
         places.append(state.place)

@@ -92,6 +92,8 @@ def _partition_agreement(
         (binary, -((count - plan.stages[stage].layers) ** 2))
         for (stage, count), binary in has_layers.items()
     ]
+
+    # The precedence rows only compute the time, and exclude no plan.
     names = (row.name for row in problem.constraints())
     timing_rows = {name for name in names if name.startswith("precedence_")}
     return Agreement(weights, timing_rows)
