@@ -249,8 +249,8 @@ def _pipeline_fields(
 def _between_nodes(name: str, sent_by_stage: list[Sent], node_gpus: int, ports: int) -> Exchange:
     """Return the traffic of one kind of process group as an exchange between whole nodes.
 
-    For example, with 8 GPUs per node, take rings of 8 members whose ranks are 2 apart. Each spans 16
-    ranks, and so is a ring of 2 consecutive nodes. Two such rings leave each node.
+    For example, with 8 GPUs per node, take rings of 8 members whose ranks are 2 apart. Each spans
+    16 ranks, and so is a ring of 2 consecutive nodes. Two such rings leave each node.
     """
     members, stride, _ = sent_by_stage[0]
     rank_span = members * stride
