@@ -191,8 +191,8 @@ class FamilyTable:
         self._lower_single_cluster_bounds(gpu_seconds[PURE], is_possible[PURE], part_counts)
 
         # `dual` is y_c as `[cluster, family]`, for the best kind of stage and variant. A plan lies
-        # within one island, which is a connected set of clusters. So `supply`, the sum of y_c
-        # GPUs_c, is that of the island where it is largest.
+        # within one island, which is a connected set of clusters. So `supply`, the sum of
+        # y_c GPUs_c, is that of the island where it is largest.
         model_gpu_seconds = np.where(is_possible, (part_counts * gpu_seconds).sum(axis=3), np.inf)
         dual = 1 / model_gpu_seconds.min(axis=(0, 2))
         is_in_island = np.array([np.isin(self.best_case.clusters, list(x)) for x in view.islands])

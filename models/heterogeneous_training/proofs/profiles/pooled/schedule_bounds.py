@@ -128,9 +128,9 @@ class PoolTransfers:
 
         if view.training.collectives != "flat" and view.may_mix:
             # A hierarchical reduction works within each cluster first, and may be faster between
-            # clusters. Half of the bytes still pass the NICs of a node, so a byte takes at least 1
-            # / (2 `within_cluster`) seconds. The formula below charges (1 - 1 / `data`) / rate, as
-            # for a flat ring. The two are equal at `hierarchical_rate`.
+            # clusters. Half of the bytes still pass the NICs of a node, so a byte takes at least
+            # 1 / (2 `within_cluster`) seconds. The formula below charges (1 - 1 / `data`) / rate,
+            # as for a flat ring. The two are equal at `hierarchical_rate`.
             within_cluster = np.einsum("aat->at", rate)[:, None]  # The diagonal of `rate`.
             hierarchical_rate = within_cluster * 2 * (1 - 1 / data)
             clusters_differ = self._inside_rate == 0  # That matrix is diagonal.
@@ -304,8 +304,7 @@ class ScheduleBounds(PrefixBounds):
         ending_in_suffix = self._forward_share * prefix_loads + suffix.end
         longest_chain = np.maximum(ending_at_first_stage, ending_in_suffix)
 
-        # A tail is itself a bound on the iteration time, and every plan of a box has one this
-        # large.
+        # A tail is itself a bound on the iteration time, and each plan of a box reaches `low_tail`.
         return np.asarray(np.maximum(longest_chain, boxes.low_tail[:, None]))
 
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
