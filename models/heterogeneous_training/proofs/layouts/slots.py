@@ -14,8 +14,8 @@ takes an *edge* slot if it must send to another cluster, and otherwise an *inner
 stage has replicas in several clusters, and takes a mixed slot. It can send over NVLink only if a
 neighbour lies in the same NVLink domains, and is then called *sharing*.
 
-There are p stages, m micro-batches, and v chunks (virtual stages) per stage. The time of the forward
-and backward pass of a micro-batch is called *work*. Each pass of a chunk has a fixed overhead, the
+There are p stages, m micro-batches, and v chunks (virtual stages) per stage. *Work* is the time of
+the forward and backward pass of a micro-batch. Each pass of a chunk also has a fixed overhead, the
 *handoff*. The *load* of a stage is its work and its handoffs, plus its transfers if sends *block*,
 that is, if the stage must wait for them. The sum of all loads is the round trip R, and the largest
 is the period q. Once per iteration a stage *closes*, by its gradient synchronisation and optimizer

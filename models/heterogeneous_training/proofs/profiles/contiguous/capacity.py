@@ -68,8 +68,8 @@ class LeastLayerCosts:
             self._clusters, return_index=True, return_inverse=True
         )
 
-        # A fraction of a slot is of use only to a stage that spans clusters, or that has another TP
-        # degree. Without either, the slots are rounded down.
+        # A leftover fraction of a slot can be used only by a stage that spans clusters or has a
+        # smaller TP degree. If there are no such stages, the slots are rounded down.
         self._slot_gpus = (tensors * family.data)[:, None]
         self._has_integer_slots = not view.may_mix and len(family.tensors) == 1
         self.all_slots = self.slots(np.array([[cluster.gpus for cluster in view.clusters]]))[:, 0]

@@ -206,8 +206,8 @@ class OverlappingPaths:
             stages.lead_forward[0] + transfer[0] + later_until_closed,
         )
 
-        # A whole chain runs through all passes of a stage in the prefix, or else enters the suffix.
-        # From there it either returns to the first stage, or ends with a closing in the suffix.
+        # The chains begun in the prefix are one bound. The others follow the suffix's spans, and
+        # either return to the first stage or end with a closing in the suffix.
         bounds = [by_prefix_chains, prefix[ROUND_TRIP] + span, prefix[_FORWARD_ONLY] + until_closed]
         return np.max(bounds, axis=0), np.array([span, until_closed])
 

@@ -283,7 +283,7 @@ class StageCostTables:
 
         # The *lead* is the stage's first and largest chunk: 1 / `chunks` of the layers, rounded up.
         # Each chunk in flight counts with the activations of the lead.
-        lead_end = start - (start - end) // chunks  # Floor division of a negative rounds up.
+        lead_end = start - (start - end) // chunks  # This is start + ceil(layers / chunks).
 
         # Merging the axes `kind` and `layers before` lets one index select a prefix sum. Parameters
         # and logits do not depend on the recomputation, so they are read at its index 0.
