@@ -1,9 +1,12 @@
 """Runners-up to a training plan, and the simplest plan that is nearly as fast.
 
-A *configuration* (`Degrees`) is a choice of all parallelism degrees. Configurations of one *kind*
-share their TP, PP and EP degrees and their use of FSDP, so they count as the same strategy. A
-*candidate* is a plan of a configuration with an estimated time. Both searches here start from a
-*shortlist*: the configurations whose lower bounds are within a margin of the given plan's time.
+A runner-up should be another strategy, and not the best plan with another micro-batch size. So the
+configurations (`Degrees`, a choice of all parallelism degrees) are grouped by their `Kind`: those
+of one kind have the same TP, PP and EP degrees and the same use of FSDP.
+
+Both searches here start from a *shortlist* of the configurations whose lower bounds are within a
+margin of the given plan's time. For these they build *candidates*: heuristic plans, whose times are
+usually only estimated.
 
 - `Alternatives.runners_up` repeatedly takes the best candidate of any kind that it has not seen,
   and runs a brief search within that kind.
@@ -103,6 +106,8 @@ class Alternatives:
         self.run.budget = replace(self.run.budget, gap=_KIND_GAP)
         self._given = given
 
+        # This sets `_search`, the layout search that builds the candidates. Its list `measured` has
+        # the time and the plan of each run that the user has measured.
         self._shortlist(_FIRST_MARGIN)
         self._plans = [given, *map(TimedPlan._make, self._search.measured)]
         """The given plan, the plans with measured times, and the results of the searches."""
@@ -131,11 +136,12 @@ class Alternatives:
                 ranking = self._ranking_with(ranking, kind, start=None)
 
         for _ in range(_KINDS_SEARCHED):
+            # Once the ranking is full, a further kind must beat its last entry.
             cutoff = ranking[-1].time if len(ranking) == RUNNERS_UP else math.inf
             leader = self._best_candidate(seen_kinds, cutoff)
 
-            # A plan enters the ranking if it is below `cutoff`, but the shortlist covers only the
-            # plans below `self._cutoff`. Those in between need a wider shortlist.
+            # The shortlist covers only the plans below `self._cutoff`. If the ranking would accept
+            # slower ones, and the shortlist has no candidate left, it is widened once.
             wider_list_may_help = cutoff > self._cutoff and self._margin < RUNNER_UP_MARGIN
             if leader is None and wider_list_may_help:
                 self._shortlist(RUNNER_UP_MARGIN)
@@ -173,7 +179,10 @@ class Alternatives:
         return Kind.of(self.view.given, Degrees.of(plan))
 
     def _shortlist(self, margin: float) -> None:
-        """List the configurations that may be within a margin of the given plan."""
+        """List the configurations that may be within a margin of the given plan.
+
+        `_cutoff` becomes the time at that margin, and `_search` a search for all plans below it.
+        """
         self._margin = margin
 
         # Shortlists are cached by their cutoff. It is rounded because the search and the
@@ -193,6 +202,7 @@ class Alternatives:
         }
         """The kind of each configuration, in the order of the shortlist's rows."""
         self._ranking_steps = 0
+        """The effort that `_best_candidate` has spent on this shortlist."""
 
     def _candidates(self, degrees: Degrees) -> list[Candidate]:
         """Return a configuration's candidates that fit into memory, one per stage placement."""
@@ -210,11 +220,12 @@ class Alternatives:
             if bound * (1 + _KIND_GAP) >= to_beat or self._kinds[degrees] in excluded:
                 continue
 
-            # Once the effort is spent, no new candidates are built. The exception is the widest
-            # shortlist, which is the last chance: there, building goes on until `cutoff` is finite,
-            # that is, until the ranking is full or a candidate has been found.
+            # Once the effort is spent, only cached candidates are compared, provided that there is
+            # a fallback: a wider shortlist to try, or a finite `cutoff`, which means that the
+            # ranking is full or a candidate has been found.
             is_spent = self._ranking_steps > self._effort
-            may_skip = is_spent and (can_widen or cutoff < math.inf)
+            has_fallback = can_widen or cutoff < math.inf
+            may_skip = is_spent and has_fallback
             if may_skip and degrees not in self._candidate_cache:
                 continue
 
@@ -247,6 +258,7 @@ class Alternatives:
         if start:
             search.improve_and_submit(start)
 
+        # The brief search reuses the rows of the shortlist that have this kind, where they suffice.
         is_of_kind = np.array([other == kind for other in self._kinds.values()], bool)
         search_within(search, self._search, is_of_kind)
 
@@ -273,6 +285,8 @@ class Alternatives:
                     promising.append(candidate)
         promising.sort(key=lambda entry: (Complexity.of(self.instance, entry.plan()), entry.time))
 
+        # The search simulates only what promises to beat its `objective`, and stores the fastest
+        # simulated plan of each configuration in `simulated`.
         search.objective = cutoff
         step_limit = search.steps + 2 * self._effort
         for candidate in promising:
@@ -309,6 +323,8 @@ def prefer_measured(search: LayoutSearch, answer: Answer) -> Answer:
     if not isinstance(answer.plan, PipelinePlan) or answer.objective is None:
         return answer
 
+    # `preferred` returns the (time, plan) that it is given first, unless that plan has never run
+    # and fails to beat the fastest measured plan by a margin. It then returns the measured one.
     time, plan = search.view.corrections.preferred((answer.objective, answer.plan), search.measured)
     notes = list(answer.notes)
     if time > answer.objective:

@@ -1,8 +1,10 @@
 """Greedy construction and random neighbourhood moves for placing pipeline stages on clusters.
 
 An *arrangement* says, in pipeline order, how many data-parallel replicas of each stage lie in each
-cluster. A stage is *pure* if it uses one cluster, and *mixed* otherwise. For a given configuration
-(parallelism degrees), the `Arranger` does three things:
+cluster. With 4 replicas, for example, the first stage may have all 4 in cluster A, and the second
+1 in A and 3 in B. A stage like the first is *pure*, and one like the second is *mixed*.
+
+For a given configuration (parallelism degrees), the `Arranger` does three things:
 
 - `initial_arrangements` takes stages from the clusters that can process the most layers, and tries
   several orders of these clusters.
@@ -113,6 +115,7 @@ class Arranger:
                 return None
             places.append(Place(tensor, tuple(parts)))
 
+        # A cluster is idle if its next free GPU is still GPU 0.
         if self.view.search.every_cluster and not all(next_gpu[i] for i in self.clusters):
             return None
         return self._spread(places) if self.may_spread else places
@@ -126,13 +129,16 @@ class Arranger:
         to_spread = set()
         for pair in stage_pairs(places, is_interleaved=self.degrees.interleave > 1):
             for place, neighbour in (pair, pair[::-1]):
+                # Only pure stages are spread, and their first part is their only one.
                 cluster = place.parts[0].cluster
                 other_cluster = neighbour.parts[-1].cluster
                 if cluster == other_cluster:
                     continue
 
                 block = self._block[place.tensor]
-                hop = network.hop((cluster, other_cluster))
+                hop = network.hop((cluster, other_cluster))  # `None` without a link.
+                # A cluster's stages can be spread only if they are all pure and have one TP degree,
+                # and if blocks fit evenly into its nodes. `spreading_error` tests that.
                 if hop is None or spreading_error(self.view, places, cluster, block):
                     continue
 
@@ -154,6 +160,8 @@ class Arranger:
         arrangements: list[Arrangement] = []
         for tensor in self.degrees.tensors:
             arrangements += self._with_common_tensor(tensor, seconds)
+        # A configuration has several TP degrees if its stages may differ in theirs. The
+        # combinations of these are enumerated only for a few clusters.
         if len(self.degrees.tensors) > 1 and len(self.clusters) <= parameters.MAX_PERMUTED_CLUSTERS:
             arrangements += self._with_tensor_per_cluster()
 
@@ -179,7 +187,8 @@ class Arranger:
                 yield tuple(self.available_stages(tensor, route, may_mix)[:stages])
 
         # A *supply* lists all stages that the clusters can hold, beginning with the cluster whose
-        # stages can process the most layers. There is one without mixed stages, and one with them.
+        # stages can process the most layers. So its first `stages` entries are the greedy choice.
+        # There is one supply of pure stages and, if mixing is allowed, one with mixed stages too.
         supplies = [self.available_stages(tensor, by_capacity, mixes) for mixes in mixing_options]
         if self.view.search.every_cluster:
             supplies = [_one_of_each_first(supply) for supply in supplies]
@@ -202,7 +211,9 @@ class Arranger:
             for supply in supplies:
                 yield (*supply[1:stages], *supply[:1])
 
-        if self.view.may_mix:  # The same mix on every stage keeps each replica in one cluster.
+        # Finally, give every stage the same mix of clusters. Each replica's whole pipeline then
+        # lies in one cluster, so that no activations are sent between clusters.
+        if self.view.may_mix:
             gpus_per_stage = self._usable_gpus() // stages
             yield (self._mixed_stage(tensor, by_capacity, gpus_per_stage),) * stages
 
@@ -230,6 +241,8 @@ class Arranger:
 
     def _with_tensor_per_cluster(self) -> Iterator[Arrangement]:
         """Yield arrangements that fill the fastest clusters, each with one tensor degree."""
+        # Only sorted assignments are tried. With the TP degrees (2, 4) and two clusters, the faster
+        # and the slower cluster get (2, 2), (2, 4) and (4, 4).
         for tensors in combinations_with_replacement(self.degrees.tensors, len(self.clusters)):
             supply: list[Allocation] = []
             for cluster, tensor in zip(self.clusters, tensors, strict=True):
@@ -263,8 +276,13 @@ class Arranger:
         if stage is None:
             return 0.0, np.inf
 
-        # The mean over the kinds of layers, under the first recomputation, on the only cluster.
+        # `stage.parts` is [recomputation, cluster, part of the model, metric]. Take the first
+        # recomputation and the stage's only cluster. The parts before `OVERHEAD` are the kinds of
+        # layer, such as dense and MoE, and their mean stands for one layer.
         layer = stage.parts[0, 0, :OVERHEAD].mean(axis=0)
+
+        # A layer computes once per micro-batch, and synchronises its gradients once per iteration.
+        # The tuning value `SYNC_WEIGHT` exceeds 1, which penalises clusters with slow networks.
         batches = self.view.batches(self.degrees.data, self.degrees.micro_batch)
         compute_time = batches * (layer[FORWARD] + layer[BACKWARD])
         layers = seconds / (compute_time + parameters.SYNC_WEIGHT * layer[SYNC])

@@ -1,16 +1,21 @@
 """The state of the layout search, and its best-first construction of plans.
 
-A plan has three levels: a *configuration* (`Degrees`, the parallelism degrees), a *placement* of
-its pipeline stages on GPUs, and a *partition* of the layers over the stages. A `Candidate` holds
-all three, with a time that is first a cheap critical-path estimate and later a simulated one.
+A plan is built by three decisions: the *configuration* (`Degrees`, the parallelism degrees), the
+placement of its pipeline stages on GPUs, and the partition of the layers over the stages. A
+`Candidate` holds all three, with a time that is first a cheap estimate and later a simulated one.
 
 `explore` takes configurations in the order of their lower bounds. Each gets a few heuristic
 placements with a balanced partition. Only the best of these candidates are improved by local search
-and simulated. `method` lists the search stages, which are functions that share this state.
+and simulated. The other steps of the search are functions that share this state; see `method.py`.
 
-A lower bound has one of two proofs. The *period bound* is a relaxation that holds for every
-placement. The *exhaustion* is stronger, but covers only *contiguous* placements, in which stages
-take consecutive GPUs of one cluster after another. Such a plan is *in scope*, and is preferred.
+There are two proofs of a lower bound:
+
+- The *period bound* comes from a relaxation, and holds for every placement.
+- The *exhaustion* enumerates plans. It is stronger, but covers only contiguous placements, in which
+  the stages take consecutive GPUs of one cluster after another.
+
+The search prefers a plan with a contiguous placement, because the stronger bound applies to it. The
+code calls such a plan *in scope*.
 
 Times are seconds per iteration. Effort is counted in steps, so that answers do not depend on the
 machine: the arguments of `spend` estimate the microseconds of the work beside them.
@@ -72,7 +77,8 @@ class LayoutSearch(PipelineSearch):
     """The best plan so far, its bound, and the configurations that may have a better plan.
 
     From its base classes, it has the best plan as `solution` and its time as `objective`, the
-    lower `bound`, and the `target`: the time that a plan must beat for the gap to stay open.
+    lower `bound`, and the `target`. That is `objective` less the requested gap, so a configuration
+    whose bound reaches it need not be searched.
 
     Parameters
     ----------
@@ -156,7 +162,8 @@ class LayoutSearch(PipelineSearch):
 
         to_beat = self.objective
         if self.solution is not None and in_scope != self.best_in_scope:
-            # Outside the exhaustion's scope the bound is weaker, so a plan must be clearly faster.
+            # A plan in scope has the stronger bound. So it replaces a plan out of scope even if it
+            # is slightly slower, and is replaced by one only if that is clearly faster.
             margin = 1 + parameters.OUT_OF_SCOPE_MARGIN
             to_beat = to_beat * margin if in_scope else to_beat / margin
         if objective >= to_beat * (1 - self.tolerance / 2):
@@ -226,6 +233,8 @@ class LayoutSearch(PipelineSearch):
         """Queue the best candidate of each new configuration that may beat the target."""
         margin = self.exploration_margin
         for degrees, bound in self.by_bound(configs):
+            # An overrun serves only to find a first plan. It is not needed if a candidate is
+            # queued, or if there already is a time to beat.
             may_stop = self._pending or self.has_cutoff or not may_overrun
             if self.steps > step_limit and may_stop:
                 break
@@ -263,7 +272,8 @@ class LayoutSearch(PipelineSearch):
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
         """Yield a candidate per initial placement; `seconds` is the expected iteration time."""
         arranger = self.arranger(degrees)
-        # The arranger works with predicted costs, so the correction from measurements is removed.
+        # `seconds` includes a factor that corrects predictions by the user's measured runs, but the
+        # arranger works with uncorrected costs. `factor_bound` is the least such factor.
         predicted = seconds / self.view.corrections.factor_bound(degrees)
         for arrangement in arranger.initial_arrangements(predicted):
             if candidate := self.candidate_on(arranger, arrangement):
@@ -272,19 +282,21 @@ class LayoutSearch(PipelineSearch):
     def candidate_on(self, arranger: Arranger, arrangement: Arrangement) -> Candidate | None:
         """Return the best candidate on an arrangement, or `None` if that cannot run.
 
-        An arrangement gives the clusters of each stage. Each allowed number of extra warm-up
-        passes is tried, on all stages but the last. The candidate need not fit into memory.
+        An arrangement gives the clusters of each stage. The candidate need not fit into memory.
         """
         self.spend(30 + 5 * len(arrangement))
         places = arranger.places(arrangement)
         if places is None:
             return None
 
+        # Without interleaving, the stages before the last may run extra forward passes during the
+        # warm-up of 1F1B, to hide slow links. Each allowed number of them is tried.
         degrees = arranger.degrees
         max_extra_warmup = self.view.search.extra_warmup if degrees.interleave == 1 else 0
         candidates = []
         for extra in range(max_extra_warmup + 1):
-            pipeline = self.factory.build(degrees, places, [extra] * (len(places) - 1) + [0])
+            extra_by_stage = [extra] * (len(places) - 1) + [0]
+            pipeline = self.factory.build(degrees, places, extra_by_stage)
             self.spend(500 + 25 * len(places))
             if pipeline is None:
                 continue
@@ -294,7 +306,8 @@ class LayoutSearch(PipelineSearch):
                 continue
 
             # The estimate misses stalls behind slow links, which extra warm-up is meant to avoid,
-            # and stalls between unequal chunks. Only a simulation shows these.
+            # and stalls between unequal chunks (the virtual stages of an interleaved pipeline).
+            # Only a simulation shows these.
             steps = pipeline.simulation_steps(1)
             is_cheap_interleaved = pipeline.chunks > 1 and steps < parameters.CHEAP_SIMULATION_STEPS
             is_promising = candidate.time < parameters.PROMISING_RATIO * self.objective
@@ -310,10 +323,12 @@ class LayoutSearch(PipelineSearch):
         """Return a balanced partition, improved by local search if the model's layers differ."""
         candidate = self._memoised(partial(balanced_partition, pipeline), pipeline, placement)
 
+        # `kinds` has the kind of each layer (such as dense or MoE), numbered from 0.
+        has_equal_layers = not self.view.prices.kinds.any()
+
         # `balanced_partition` ends with a bisection if the layers differ and there is no
-        # interleaving. Only that bisection is charged here. Its work grows with recomputations x
-        # clusters x stages, which is the size of the array `handoff`.
-        has_equal_layers = not self.view.prices.kinds.any()  # All layers are of kind 0.
+        # interleaving. Only that bisection is charged here. Its work grows with the size of the
+        # cost tables, for which `handoff` stands: one entry per recomputation, cluster and stage.
         was_bisected = not has_equal_layers and pipeline.chunks == 1
         bisection_steps = 400 + 60 * pipeline.handoff.size
         self.spend(bisection_steps if was_bisected else 0)
@@ -357,6 +372,7 @@ class LayoutSearch(PipelineSearch):
         best_time = math.inf  # The best simulated time on this placement.
         while True:
             # Simulate only the partitions that fit, and whose estimates promise an improvement.
+            # A score is an estimated time, plus at least `OUT_OF_MEMORY` if memory overflows.
             costs = pipeline.stage_costs(partitions)
             to_beat = min(best_time, self.objective * (1 + margin), OUT_OF_MEMORY)
             promising = np.flatnonzero(scores(pipeline, costs) < to_beat)

@@ -56,6 +56,8 @@ def sorted_orders(view: View) -> list[Order]:
 
     def slowness(index: int) -> float:
         cluster = view.clusters[index]
+        # A described model is priced from the peak FLOP/s of the GPU. Otherwise there are only
+        # tables of layer times, which give the GPU seconds per sample.
         if view.model:
             return -cluster.speed * (cluster.gpu.peak or 1)
         return sample_seconds(view, index)
@@ -83,7 +85,8 @@ def search_configs(search: ProfileSearch, orders: Sequence[Order], effort: float
     max_oversized = search.oversized_graphs + 1
 
     def estimate(entry: tuple[float, Configuration]) -> float:
-        # The bounds understate bubbles and transfers, which grow with the number of stages.
+        # The bounds understate bubbles and transfers, which grow with the number of stages. The
+        # bubble of a pipeline adds about stages / passes of its work.
         bound, config = entry
         passes = search.view.batches(config.data, config.micro_batch) * config.interleave
         return bound * (1 + config.stages / passes) * _PENALTY_PER_STAGE**config.stages
@@ -104,6 +107,7 @@ def list_open_configs(search: ProfileSearch) -> None:
     None are listed if the preceding search on the pooled relaxation has closed the gap, or if it
     has found a plan for an instance that is too large for the contiguous search.
     """
+    # `pooled_bounds` is empty unless the search on the pooled relaxation has run.
     has_pooled_plan = search.pooled_bounds and search.solution
     if search.is_closed or (has_pooled_plan and not suits_contiguous_search(search.view)):
         return
@@ -133,6 +137,7 @@ def search_all_orders(search: ProfileSearch) -> None:
 
 def perturb_cluster_order(search: ProfileSearch) -> None:
     """If some graph was oversized, search random variations of the best plan's cluster order."""
+    # Only a contiguous best plan has an order of clusters to vary.
     if not search.oversized_graphs or not search.is_contiguous:
         return
 
@@ -165,13 +170,16 @@ def branch_and_bound(search: ProfileSearch) -> None:
     search.set_deadline(_PROOF_DEADLINE)
     seconds = search.available_seconds
 
-    # Under a time limit the first pass gets a small share of the time, and later passes grow.
+    # Under a time limit, the first pass gets the steps of at most 3 % of the time.
     effort = PROOF_STEPS
     if seconds is not None:
         effort = min(effort, 0.03 * seconds * STEPS_PER_SECOND + 1)
     if search.stopped_by:  # An earlier search stage has already run out of time.
         effort /= 8
 
+    # A pass with too little effort proves a bound below the cutoff. Under a time limit it is then
+    # repeated with four times the effort, until the deadline raises `StoppedError` or the effort
+    # reaches eight times `MAX_STEPS`, the default limit for one configuration.
     while True:
         bound = exhaust_configs(search, effort)
         if bound >= search.cutoff or not seconds or effort >= 8 * MAX_STEPS:
@@ -203,11 +211,14 @@ def exhaust_configs(search: ProfileSearch, effort: float) -> float:
             try:
                 _exhaust_config(search, config, goal, allowance)
             except SpentError:
-                # The attempt was too large, so lower the goal. Without a plan there is no finite
-                # goal to lower, and it falls to the configuration's initial bound at once.
+                # The attempt was too large. The goal falls by the share `backoff`, which grows with
+                # each failure, and is larger if the graph could not even be built.
                 if search.oversized_graphs > oversized_before:
                     backoff = max(backoff, _BACKOFF_PER_OVERSIZED_GRAPH * search.oversized_graphs)
-                goal = max(bound, goal / (1 + backoff)) if search.solution else bound
+                if search.solution:
+                    goal = max(bound, goal / (1 + backoff))
+                else:
+                    goal = bound  # Without a plan, there is no finite goal to lower gradually.
                 backoff *= _BACKOFF_GROWTH
 
             if steps_before > max_steps:
@@ -228,11 +239,15 @@ def _exhaust_config(
     """
     graph = search.stage_graph(config, goal)
 
-    # An attempt that is abandoned reports no steps, so an estimate is charged and then corrected.
+    # If `exhaust` raises an error, it reports no steps. So half the allowance is charged in
+    # advance, and is replaced by the true count if `exhaust` returns.
     search.steps += allowance / 2
     best = exhaust(graph, allowance, search.tick)
     search.steps += best.steps - allowance / 2
 
     if best.plan is not None:
         search.submit(best.plan, best.time)
-    search.proved[config] = min(goal, best.time / (1 + TIE / 4))  # Rounded down.
+
+    # No plan of this configuration beats both the goal and the best plan found. The time of that
+    # plan is lowered by a fraction of the tolerance `TIE`, to allow for rounding errors.
+    search.proved[config] = min(goal, best.time / (1 + TIE / 4))

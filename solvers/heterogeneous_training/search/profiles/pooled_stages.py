@@ -1,14 +1,13 @@
 """Beam search on the pooled relaxation, with greedy placement of its pipelines on real GPUs.
 
-The relaxation merges clusters into *pools*, by their *tier* (of GPU speed and memory, 0 being the
-fastest) and their *region* (clusters joined by fast links). It prices each stage optimistically
-within its pool, so its optimum is a lower bound for every placement on real GPUs.
+With many clusters there are too many placements to enumerate. The relaxation therefore chooses for
+each stage only a *pool*, a set of similar clusters, and charges the lowest cost within that pool.
+Its optimum is a lower bound for every placement on real GPUs. Pools are formed by the speed of the
+GPUs (their *tier*, 0 being the fastest) and by *region* (clusters joined by fast links). They are
+nested, so a cluster can belong to several pools.
 
-Pools are nested: a stage of a pool may use any of the clusters in `pool.members`, and one cluster
-can belong to several pools.
-
-A *family* is a choice of parallelism degrees without the number of stages. Families that differ
-only in their DP degree may be bounded together, as one *group*. The search
+The relaxation is solved for each *family*: a choice of all parallelism degrees except the number
+of stages. The search
 
 1. *opens* each family, that is, tabulates lower bounds for the first stages of its pipelines
    (`PrefixBounds`), among them the `root_bound` for a whole pipeline;
@@ -16,11 +15,11 @@ only in their DP degree may be bounded together, as one *group*. The search
    returns its best pooled pipelines;
 3. assigns the replicas of these pipelines to clusters first-fit, and evaluates the resulting plans.
 
-Effort is counted in steps of about a microsecond, and all constants here are tuning values.
+It looks only for plans below `search.target`, the best time so far less the requested gap. On small
+instances an exact search follows, which starts from the bounds of the families. That search covers
+the *contiguous* placements, which visit each cluster at most once and take consecutive GPUs.
 
-A *contiguous* placement visits each cluster at most once, and takes consecutive GPUs. A later
-search covers those exactly. The search's `target` is the time that a plan must beat, and
-`pooled_bounds` passes each family's bound on to the later search.
+Effort is counted in steps of about a microsecond, and all constants here are tuning values.
 """
 
 import contextlib
@@ -96,11 +95,13 @@ def suits_contiguous_search(view: View) -> bool:
     """
     if len(view.alive) > _FEW_CLUSTERS:
         return False
-    return not view.sailor_fits or view.gpus <= _FEW_GPUS
+    uses_sailor_model = bool(view.sailor_fits)  # The instance gives Sailor's bandwidth curves.
+    return not uses_sailor_model or view.gpus <= _FEW_GPUS
 
 
 def solve_pooled_relaxation(search: ProfileSearch) -> None:
     """Find plans and a bound for every placement, by beam searches of growing width."""
+    # The relaxation is used only with profiles of layer costs, and if its tables are small enough.
     view = search.view
     if not view.profiles:
         return
@@ -109,8 +110,12 @@ def solve_pooled_relaxation(search: ProfileSearch) -> None:
         return
 
     search.set_deadline(_SHARED_DEADLINE if suits_contiguous_search(view) else _SOLE_DEADLINE)
+    # Verification repeats this search and gives up after `MAX_STEPS`, so stay well below that.
     effort = Effort(MAX_STEPS / 2, search.tick)
     make_prefixes = bounds_factory(pools)
+
+    # Families that differ only in their DP degree may be bounded together. So each entry is a
+    # family with the DP degrees for which it stands.
     unopened = list(family_groups(view))
     opened: list[_FamilyProgress] = []
 
@@ -130,6 +135,8 @@ def solve_pooled_relaxation(search: ProfileSearch) -> None:
         _beam_round(search, opened, _FIRST_WIDTH, _FIRST_CUTOFF_RATIO * sample_bound)
 
         open_families(stride=1)
+
+        # Without a time limit, a certificate should verify within `CHECK_STEPS`, which is less.
         allowance = CHECK_STEPS / 2 if search.available_seconds is None else MAX_STEPS / 2
         effort.max_steps = min(effort.max_steps, effort.steps + allowance)
         for width in _WIDTHS:
@@ -173,6 +180,10 @@ def _store_bounds(
 def _estimated_time(family: _FamilyProgress) -> float:
     """Guess a family's best time from its bound: layers divide less evenly among more stages."""
     prefixes = family.prefixes
+
+    # `supply` has the GPUs that one replica can get from each of several sets of clusters. Its
+    # largest entry stands for the number of stages. The guess is that the slowest stage has a
+    # third of a layer more than the mean, which is layers / stages.
     gpus_per_pipeline = float(prefixes.supply.max())
     imbalance = gpus_per_pipeline / (3 * prefixes.pools.view.layers)
     return prefixes.root_bound * (1 + imbalance)
@@ -193,6 +204,8 @@ def _beam_round(
         outcome = search_labels(copy.copy(family.prefixes), cutoff, width)
         family.label_steps = effort.steps - steps_before
 
+        # No wider beam is needed if this one dropped nothing that could lead to a better pipeline,
+        # and `limit` did not hide any plans below the target.
         was_exact = outcome.is_complete and cutoff == search.target
         family.width = math.inf if was_exact else width
         family.bound = max(family.bound, outcome.bound / (1 + TIE / 4))  # Rounded down.
@@ -250,17 +263,19 @@ def _assign_replicas(
         range(len(kinds)), key=lambda stage: (*kinds[stage].pool.rank, -kinds[stage].tensor)
     )
     for position, stage in enumerate(sequence):
-        pool, tensor, _ = kinds[stage]
+        pool, tensor, _recompute = kinds[stage]
         clusters = [
             cluster
             for cluster in slowest_first
             if cluster in pool.members and not view.cannot_run(cluster, tensor, family.micro_batch)
         ]
 
-        # Each entry of `requirements` is one pass over the clusters, in which a cluster gives a
-        # replica for every so many free GPUs. A stripe is one replica of each stage of this pool
-        # that is still to be placed. With 4 such stages of TP 2, a cluster with 16 free GPUs gives
-        # this stage 2 replicas in the first pass, and leaves as many for each of the others.
+        # Each entry of `requirements` is one pass over the clusters, in which a cluster gives one
+        # replica for every so many free GPUs. Plain first-fit has one pass, at `tensor` GPUs.
+        #
+        # Striping adds a pass before it, which asks for the GPUs of one replica of every stage of
+        # this pool that is still to be placed. With 4 such stages of TP 2, that is 8 GPUs. So a
+        # cluster with 16 free GPUs gives this stage 2 replicas, and leaves 2 for each other stage.
         requirements = [tensor]
         if is_striped:
             unplaced = (kinds[other] for other in sequence[position:])
