@@ -169,7 +169,8 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> di
     if view.exposed is not None:
         # `overlap: all`. The first forward pass also hides `update`, if parameters are gathered
         # layer by layer or the framework overlaps it. The last backward pass also hides `sync`.
-        update = seconds["update"] if seconds["forward"] or overlaps_update.item() else 0.0
+        gathers_parameters = bool(seconds["forward"])
+        update = seconds["update"] if gathers_parameters or overlaps_update.item() else 0.0
         # Rings inside and between shard groups can run concurrently if they share no level.
         rings_apart = vectors.has_rings_apart(batch)
         hidden = view.hidden_seconds(
@@ -211,6 +212,8 @@ def _batch_metrics(
     if time:
         metrics["samples_per_second"] = batch.sequences * view.machine.devices / time
 
+    # The mean relative error of the estimate. Plans that shard their gradients (ZeRO stages 2 and
+    # 3) may have their own.
     error = batch.expected_error
     if batch.fsdp_error is not None and zero_stage(sharding) >= 2:
         error = batch.fsdp_error
@@ -218,7 +221,8 @@ def _batch_metrics(
     if error is None:
         return metrics
 
-    # The range is relative to `time`. No run can be faster than the line rate of its links allows.
+    # The range is in multiples of `time`. It is widened to reach `slow_end`, by default the usual
+    # worst case of an untuned run. No run can be faster than the line rate of its links allows.
     likely = TimeRange.of(error).including(batch.slow_end or SLOWEST_UNTUNED)
     if time:
         likely = likely.at_least(_line_rate_seconds(view, schedule, costs) / time)

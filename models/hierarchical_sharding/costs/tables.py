@@ -1,9 +1,13 @@
 """Vectorised time and memory of ZeRO-style sharding plans, by table look-up.
 
-A degree vector gives a state's number of shards at each level of the cluster. Let s_p, s_q, s_g,
-s_o be those of the parameters, their secondary copy (hpZ), the gradients and the optimizer state,
-S the product of a vector, and n the fanouts. With Psi parameters of w_p bytes, gradients of w_g
-bytes and A micro-batches, an optimizer step runs
+A degree vector gives a state's number of shards at each level of the cluster, innermost first. On 4
+nodes of 8 GPUs, the fanouts are n = (8, 4). The vector s = (8, 1) shards a state within each node,
+and its product S = 8 is the shard count. Vectors are divided level by level, so n / s = (1, 4) is
+the group of the 4 replicas of one shard.
+
+A plan has four vectors: s_p for the parameters, s_q for their secondary copy (hpZ), s_g for the
+gradients and s_o for the optimizer state. With Psi parameters of w_p bytes, gradients of w_g bytes
+and A micro-batches, an optimizer step runs
 
     forward    A times all-gather      of w_p Psi         over s_p
     backward   A times all-gather      of w_p Psi         over s_q     (not with `keep`)
@@ -79,20 +83,23 @@ class CostTables:
         self.vectors = vectors = vectors_of(view.layers[0].fanout)
 
         # The collectives of a micro-batch move whole layers, so they need a single shard row.
-        unsharded = vectors.table[:1]
+        unsharded = vectors.table[:1]  # Vector 0, whose degrees are all 1.
         self.forward = self._tabulate("forward", "all_gather", unsharded)[:, 0]
         self.backward = self._tabulate("backward", "all_gather", unsharded)[:, 0]
         self.gradients = self._tabulate("gradients", "reduce_scatter", unsharded)[:, 0]
 
-        # `sync` and `update` move one shard. Vectors with the same shard count share a row, except
-        # below oversubscribed switches (`uplinks`), where the position of the shards matters too.
+        # `sync` and `update` move one shard, so their tables need a row for each size of shard.
+        # `_shard_row` gives the row of each vector. Vectors with the same shard count share a row,
+        # except below oversubscribed switches (`uplinks`), where the shards' positions matter too.
         self._shard_row = np.arange(len(vectors)) if view.machine.uplinks else vectors.size_index
         _, first_of_row = np.unique(self._shard_row, return_index=True)
         sharded = vectors.table[first_of_row]
         self.sync = self._tabulate("sync", "reduce_scatter", sharded)
         self.update = self._tabulate("update", "all_gather", sharded)
 
-        replicas = vectors.indices(np.array(vectors.fanout) // vectors.table)  # n / s_o
+        # The all-reduce depends on s_o alone, which fixes both the shard and the group n / s_o.
+        # So for each s_o, only that one pair of a row and a column is kept.
+        replicas = vectors.indices(np.array(vectors.fanout) // vectors.table)
         all_reduce = self._tabulate("sync", "all_reduce", sharded)
         self.all_reduce = all_reduce[:, self._shard_row, replicas]
 
@@ -111,6 +118,7 @@ class CostTables:
             seconds["backward"] = np.zeros(len(plans))
         seconds["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
 
+        # These two corrections concern the plans that only Megatron-FSDP runs; see `Durations`.
         overlaps_update, margin = megatron_terms(self.view, self.vectors, plans, keep)
         return Durations(
             **seconds,
@@ -122,6 +130,7 @@ class CostTables:
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
+        # `optimizer_gradients` is the index of s_o / s_g, and `optimizer_parameters` of s_o / s_p.
         p, q, g, o = plans.states
         row = self._shard_row
         seconds = {
@@ -138,7 +147,7 @@ class CostTables:
         if self.view.hybrid_rings:
             # Replicated parameters are gathered in two steps: over s_o / s_g, and then over s_g.
             between_groups = self.update[:, row[g], plans.optimizer_gradients]
-            inside_groups = self.update[:, 0, g]
+            inside_groups = self.update[:, 0, g]  # Shard row 0 is the unsharded buffer.
             in_two_steps = between_groups + inside_groups
             seconds["update"] = list(np.where(p == 0, in_two_steps, seconds["update"]))
 
@@ -166,11 +175,14 @@ class CostTables:
             for layer in view.layers:
                 payload = width * layer.parameters / shard_counts
                 volumes = view.wire_share(bits) * payload
-                # Between a group's members lie the holders of other shards and other experts.
+                # At the outermost level, the members of a group are not neighbours: between them
+                # lie the holders of the other shards and of other experts. That distance matters
+                # below oversubscribed switches.
                 strides = outermost_degrees * layer.experts[-1]
                 seconds = collective_times(
                     view.machine, vectors, volumes, layer.buckets, operation, strides
                 )
+                # A group of one device sends nothing, and so quantises nothing.
                 if bits < 16:
                     seconds[:, vectors.product > 1] += quantisation_per_byte * payload[:, None]
                 table += layer.count * seconds
@@ -233,7 +245,7 @@ def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArr
         return scale * (passes + times.sync + times.update + times.optimizer)
 
     # `overlap: all` also hides `sync` in the last backward pass, and the `update` of sharded
-    # parameters in the first forward pass.
+    # parameters in the first forward pass. Only sharded parameters are gathered in that pass.
     gathers_parameters = times.forward > 0
     update = np.where(gathers_parameters | times.overlaps_update, times.update, 0.0)
     hidden = view.hidden_seconds(

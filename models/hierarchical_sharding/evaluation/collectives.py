@@ -85,6 +85,7 @@ def _stages(
         child = rank // machine.unit_devices[level]
         in_child = label_rows(np.stack([in_unit, child % machine.fanout[level]]).T)
         if (in_child == in_unit).all():
+            # The members in each unit all lie in one child, so nothing is sent at this level.
             ring_size = np.ones_like(label)
         else:
             # The i-th members of all children of a unit form one ring.
@@ -201,6 +202,8 @@ def _flat_ring(
             egress[level] / machine.unit_bandwidth[level],
             sent / machine.device_bandwidth[level],
         )
+        # Oversubscribed switches above the outermost level may be slower still. `uplinks.rings`
+        # gives the seconds per byte of the slowest hop when all rings share them.
         if machine.uplinks and level == levels - 1:
             link_time = max(link_time, sent * machine.uplinks.rings(rings))
 

@@ -72,6 +72,8 @@ def _fsdp2(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
 def _megatron_fsdp(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
     all_ranks = len(vectors) - 1
     p, q, g, o = plans.states
+    # The gradients are sharded over a block, the parameters are replicated or sharded like them,
+    # and there is no secondary copy.
     is_zero_in_block = vectors.is_block[g] & (q == p) & ((p == 0) | (p == g))
     # ZeRO-1 within a group is left out: it all-reduces whole gradients between the groups.
     has_valid_optimizer = (o == g) | (o == all_ranks)
@@ -114,6 +116,8 @@ def active_collectives(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> 
         "forward": p > 0,
         "backward": (plans.secondary > 0) & (not keep),
         "gradients": g > 0,
+        # A reduce-scatter from the gradient shards to the optimizer shards, and an all-reduce
+        # between the replicas, of which there are none if o covers all ranks.
         "sync": (g != o) | (o != len(vectors) - 1),
         "update": p != o,
     }
@@ -151,13 +155,14 @@ def megatron_terms(
         have one, and none does if the policy allows `any` framework.
     """
     priced = view.priced_frameworks
+    # A copy of the view may have other `frameworks` than the policy, so both lists are tested.
     if "any" in (*priced, *view.frameworks):
         return np.full(len(plans), bool(priced)), np.zeros(len(plans))
 
     # A plan needs Megatron-FSDP if none of the other allowed frameworks can run it unquantised.
     needs_megatron = _megatron_fsdp(vectors, plans, keep) & ("megatron_fsdp" in priced)
     for other in set(priced) - {"megatron_fsdp"}:
-        unquantised = presets_of(view, other)[0]
+        unquantised = presets_of(view, other)[0]  # That preset is always listed first.
         has_format = supports_preset(unquantised, vectors, plans)
         needs_megatron &= ~(expressible(other, vectors, plans, keep) & has_format)
 
@@ -235,6 +240,8 @@ def _share_refusal(view: View, framework: str, share: Share) -> str | None:
         if supports_preset(preset, vectors, plan)[0]
     ]
     if not presets:
+        # Even the unquantised preset fails. That happens only for DeepSpeed, whose stages 0 and 1
+        # do not hold gradients that are wider than the weights in the way that the plan assumes.
         return f"{framework} needs `gradient_bytes: 2` to run ZeRO stages 0 and 1 as priced"
 
     sent = sent_bits(layer.fanout, sharding)

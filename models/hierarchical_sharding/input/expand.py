@@ -64,8 +64,9 @@ def expand(
         fix = "Use `planner train`, or replace it by `policy.frameworks: [fsdp2]`."
         raise ExpansionError("job.framework", "this problem does not price Trainer's FSDP2", fix)
 
-    # The hardware. Only the model of flat rings prices oversubscribed switches one by one; for
-    # the other algorithms, `tiers_of` reduces the network's rate instead.
+    # The hardware. The model of flat rings, which is the default, prices oversubscribed switches
+    # one by one, and `by_phase` then leaves the network at its full rate. For the other algorithms,
+    # `tiers_of` accounts for these switches by reducing that rate.
     uses_flat_rings = given_at(given, "training.collectives") in (None, "flat_ring")
     tiers = None
     if cluster is not None:
@@ -97,6 +98,8 @@ def expand(
         job_or_default = job_or_default.model_copy(update={"pad": True})
     _add_batch(expansion, pool, model, job_or_default, given)
 
+    # Flat rings on a described `cluster` also get two refinements: separate rings inside and
+    # between shard groups, as in HSDP, and the gradient buckets of the lowest ZeRO stages.
     if tiers is not None and uses_flat_rings:
         expansion.fields["training"]["hybrid_rings"] = True
         _add_buckets(expansion, tiers, model, job_or_default)
@@ -128,6 +131,8 @@ def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Non
         expansion.notes.append("No export has these byte widths, so any plan may be chosen.")
         return
 
+    # The share that is added to the step time of plans that shard their gradients and that only
+    # Megatron-FSDP runs. Files of schema version 1 have none by default.
     margin = job.megatron_fsdp_margin
     if margin is None:
         margin = 0.0 if given.get("schema_version") == 1 else MEGATRON_FSDP_MARGIN
@@ -156,12 +161,17 @@ def _add_overlap(
     """
     expansion.uses.add("job.overlap_gradients")
     overlap = given_at(given, "training.overlap")
-    # In version 1, writing the default `all` also drops the calibrated `exposed`.
+
+    # The default is `overlap: all`, with a calibrated share `exposed` of the overlapped time that
+    # still lengthens the step. Writing `all` is the same as omitting it, except in files of schema
+    # version 1, where any written value turns these defaults off.
     is_default = overlap is None or (overlap == "all" and given.get("schema_version") != 1)
     if job is None or not is_default:
         return
 
-    # `overlap: all` needs the GPU's calibration, and the search of mixed plans does not support it.
+    # `overlap: all` needs the GPU's calibration, and the search of mixed plans (a sharding per
+    # layer) does not support it. Where it is not available, a job that explicitly asks for overlap
+    # gets the weaker `prefetch`, and any other job gets none.
     if pool is not None and given_at(given, "policy.mixed") is not True:
         if _overlaps(job):
             calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
@@ -201,13 +211,16 @@ def _add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Jo
         # At stages 0 and 1, DeepSpeed reduces after the backward pass, so nothing is hidden.
         exposed = [1.0, 1.0, constants.optimizer_exposed]
 
+    # Without overlap, the gradients are sent in one call. With it, the buckets that are sent during
+    # the backward pass add a call each.
     count = 1.0
     if _overlaps(job):
         gradient_bytes = job.gradient_bytes * model.parameters
         count += bucket_count(constants, framework, gradient_bytes, pool.gpus)
     buckets = {"count": count, "exposed": exposed}
 
-    # The latency in `topology` includes a factor for FSDP, which buckets do not pay.
+    # On Slingshot, the latency in `topology` is raised to fit the ring steps of FSDP. Buckets pay
+    # only the NIC's own latency.
     if tiers.network and tiers.network.nic.fsdp_latency_factor > 1:
         buckets["latency"] = quantity(tiers.network.nic.one_way_latency, DURATION)
     expansion.fields["training"]["buckets"] = buckets
@@ -226,9 +239,11 @@ def _has_explicit_step(given: Mapping[str, Any]) -> bool:
 def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:
     """Add the levels of the cluster with their achieved bandwidths, and the memory limit."""
     pool = tiers.pool
-    # A job with a sequence length takes the constants of its framework. The exception is a GPU
-    # with few published runs (Frontier's) if no framework is named, because the latency of its
-    # ring steps is fitted together with the pool's default constants.
+
+    # The efficiencies come from the pool's default calibration, `pool.fit`, or from that of the
+    # job's framework if the job has a sequence length. A GPU with `validation_notes` has few
+    # published runs (Frontier's), and the latency of its ring steps is fitted together with the
+    # default calibration. So it keeps that one unless the job names a framework.
     calibration = pool.fit
     if job.sequence and (job.framework or not validation_notes(pool.gpu)):
         calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
@@ -303,7 +318,9 @@ def _add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
     """Limit the memory to the job's share of a GPU, and to what the allocator can provide."""
     limit = pool.gpu.memory * job.memory_share
 
-    # A user who raises the share above its default has chosen a smaller safety margin.
+    # The allocator reserves more than the tensors need, which may lower the limit further. That
+    # does not apply if the user has raised the share above its default, and so has chosen a smaller
+    # safety margin. For a tiny GPU, `allocatable` is negative and is ignored.
     if job.sequence and job.memory_share <= Job().memory_share:
         calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
         allocatable = allocatable_bytes(pool.gpu.memory, calibration)
@@ -317,6 +334,7 @@ def _add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
 def _named_pool(job: Job, given: Mapping[str, Any]) -> Pool | None:
     """Return the nodes of the machine that `topology` names, if the job has a batch to run."""
     name = str(given_at(given, "topology.cluster"))
+    # Only the catalog entries with a `pool` describe their nodes and GPUs.
     if "pool" not in table("clusters").get(name, ()) or not (job.sequence and job.global_batch):
         return None
     return Cluster.model_validate(cluster_fields_of(name)).pools[0]
