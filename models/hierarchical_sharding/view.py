@@ -198,6 +198,7 @@ class View:
 
     def wire_share(self, bits: int) -> float:
         """Return the bytes sent per byte of 16-bit payload, including quantisation scales."""
+        # Each block has one scale, and its values take 2 bytes each before quantisation.
         scale = 0.0 if bits == 16 else self.precision.scale_bytes / (2 * self.precision.block)
         return bits / 16 + scale
 
@@ -277,6 +278,7 @@ def expert_split(fanout: tuple[int, ...], experts: int) -> tuple[int, ...] | Non
     remaining = experts
     for children in fanout:
         degree = math.gcd(remaining, children)
+        # The remaining experts must either fit evenly into this level or fill it completely.
         if remaining > 1 and degree != min(remaining, children):
             return None
         split.append(degree)

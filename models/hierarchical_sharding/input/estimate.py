@@ -85,6 +85,8 @@ def estimated_step(
         scale = job.step_time / (sequences * one_sequence.total)
     else:
         scale = 1 / pool.speed
+
+        # The optimizer's time depends on the bytes per parameter, gradient and optimizer state.
         byte_widths = job.model_dump(include=set(job.implied_bytes))
         setting = Setting.of(sequence, layout.with_recipe(**byte_widths), device, _NO_LINKS)
         optimizer_time = scale * state_of(setting, model.parameters).update
@@ -147,6 +149,7 @@ def _uncertainty(
     if model.moe_layers:
         fields = {"expected_error": calibration.moe_error, "fsdp_error": None}
     else:
+        # TorchTitan runs every plan with FSDP2, so the error of FSDP applies to all its plans.
         error = calibration.fsdp_error if layout.follows_torchtitan else calibration.dense_error
         fields = {"expected_error": error, "fsdp_error": calibration.fsdp_error}
 
@@ -185,8 +188,9 @@ def _activation_bytes(model: Transformer, layout: Layout, sequence: int, device:
         saved.append(saved_bytes)
         in_progress.append(peak - saved_bytes)
 
-    # With a moving peak, the logits and the layer in progress count at different moments of the
-    # step. Otherwise they count together, as in `model_costs`.
+    # A layout has a moving peak if its memory is modelled as the maximum over the phases of a step,
+    # and not as the sum of all terms. The logits and the layer in progress then count in different
+    # phases. Otherwise they count together, as in `model_costs`.
     logits = logit_bytes(setting, model.vocabulary)
     transient = max(*in_progress, logits) if layout.has_moving_peak else max(in_progress) + logits
     return float(sum(saved[kind] for kind in widths.layers) + transient)
@@ -194,6 +198,7 @@ def _activation_bytes(model: Transformer, layout: Layout, sequence: int, device:
 
 def _pass_times(model: Transformer, layout: Layout, sequence: int, device: Device) -> Seconds:
     """Return the forward and backward time of a 16-bit micro-batch on one GPU."""
+    # Multi-token prediction layers are left out; `_model_notes` tells the user.
     model = model.model_copy(update={"prediction_layers": None})
     costs = model_costs(model, sequence, layout, device, _NO_LINKS)
     modules = [costs.output, *(costs.layers[kind] for kind in layer_kinds(model))]

@@ -163,7 +163,9 @@ def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
         "reserve": view.reserve,
     }
 
-    # With sharded parameters, FSDP2 may need less than these terms, and the bound must allow that.
+    # A gather buffer or kept parameters mean that the parameters are sharded. With float32
+    # gradients, FSDP2 then stores no 16-bit weight shard and may need less than these terms, so a
+    # lower bound must subtract that saving. The footprints have no secondary parameter copy.
     if terms["gather_buffer"] or terms["kept"]:
         terms["saved_by_FSDP2"] = -fsdp2_saving(view, terms | {"secondary": 0.0})
     return MemoryBreakdown(terms)
@@ -253,7 +255,8 @@ def precision_changes(view: View) -> Iterator[dict[str, int]]:
     if not quantised:
         return
 
-    # ZeRO++ quantises only 16-bit weights and gradients; see `presets_of`.
+    # ZeRO++ quantises only 16-bit weights and gradients. `presets_of` enforces that only if
+    # `view.counts_framework_memory` is set, so only then can other byte widths help.
     widths = {}
     if "gradients" in quantised and view.gradient_bytes != 2:
         widths["model.gradient_bytes"] = 2
@@ -283,9 +286,10 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
                 f"only ZeRO++ has {asked}, and it quantises only 16-bit values. Set {settings}"
             )
 
-        if why_not_verifiable(relaxed) is not None or excludes_all(
-            relaxed, min_allowed_memory(relaxed)
-        ):
+        # The least memory is known only if the plans of the relaxed view can be enumerated.
+        if why_not_verifiable(relaxed) is not None:
+            continue
+        if excludes_all(relaxed, min_allowed_memory(relaxed)):
             continue
 
         yield Reason(

@@ -1,14 +1,20 @@
 """Lagrangian relaxation of the multiple-choice knapsack of per-layer shardings (Geoffrion 1974).
 
-A mixed plan gives option j to x_cj of the mu_c layers of class c. An option communicates for f and
-b seconds in each of A micro-batches and for u seconds once, and holds m bytes. The best plan solves
+A mixed plan gives each layer its own sharding, called an option. It also has a schedule, which
+fixes the number A of micro-batches, their compute times t_forward and t_backward, and the memory of
+the activations.
+
+An option communicates for f seconds in each forward pass, b in each backward pass and u once per
+step, and it holds m bytes. The row (f, b, u, m) is its `terms`. If x_cj of the mu_c layers of class
+c take option j, the best plan of a schedule solves
 
     min  A F + A B + sum u x
     s.t. F >= sum f x,  B >= sum b x       (with overlap, also F >= t_forward and B >= t_backward)
          sum_j x_cj = mu_c,  sum m x <= budget = memory - activations - reserve - buffers
 
-All layers share the buffers, so each of `buffer_cases` fixes their sizes and forbids the options
-that need larger ones. With multipliers lambda >= 0 on memory and phi, beta in [0, 1] on the passes
+All layers share one all-gather buffer and one reduce-scatter buffer, and an option's buffer set
+says which of them it needs. Each of `buffer_cases` fixes their sizes, and forbids the options that
+need larger ones. With multipliers lambda >= 0 on memory and phi, beta in [0, 1] on the passes
 (1 without overlap), the problem separates by layer, and no plan of the case is faster than
 
     A (1 - phi) t_forward + A (1 - beta) t_backward - lambda budget
@@ -16,9 +22,6 @@ that need larger ones. With multipliers lambda >= 0 on memory and phi, beta in [
 
 The minimum over cases and schedules bounds every mixed plan. Frameworks with one sharding for the
 whole model contribute no options; their plans are enumerated separately.
-
-A schedule fixes A, the compute times t and the activations. The `terms` of an option are the
-row (f, b, u, m), and its buffer set says which of the two shared buffers it needs.
 """
 
 import itertools
@@ -194,6 +197,7 @@ def _uniform_only_front(view: View) -> Points:
 
 def uniform_only_bound(view: View) -> float:
     """Return the optimum of `uniform_only_frameworks`, rounded down; infinite if nothing fits."""
+    # The Pareto front is in order of rising memory, so the last point that fits is the fastest.
     fitting = _uniform_only_front(view).fitting(view.memory)
     return lower(float(fitting.time[-1]), ROUNDINGS) if len(fitting) else math.inf
 

@@ -82,7 +82,8 @@ class Branches:
         self.pruned = [undominated(choices, DOMINANCE_TOLERANCE) for choices in options]
         """The non-dominated options of each class, which suffice for the bounds."""
         self.pool = self.pruned if view.communicators is None else list(options)
-        """Candidates for the ILP; under a limit on process groups, also dominated ones."""
+        """Candidates for the ILP. Under a limit on process groups they include dominated options,
+        because the option that dominates one may need further groups."""
 
         self.all = [
             initial_branch(schedule, case)
@@ -155,8 +156,9 @@ class Branches:
                 branch.bound = math.inf
                 branch.is_relaxation_solved = True
                 if math.isfinite(excess):
-                    # The Lagrangian is at least dual * excess, so this multiplier lifts the
-                    # certified bound of the branch above the time of any plan.
+                    # A certificate holds only multipliers, so these must close the branch too.
+                    # Every plan exceeds the budget by `excess` or more, so the Lagrangian is at
+                    # least dual * excess. That is made twice the time of the slowest plan.
                     dual = 2 * longest / excess
                     branch.multipliers = branch.multipliers.model_copy(update={"memory": dual})
 
@@ -196,6 +198,7 @@ def total_time(view: View, branch: Branch, terms: FloatArray) -> float:
         passes = max(schedule.forward, forward) + max(schedule.backward, backward)
         return schedule.microbatches * passes + once
 
+    # Without overlap, this is all compute of the step, or 0 if only communication is minimised.
     compute = compute_term(view, schedule, _initial_multipliers(branch.case))
     return compute + schedule.microbatches * (forward + backward) + once
 
