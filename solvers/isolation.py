@@ -215,7 +215,8 @@ def _grace(run: Run, reason: StopReason) -> float:
     if reason == "interrupt":
         return _INTERRUPT_GRACE
 
-    # Time reserved for verification must not be spent waiting.
+    # A run may exceed its limit by 10 % and a second. A short verification fits into that second,
+    # which leaves the 10 % for waiting. The time that a longer one needs must not be spent waiting.
     extra = 0.0
     if run.reserve < _SHORT_VERIFICATION:
         extra = _GRACE_SHARE * (run.budget.time_limit or 0.0)
@@ -243,6 +244,7 @@ def _counting_interrupts() -> Iterator[list[float]]:
 
 def _merged_with_incumbent(answer: Answer, run: Run) -> Answer:
     """Return the method's answer, with the incumbent's plan if it has none or a worse one."""
+    # A method that ran to its end has chosen its plan deliberately, so that plan stands.
     finished_with_plan = answer.plan is not None and answer.stopped_by is None
     if answer.infeasible or finished_with_plan:
         return answer

@@ -1,22 +1,31 @@
 """Dynamic program over the levels: the least communication time for every tuple of shard counts.
 
-A plan shards parameters (p), their secondary copy (q), gradients (g) and optimizer state (o) s_x
-ways at each level, where s_q | s_p | s_g | s_o | n_l is a chain of divisors of the fanout. Memory
-and quantisation time depend only on the shard counts S_x, the products over all levels, and there
-are far fewer tuples of shard counts than plans.
+At level l of the cluster, a plan shards the parameters s_p ways, their secondary copy s_q ways, the
+gradients s_g ways and the optimizer state s_o ways. These degrees form a *chain*: in the order s_q,
+s_p, s_g, s_o, each divides the next, and the last divides the level's fanout n_l. The shard count
+S_x of a state x is the product of its degrees over all levels. Memory and quantisation time depend
+only on the shard counts, and there are far fewer tuples of shard counts than plans.
 
 Each micro-batch all-gathers parameters (`forward`, `backward`) and reduce-scatters `gradients`.
 Once per step, `sync` reduces the gradients further and `update` all-gathers the new parameters.
 
-Let P_x and R_x be the products over the levels below and above l, m the devices below l, and V the
-unsharded bytes. At level l a device receives
+Let P_x and R_x be the products of the degrees below and above level l, so that S_x = P_x s_x R_x.
+Let m be the devices below l, and V the unsharded bytes. A reduce-scatter works from the innermost
+level outwards, and each level divides the buffer by the size of its ring; an all-gather is the same
+in reverse. In a ring of k members, a device receives the share 1 - 1 / k of the buffer.
+
+For example, the reduce-scatter of `sync` starts from a gradient shard of V / S_g bytes. The lower
+levels divide that by P_o / P_g, which leaves V / (P_o s_g R_g), and the ring at level l has
+s_o / s_g members. By the same argument, at level l a device receives
 
     forward, backward, gradients   V / P_x (1 - 1 / s_x)               for x = p, q, g
     sync                           V / (P_o s_g R_g) (1 - s_g / s_o)   reduce-scatter
                                    2 V / (s_o R_o m) (1 - s_o / n_l)   all-reduce of replicas
     update                         V / (P_o s_p R_p) (1 - s_p / s_o)
 
-bytes. The other levels enter only through (P, R), which is therefore the state:
+bytes. The other levels enter only through the tuples P and R, which are therefore the state. Let
+T_l[P, R] be the least time of the first l levels, if their products are P and those of the
+remaining levels are R. With tuples multiplied entry by entry,
 
     T_l[P s, R] = min over chains s of T_{l-1}[P, s R] + cost_l(P, s, R),   with T_0 = 0.
 
@@ -67,14 +76,15 @@ def why_no_levels(view: View) -> str | None:
 
 def _why_too_large(view: View) -> str | None:
     """Return why the program would exceed its limits on time or memory, or `None`."""
+    # A secondary copy serves the backward all-gather, so it matters only for plans without `keep`.
     secondary = view.secondary and False in view.keeps
     fanout = view.layers[0].fanout
 
     def chains_on(devices: int) -> int:
         return chain_count((devices,), secondary=secondary)
 
-    # The table T_l has one row per chain of divisors of the devices below the cut after l levels,
-    # and one column per chain above it.
+    # Products of chains are chains again. So the table T_l has one row per chain of divisors of the
+    # product of the first l fanouts, and one column per chain for the product of the others.
     cuts = range(len(fanout) + 1)
     rows = [chains_on(math.prod(fanout[:cut])) for cut in cuts]
     columns = [chains_on(math.prod(fanout[cut:])) for cut in cuts]
@@ -142,6 +152,7 @@ class LevelDP:
         states = 4 if view.secondary and not keep else 3
         self.chains = [level_chains(children, states) for children in self.fanout]
         self.below = prefix_shard_counts(self.fanout, self.chains, states)
+        # The tuples R are the same products, accumulated from the outermost level inwards.
         self.above = prefix_shard_counts(self.fanout[::-1], self.chains[::-1], states)[::-1]
 
     @property
@@ -189,7 +200,9 @@ class LevelDP:
         p_below, q_below, g_below, o_below = counts_below.T.astype(np.float64)
         p_above, _, g_above, o_above = counts_above.T.astype(np.float64)
 
-        # The bytes that a device receives. `scatter` and `update` are divided by P_o further down.
+        # The bytes that a device receives, by the table in the module docstring. `microbatch_bytes`
+        # has one entry per row. `scatter`, `update` and `all_reduce` have one per column, and the
+        # first two still lack their divisor P_o, which depends on the row.
         microbatch_bytes = (
             volumes.forward * (1 - 1 / p) / p_below
             + volumes.backward * (1 - 1 / q) / q_below
@@ -202,7 +215,8 @@ class LevelDP:
         all_reduce = 2 * buffer * (1 - o / children)
         all_reduce_steps = 2.0 * (children // o - 1)
         if machine.in_network[level] and children > o:
-            # Up to the switch and down again, however many replicas there are.
+            # The switches reduce, so the buffer goes up and comes down once, in two steps, however
+            # many replicas there are.
             all_reduce = np.minimum(all_reduce, buffer)
             all_reduce_steps = 2.0
         received = microbatch_bytes[:, None] + (scatter + update) / o_below[:, None] + all_reduce

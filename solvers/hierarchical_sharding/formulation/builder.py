@@ -110,6 +110,7 @@ def _uniform_model(view: View) -> Formulation:
     plans = list(row_of_plan)
     points = points.take(np.array(list(row_of_plan.values())))
 
+    # The objective is in multiples of the fastest time, so that its coefficients start at 1.
     time_unit = float(points.time.min()) or 1.0
     program = build_selection((points.time / time_unit).tolist())
 

@@ -120,6 +120,7 @@ def build_knapsack(
     if view.memory is not None:
         _add_memory(program, view.memory)
     passes = _add_pass(program)
+    # The LP relaxation omits 4 and 5, as the Lagrangian bound has no multipliers for them.
     if view.communicators is not None and integer:
         used = _add_group_used(program)
         _add_communicators(program, used, view.communicators)
@@ -143,7 +144,8 @@ def _add_assignment(program: KnapsackProgram) -> None:
 def _add_memory(program: KnapsackProgram, memory: float) -> None:
     """2. The state fits on a device. Constraints 6 and 7 add G and R to this row."""
     budget = program.budget()
-    state = _term_sum(program, STATE, scaled(1, budget))
+    row_units_per_byte = scaled(1, budget)
+    state = _term_sum(program, STATE, row_units_per_byte)
     program.problem += state <= scaled_memory_limit(budget, memory), "memory"
 
 
@@ -159,7 +161,8 @@ def _add_pass(program: KnapsackProgram) -> Any:
 
     passes = []
     for term, name in ((FORWARD, "forward"), (BACKWARD, "backward")):
-        duration = program.problem.add_variable(name, getattr(schedule, name) * factor)
+        compute_bound = getattr(schedule, name) * factor  # The variable's lower bound.
+        duration = program.problem.add_variable(name, compute_bound)
         program.problem += duration >= _term_sum(program, term, factor), f"pass_{name}"
         passes.append(duration)
     return sum(passes)
