@@ -8,7 +8,14 @@ then for every b > 0
 
 We call x_g the GPU's *exponent*, and exp(x_g) its *term*. The local search minimises the sum of
 the terms. For that it needs the exponent that a GPU would have with another replica in one slot.
-This exponent is the dot product of a vector for the replica and a vector for the rest of the GPU:
+
+The forecast is a factor model: each load has a vector of *factor loadings*, and the covariance of
+two loads is the dot product of their loadings. On a GPU of speed s, a replica therefore adds
+
+    b mean / s  +  b^2 variance / (2 s^2)  +  b^2 (covariance with the other slots) / s^2
+
+to the exponent that the GPU has without it. So the new exponent is the dot product of a vector for
+the replica and a vector for the rest of the GPU:
 
     component   vector `replica`            vector `rest`, on a GPU of speed s
     CONSTANT    1                           the exponent if the slot were empty
@@ -16,9 +23,11 @@ This exponent is the dot product of a vector for the replica and a vector for th
     VARIANCE    b^2 x its variance          1 / (2 s^2)
     FACTORS     b x its factor loadings     the sum of FACTORS over the other slots, / s^2
 
-The product of the FACTORS is the covariance with the other slots. One matrix product thus scores
-every replica in every slot. At equal speeds it is exact in single precision, and so equal on all
-processors: its values lie on a grid of 2^-14 and stay below 2^10.
+One matrix product thus scores every replica in every slot.
+
+The scores should be equal on all processors, in whatever order these add up a product. So the
+vectors are rounded such that all products are multiples of 2^-14, and limited such that the sums
+stay below 2^10. At equal speeds, the 24 bits of single precision then hold every sum exactly.
 """
 
 import numpy as np
@@ -27,10 +36,11 @@ from planner.solvers.rebalancing import Float32Array, FloatArray, IntArray
 from planner.solvers.rebalancing.forecast import Forecast, on_grid
 
 SHARPNESS = 2.0
-"""If loads do not vary, b is this tuning value over the standard deviation of the GPUs' times.
+"""A tuning value in the choice of b, which is 1 / sqrt((d / SHARPNESS)^2 + v).
 
-If variation between steps dominates, b is one over its standard deviation. A larger b would
-overrate that variation, because the GPUs' loads are correlated.
+Here d is the standard deviation of the mean times across the GPUs, and v is their mean variance
+between steps. So b is SHARPNESS / d if loads do not vary, and 1 / sqrt(v) if that variation
+dominates. A larger b would overrate the variation, because the GPUs' loads are correlated.
 """
 RESCALE_FACTOR = 1.4
 """A layer is recomputed once its ideal b exceeds the b in use by this factor. A tuning value."""
@@ -132,6 +142,7 @@ class ChernoffBound:
 
         As the GPUs' times become more equal, a larger b is needed to tell the busiest ones apart.
         """
+        # These are d^2 and v in the formula at `SHARPNESS`, and `scale` is 1 / b.
         between_gpus = self._time[layers].var(axis=1)
         between_steps = self._variance[layers].mean(axis=1)
         scale = np.sqrt(between_gpus / SHARPNESS**2 + between_steps)
@@ -156,7 +167,8 @@ class ChernoffBound:
         flat_index = layers * mean.shape[1] + experts
         scale = self.beta[layers] * shares
 
-        # Loadings are multiplied in pairs, so they get half of the grid's bits.
+        # Loadings are multiplied in pairs, so they get half of the grid's bits. The variance of a
+        # load is its `independent` part plus the squared norm of its loadings.
         loadings = factors.reshape(mean.size, -1).take(flat_index, axis=0)
         loadings *= scale[..., None]
         rounded_loadings = on_grid(loadings.astype(np.float32), GRID_BITS // 2)
@@ -186,11 +198,13 @@ class ChernoffBound:
         inverse_speed = 1 / self.speed[gpus]
         replica = self.replica[layers, gpus]
 
-        # For each slot, start from the sum of the vectors in the other slots of its GPU.
+        # For each slot, `rest` [..., c, components] starts as the sum of the `replica` vectors in
+        # the other slots of its GPU. Its FACTORS give the slot's covariance with those slots.
         rest = np.einsum("...ck->...k", replica)[..., None, :] - replica
         covariance = dot(rest[..., FACTORS], replica[..., FACTORS])
 
-        # These are b m and b^2 v.
+        # These are b m and b^2 v of each GPU. The sum over the slots counts the covariance of each
+        # pair twice, as the variance of a sum requires.
         time = replica[..., MEAN].sum(axis=-1, dtype=float) * inverse_speed
         variance = (replica[..., VARIANCE] + covariance).sum(axis=-1, dtype=float)
         variance *= inverse_speed**2
@@ -203,12 +217,15 @@ class ChernoffBound:
         # The lower limit keeps the exponents of nearly idle GPUs within the exact range.
         exponent = np.maximum(exponent - self._offset[layers], -2 * MAX_MEAN).astype(np.float32)
 
-        # Complete `rest` as in the table. The constant comes last, since it is the GPU's exponent
-        # minus the part that the slot's own replica adds through the other components.
+        # Complete `rest` as in the table. One multiplication divides both VARIANCE and FACTORS by
+        # s^2, and MEAN is overwritten after it.
         rest[..., CONSTANT] = 0
         rest[..., VARIANCE] = 0.5
         rest *= (inverse_speed**2).astype(np.float32)[:, None, None]
         rest[..., MEAN] = inverse_speed[:, None]
+
+        # While CONSTANT is 0, the dot product is what the slot's own replica adds to the exponent.
+        # The remainder is the exponent if the slot were empty.
         rest[..., CONSTANT] = exponent[..., None] - dot(rest, replica)
 
         self.rest[layers, gpus] = rest

@@ -13,9 +13,11 @@ To relieve a busy GPU, the *source*, there are two kinds of change:
 - A *swap* exchanges one of its replicas with a replica on another GPU.
 - A *replacement* gives one slot to another expert, and so changes two replica counts.
 
-The *growth* of a change is the increase in the sum of the terms, so a good change has a negative
-one. A *move* is a replica that a GPU has to fetch. The best change has the lowest growth per move.
-A forbidden change is given infinitely many moves, so that its score is zero.
+The *growth* of a change is the increase in the sum of the terms, so an improvement has a negative
+growth. Its cost is counted in *moves*: the replicas that GPUs have to fetch. Its score is the
+growth per move, and the lowest score wins. For example, a replacement with growth -0.3 and one move
+beats a swap with growth -0.4 and two moves. A forbidden change is given infinitely many moves, so
+its score is zero, and any improvement beats it.
 
 Scores are estimates if a change alters the replicas' shares of their experts' tokens. `apply`
 therefore checks the true gain of such a change, and undoes the change if that is too small.
@@ -100,6 +102,7 @@ class Neighbourhood:
         self.bound = ChernoffBound(forecast, self.slots, rules.shares(start), rules.speed)
         self.moves_left = np.inf
         self._experts = forecast.mean.shape[1]
+        # The forecast has independent variance unless it predicts that the loads recur exactly.
         loads_vary = forecast.independent.any()
         self._min_charged_moves = 1.0 if loads_vary else FREE_MOVE
 
@@ -132,6 +135,8 @@ class Neighbourhood:
 
         changes, source_slot, column = self._best_entries(growth, moves)
         index = np.arange(len(layers))
+        # A column is slot `column % c` of partner number `column // c`. Each of the two slots gets
+        # the expert of the other.
         partner = partners[index, column // slots_per_gpu]
         changes["slots"] = np.transpose(
             [source * slots_per_gpu + source_slot, partner * slots_per_gpu + column % slots_per_gpu]
@@ -147,6 +152,11 @@ class Neighbourhood:
         index = np.arange(len(layers))
         placed = self.slots[layers]
         counts = tally(_flat(placed), self._experts)
+
+        # The growth of a replacement has three parts: that of the GPU whose slot changes, that of
+        # the remaining replicas of the dropped expert, which take more tokens, and that of the
+        # existing replicas of the added expert, which take fewer. A new replica beside r existing
+        # ones takes the share 1 / (r + 1).
         growth_if_added, growth_if_dropped = self._effects_on_other_replicas(layers, counts)
         all_experts = np.broadcast_to(np.arange(self._experts), counts.shape)
         new_vectors = self.bound.vectors(layers[:, None], all_experts, 1 / (counts + 1))
@@ -163,8 +173,9 @@ class Neighbourhood:
         # Add a replica of one of the source's experts in any slot: tables [n, c, G c].
         source_experts = placed[index, source]
         of_source = (index[:, None], source_experts)
+        all_gpus = np.arange(gpus)[None]
         growth, moves = self._score_into_partners(
-            layers, np.arange(gpus)[None], source_experts, new_vectors[of_source]
+            layers, all_gpus, source_experts, new_vectors[of_source]
         )
         dropped_by_column = _flat(growth_if_dropped)[:, None]  # [n, 1, G c]
         added_by_row = growth_if_added[of_source][..., None]  # [n, c, 1]
@@ -200,6 +211,7 @@ class Neighbourhood:
         np.put_along_axis(_flat(new), changes["slots"], changes["experts"], axis=1)
         self._set_layers(layers, new)
 
+        # `gain` is per move, so multiply it by the moves by which `_best_entries` divided.
         estimated_gain = changes["gain"] * changes["moves"].clip(self._min_charged_moves)
         true_gain = (old_terms - self.bound.terms[layers]).sum(axis=1)
         is_accepted = true_gain > estimated_gain / 2
@@ -283,11 +295,13 @@ class Neighbourhood:
         expert_of_slot = (np.arange(len(layers))[:, None, None], placed)
         count = counts[expert_of_slot]
 
-        # Each of r replicas takes r / (r + 1) of its share with one more, and r / (r - 1) with one
-        # fewer.
+        # With one more replica, the share of each of r replicas is multiplied by r / (r + 1), and
+        # with one fewer by r / (r - 1). Both results [n, G, c] are the growth on the slot's GPU.
         ratios = count / np.array([count + 1, np.maximum(count - 1, 1)])
         if_shrunk, if_enlarged = self.bound.growth_if_scaled(layers, ratios)
 
+        # Sum these over the slots of each expert. A dropped replica is not itself enlarged, so its
+        # own part is subtracted again.
         if_added = tally(_flat(placed), self._experts, if_shrunk).astype(np.float32)
         if_all_enlarged = tally(_flat(placed), self._experts, if_enlarged).astype(np.float32)
         if_dropped = if_all_enlarged[expert_of_slot] - if_enlarged
@@ -360,6 +374,7 @@ class Neighbourhood:
         """
         if self.moves_left < MAX_MOVES_OF_CHANGE:
             moves[moves > self.moves_left] = np.inf
+        # A change that needs no move, or takes moves back, is still charged a positive amount.
         growth /= moves.clip(self._min_charged_moves, np.inf)
 
         row, column = np.divmod(_flat(growth).argmin(axis=1), growth.shape[2])

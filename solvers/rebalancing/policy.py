@@ -126,6 +126,8 @@ def next_map(
     old = result[layers].reshape(len(layers), gpus, -1)
     forecast = Forecast.fitted([steps[:, layer] for layer in layers], groups, drift, RANK)
 
+    # Groups are kept on nodes only if every node can have equally many. Otherwise all GPUs count
+    # as one node, and all experts as one group, so that any expert may go anywhere.
     if nodes > 1 and groups % nodes == 0:
         start = _regroup_within_limits(forecast, old, nodes, groups, max_moves, max_moves_per_gpu)
     else:
@@ -141,19 +143,22 @@ def next_map(
     )
     new = preserve_slots(_search(forecast, rules, start, max_moves, drift), old)
 
+    # The search minimised a bound for the forecast, so each layer is now checked on the recorded
+    # steps. The required total gain is `MIN_GAIN` at the default drift, and less at a lower one.
     old_peaks = peak_sums(steps, layers, old)
     new_peaks = peak_sums(steps, layers, new)
     is_accepted = new_peaks < old_peaks * (1 - 1e-9)
     total_gain = (old_peaks - new_peaks)[is_accepted].sum()
     min_gain = MIN_GAIN * np.sqrt(drift / DRIFT) * old_peaks.sum()
 
-    # With a tight limit each call gains little, but the gains of many calls add up. A single move
-    # may be left over, since a swap takes two.
+    # A smaller gain is accepted if the budget of moves is used up: with a tight limit each call
+    # gains little, but the gains of many calls add up. One move may be left, as a swap takes two.
     has_used_budget = max_moves is not None and move_counts(old, new).sum() >= max_moves - 1
     if total_gain < min_gain and not has_used_budget:
         is_accepted[:] = False
 
-    # Bringing spread groups together saves traffic, so it may cost balance.
+    # A layer that had a group on several nodes and has been regrouped is accepted even if its peaks
+    # rise, because gathering the group saves traffic between nodes.
     is_regrouped = (start != old).any(axis=(1, 2))
     is_accepted |= _has_spread_group(old, nodes, groups) & is_regrouped
 
@@ -179,13 +184,19 @@ def _search(
 
     state = Neighbourhood(forecast, rules, start)
     price = MOVE_PRICE * forecast.mean.sum(axis=1).mean() / gpus
+
+    # `replaces` lets the descent change replica counts too, instead of only swapping replicas.
     has_few_moves = total_limit <= FEW_MOVES * layers or gpu_limit == 1
     effort = EFFORT._replace(replaces=has_few_moves or gpus * slots_per_gpu <= SMALL_LAYER)
+
+    # Without limits, a fast phase of many simultaneous swaps removes most of the imbalance first.
+    # Under a limit, the descent works alone, and tries more GPUs before it gives up on a layer.
     if total_limit == np.inf and gpu_limit >= slots_per_gpu:
         swap_in_teams(state, price)
     else:
         effort = effort._replace(patience=EFFORT.patience + gpus // GPUS_PER_EXTRA_PATIENCE)
 
+    # Regrouping and apportionment have already used a part of the budget.
     moves_made = np.take_along_axis(rules.is_move, start, axis=2).sum()
     return descend(state, effort, total_limit - moves_made, price)
 
@@ -205,9 +216,13 @@ def _apportion_within_limits(
     slots_per_gpu = start.shape[2]
     moves_made = np.take_along_axis(rules.is_move, start, axis=2).sum(axis=2)
 
+    # Apportionment gets a share of the remaining moves, and the rest is left for swaps. With one
+    # slot per GPU no swap can help, so it gets them all.
     max_moves = total_limit - moves_made.sum()
     if slots_per_gpu > 1:
         max_moves *= APPORTIONING_SHARE
+
+    # Likewise, it may use only half of each GPU's limit, including the moves [L, G] made so far.
     gpu_moves = None
     if gpu_limit < slots_per_gpu:
         gpu_moves = gpu_limit // 2 - moves_made

@@ -109,7 +109,8 @@ def descend(
         gains = _gains(state, source_layer, candidates, price)
         is_settled[source_layer, source] = gains == 0
 
-        # The best candidate of each layer becomes its pending change.
+        # The best candidate of each layer becomes its pending change. The candidates are listed
+        # layer by layer, so `best` is first an index within a layer, and then one into that list.
         best = gains.reshape(-1, sources_per_layer).argmax(axis=1)
         best += sources_per_layer * np.arange(len(searching))
         pending[searching] = candidates[best]
@@ -144,6 +145,7 @@ def _due_layers(pending: np.ndarray, pending_gain: FloatArray, moves_left: float
     moves = pending["moves"][layers]
     is_near_best = pending_gain[layers] >= MIN_SHARE_OF_BEST_GAIN * pending_gain.max()
     is_affordable = moves.clip(0).cumsum() <= moves_left
+    # A change that needs no moves takes nothing from the budget, so it never waits.
     return np.asarray(layers[(is_near_best & is_affordable) | (moves <= 0)])
 
 
@@ -214,7 +216,8 @@ def _best_changes(
 ) -> np.ndarray:
     """Return each source's best `CHANGE` [n]: a swap, or with `replaces` also a replacement."""
     _, gpus, slots_per_gpu = state.slots.shape
-    has_redundant_slots = gpus * slots_per_gpu > state.rules.allowed.shape[2]
+    experts = state.rules.allowed.shape[2]
+    has_redundant_slots = gpus * slots_per_gpu > experts
     candidates_per_source = (partners.shape[1] + 1) * slots_per_gpu**2
     sources_per_block = BLOCK_SIZE // candidates_per_source + 1
 
