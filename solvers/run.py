@@ -172,6 +172,7 @@ class Run:
         cutoff = self.budget.cutoff
         if cutoff is None:
             return False
+        # A plan from an earlier run, given as `previous`, counts as a plan here.
         has_plan = self.has_plan or self.previous is not None
         return self.elapsed() >= cutoff + (0.0 if has_plan else WITHOUT_PLAN)
 

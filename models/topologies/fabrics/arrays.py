@@ -128,6 +128,8 @@ def compile_fabric(topology: LeafSpine) -> Fabric:
     if planes is None:
         up, down = link_rates(topology)
     else:
+        # The last axis of `link_rates` lists the parallel links. They are summed within each plane,
+        # and the planes take their place on that axis.
         totals = [link_rates(topology, plane).sum(axis=3) for plane in range(planes.count)]
         up, down = np.stack(totals, axis=3)
 

@@ -61,6 +61,7 @@ class Cabling:
         """Return the link with each tail, head and lane; -1 where there is none."""
         keys, links = self._sorted_keys
         wanted = self._key(tail, head, lane)
+        # A key above all real ones lands on the last entry, whose link is -1.
         place = np.searchsorted(keys[:-1], wanted)
         return np.where(keys[place] == wanted, links[place], -1)
 
@@ -94,6 +95,7 @@ def switch_names(topology: LeafSpine | Graph) -> Naming:
 def check_cabling(topology: LeafSpine | Graph) -> Iterator[Issue]:
     """Yield what `compile_cabling` cannot express, for a topology without other errors."""
 
+    # An entry of `INPUT_ERRORS` is a description, an example and a fix; that fix is the default.
     def unsupported(
         field: str, what: str, fix: str = INPUT_ERRORS["cabling-unsupported"][2]
     ) -> Issue:
@@ -137,6 +139,7 @@ def _of_fabric(topology: LeafSpine) -> Cabling:
     fabric = compile_fabric(topology)
     hosts = topology.host_names()
 
+    # The switches are numbered leaves first, then the spines pod by pod, then the cores.
     leaf, spine, lane = np.nonzero(fabric.up)
     spine_switch = fabric.leaves + fabric.pod(leaf) * fabric.spines + spine
     tiers = [
@@ -146,6 +149,7 @@ def _of_fabric(topology: LeafSpine) -> Cabling:
 
     if fabric.core is not None:
         pods, _, cores, _ = fabric.core.shape
+        # The last axis lists planes. A cabling has none, so every lane here is 0.
         pod, spine, core, lane = np.nonzero(fabric.core)
         spine_switch = fabric.leaves + pod * fabric.spines + spine
         core_switch = fabric.leaves + pods * fabric.spines + spine * cores + core

@@ -104,6 +104,7 @@ def topology_of(
     cabled = fabric.cabled
     if cabled is not None:
         servers = {node: cabled.ports[node] for node in nodes}
+        # The links of a graph include those of its hosts. Other fabrics need a NIC rate.
         if fabric.kind != "graph" and topology.get("nic_rate") is None:
             topology |= _pool_rates(cluster, nic, servers, efficiency, topology)
         rail_count = max(map(len, cabled.ports.values()))
@@ -111,7 +112,7 @@ def topology_of(
     elif fabric.kind == "graph":
         expansion.notes.append("A `graph` is used as written: the pools add no hosts to it.")
     else:
-        # A collective takes its ranks pool by pool.
+        # A training job keeps the order of its nodes; other workloads rank them pool by pool.
         ranked = nodes if is_training else [host for pool in pools for host in pool.host_names]
         servers = {node: tuple(device_names([node], nic.count)) for node in ranked}
         topology["hosts"] = hosts_by_leaf(cluster, _with_own_leaves(fabric, given), nic)
@@ -185,7 +186,8 @@ def job_domains(cluster: Cluster) -> dict[str, list[str]]:
         pool = next(each for each in cluster.pools if each.name == selection.name)
         job_hosts = set(selection.host_names)
 
-        # Nodes that the job names lie in the domain that their position in the whole pool gives.
+        # A domain is a run of `nodes_per_domain` consecutive nodes. If the job names its nodes in
+        # `hosts`, positions are counted in the whole pool, and otherwise among the selected nodes.
         in_order = pool.host_names if cluster.hosts else selection.host_names
         for position, host in enumerate(in_order):
             if host in job_hosts:

@@ -57,7 +57,9 @@ class FailedLink(Record):
 
 def named_ends(link: object) -> object:
     """Return the pair `[leaf, spine]` as the fields of a `FailedLink`, and other values as is."""
-    if isinstance(link, dict) and link.keys() == {"a", "b"}:  # A pair read without its `kind`.
+    # `a` and `b` are the fields of a link in a graph. A pair has this form if it was read before
+    # the topology's `kind` was known.
+    if isinstance(link, dict) and link.keys() == {"a", "b"}:
         link = link["a"], link["b"]
     if isinstance(link, list | tuple) and len(link) == 2:
         return {"leaf": link[0], "spine": link[1]}
