@@ -10,7 +10,7 @@ We call x_g the GPU's *exponent*, and exp(x_g) its *term*. The local search mini
 the terms. For that it needs the exponent that a GPU would have with another replica in one slot.
 
 The forecast is a factor model: each load has a vector of *factor loadings*, and the covariance of
-two loads is the dot product of their loadings. On a GPU of speed s, a replica therefore adds
+two different loads is the dot product of these. On a GPU of speed s, a replica therefore adds
 
     b mean / s  +  b^2 variance / (2 s^2)  +  b^2 (covariance with the other slots) / s^2
 

@@ -118,7 +118,7 @@ class CostTables:
             seconds["backward"] = np.zeros(len(plans))
         seconds["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
 
-        # These two corrections concern the plans that only Megatron-FSDP runs; see `Durations`.
+        # These two corrections concern the plans that Megatron-FSDP runs; see `Durations`.
         overlaps_update, margin = megatron_terms(self.view, self.vectors, plans, keep)
         return Durations(
             **seconds,

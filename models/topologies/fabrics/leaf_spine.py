@@ -57,8 +57,7 @@ class FailedLink(Record):
 
 def named_ends(link: object) -> object:
     """Return the pair `[leaf, spine]` as the fields of a `FailedLink`, and other values as is."""
-    # `a` and `b` are the fields of a link in a graph. A pair has this form if it was read before
-    # the topology's `kind` was known.
+    # A pair that was read without the topology's `kind` has the fields of a graph's link.
     if isinstance(link, dict) and link.keys() == {"a", "b"}:
         link = link["a"], link["b"]
     if isinstance(link, list | tuple) and len(link) == 2:

@@ -262,6 +262,7 @@ class Alternatives:
         is_of_kind = np.array([other == kind for other in self._kinds.values()], bool)
         search_within(search, self._search, is_of_kind)
 
+        # The search was also given the measured plans, and its best may be one of another kind.
         plan = search.solution
         if plan is None or self._kind_of(plan) != kind:
             return None
@@ -323,8 +324,8 @@ def prefer_measured(search: LayoutSearch, answer: Answer) -> Answer:
     if not isinstance(answer.plan, PipelinePlan) or answer.objective is None:
         return answer
 
-    # `preferred` returns the (time, plan) that it is given first, unless that plan has never run
-    # and fails to beat the fastest measured plan by a margin. It then returns the measured one.
+    # `preferred` chooses a (time, plan) pair: the answer's, or that of the fastest measured plan.
+    # As a rule, a plan that has never run must win by a margin.
     time, plan = search.view.corrections.preferred((answer.objective, answer.plan), search.measured)
     notes = list(answer.notes)
     if time > answer.objective:

@@ -136,7 +136,7 @@ def solve_pooled_relaxation(search: ProfileSearch) -> None:
 
         open_families(stride=1)
 
-        # Without a time limit, a certificate should verify within `CHECK_STEPS`, which is less.
+        # Without a time limit, verification should take only `CHECK_STEPS`, a lower limit.
         allowance = CHECK_STEPS / 2 if search.available_seconds is None else MAX_STEPS / 2
         effort.max_steps = min(effort.max_steps, effort.steps + allowance)
         for width in _WIDTHS:
