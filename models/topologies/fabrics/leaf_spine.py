@@ -57,7 +57,8 @@ class FailedLink(Record):
 
 def named_ends(link: object) -> object:
     """Return the pair `[leaf, spine]` as the fields of a `FailedLink`, and other values as is."""
-    if isinstance(link, dict) and link.keys() == {"a", "b"}:  # A pair read without its `kind`.
+    # A pair that was read without the topology's `kind` has the fields of a graph's link.
+    if isinstance(link, dict) and link.keys() == {"a", "b"}:
         link = link["a"], link["b"]
     if isinstance(link, list | tuple) and len(link) == 2:
         return {"leaf": link[0], "spine": link[1]}
