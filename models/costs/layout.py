@@ -5,7 +5,10 @@ job has tensor x context x data x pipeline GPUs. The properties derive group siz
 chosen framework behaves in this layout. A search evaluates many layouts at once by giving numpy
 arrays as degrees, so conditions on degrees use `&`, `|` and `only_if`.
 
-"Dense" parameters are all but those of routed experts. "Trainer" is Hugging Face's.
+"Dense" parameters are all but those of routed experts. "Trainer" is Hugging Face's. Under
+hybrid sharding (HSDP), a shard group that is smaller than all replicas divides one copy of the
+state. `recipe.as_exported`, which is on by default, means that a job is priced as this project's
+launch files for Megatron-LM 0.21 and TorchTitan 0.4 run it.
 """
 
 from dataclasses import dataclass, replace
@@ -109,6 +112,7 @@ class Layout:
     @property
     def has_outer_sharding(self) -> bool:
         """Whether hybrid sharding still divides the optimizer state among all `replicas`."""
+        # Only Megatron-FSDP has this option; weights and gradients stay within the shard group.
         is_hybrid = self.sharding in FSDP and self.shard_group is not None
         return is_hybrid and self.framework == "megatron" and bool(self.recipe.outer_sharding)
 
@@ -119,7 +123,9 @@ class Layout:
 
     @cached_property
     def uses_fsdp(self) -> bool:
-        """Whether weights are sharded; FSDP does so from ZeRO-2 on, and always in TorchTitan."""
+        """Whether the weights are stored in shards, and gathered to compute with them."""
+        # DeepSpeed shards weights only in ZeRO-3. The other frameworks run ZeRO-2 with FSDP too,
+        # and the exported recipe of TorchTitan uses FSDP at every stage.
         first_stage = 3 if self.framework == "deepspeed" else 2
         return self.zero_stage >= first_stage or self.follows_torchtitan
 
@@ -144,7 +150,9 @@ class Layout:
     def has_moving_peak(self) -> bool:
         """Whether peak memory is the maximum over the phases of a step, not the sum of all terms.
 
-        Megatron-LM preallocates its gradients, and pre-training is calibrated with the sum.
+        Activations and gradients need not be at their largest in the same phase. Only fine-tuning
+        without a pipeline is priced that way. Pre-training is calibrated with the sum, and
+        Megatron-LM preallocates its gradients, so that it holds them in every phase.
         """
         is_summed = self.framework in ("megatron", "torchtitan") or self.pipeline > 1
         return bool(self.recipe.fine_tuning_options) and not is_summed
@@ -154,7 +162,10 @@ class Layout:
         """Whether a recipe of TorchTitan computes the loss in chunks."""
         if self.recipe.loss_chunks is not None:
             return self.recipe.loss_chunks > 1
-        # A plan written by hand gets chunks if it also recomputes to save memory.
+
+        # A plan written by hand may not give the number. Like recomputation, chunks trade time for
+        # memory, so the export then uses them if the plan recomputes. Without `as_exported`, the
+        # loss always counts as chunked.
         return self.recompute != "none" or not self.recipe.as_exported
 
     def loss_chunks(self, sequence: int) -> Values:
@@ -173,7 +184,8 @@ class Layout:
     def recomputed_modules(self) -> tuple[RecomputedModule, ...]:
         """The modules that are computed again unless the whole layer is.
 
-        `recompute_modules` count beside `recompute: none` too, as published recipes list them.
+        The recipe's `recompute_modules` apply even under `recompute: none`, because published
+        recipes list them that way. If it lists none, `selective` means the attention core.
         """
         if self.recompute == "full" or self.recomputes_operations:
             return ()
@@ -192,6 +204,8 @@ class Layout:
 
         The conditions are those of Megatron-Core 0.21; the trainer of TorchTitan 0.4 never can.
         """
+        # Megatron-Core cannot overlap if it recomputes the MoE block as a module. Nor can it under
+        # full recomputation with FSDP or CUDA graphs, or under FSDP with partial CUDA graphs.
         is_fsdp = self.zero_stage > 1
         is_excluded = (
             self.framework == "torchtitan"
@@ -200,6 +214,8 @@ class Layout:
             or (is_fsdp and self.recipe.cuda_graphs == "partial")
         )
         is_possible = self.recipe.overlap_experts and not is_excluded
+
+        # A pipeline must be interleaved, and there is no all-to-all without expert parallelism.
         has_suitable_schedule = (self.pipeline == 1) | (self.interleave > 1)
         return is_possible & (self.expert > 1) & has_suitable_schedule
 

@@ -7,7 +7,8 @@ context- and expert-parallel groups; data-parallel collectives are added in `pri
 repeats all or some of the forward pass, and is counted in the backward pass.
 
 All times are seconds per micro-batch on one GPU. `setting.fit` holds the calibration constants, and
-`widths` the dimensions of the layer. The attention "core" is softmax(Q K^T) V.
+`widths` the dimensions of the layer. `kernels` splits the compute time of the forward pass by kind
+of kernel: `products` with the dense weights, the attention `core` softmax(Q K^T) V, and so on.
 
 `groups.exposed(seconds, cover, share)` is the delay from `seconds` of communication that run beside
 `cover` seconds of computation: seconds - (1 - share) min(seconds, cover).
@@ -33,8 +34,8 @@ SELECTIVE_OPERATIONS_REDONE = 0.3
 """Share of TorchTitan's forward pass, without the core, that `selective` repeated before 0.4."""
 
 FITTED_PAIRED_SHARE = 0.8
-"""The smallest share of passes that overlap with a pass of another micro-batch, among the runs to
-which `experts_exposed` is fitted."""
+"""A pass is paired if it runs beside a pass of another micro-batch, which hides its all-to-all. In
+the runs to which `experts_exposed` is fitted, at least this share of the passes was paired."""
 
 
 class Passes(NamedTuple):
@@ -100,8 +101,9 @@ def _exposed_waits(
     fit = setting.fit
     layout = setting.layout
 
-    # Tensor-parallel collectives overlap with the matrix products, which are twice as long
-    # backwards unless the weights are frozen.
+    # The tensor group all-reduces the output of each of the layer's `tensor_blocks`, such as
+    # attention and the feed-forward block. That overlaps with the matrix products, which are twice
+    # as long backwards, unless the weights are frozen because only a LoRA `adapter` is trained.
     all_reduces = widths.tensor_blocks * groups.tensor_seconds(setting, widths.hidden)
     exposed_share = fit.tensor_exposed if layout.overlaps_tensor else 1.0
     backward_products = kernels.products if layout.recipe.adapter else 2 * kernels.products
@@ -121,7 +123,8 @@ def _exposed_waits(
     # times the compute time of a forward pass.
     exchange = 0.0
     if widths.experts:
-        exchange = groups.expert_seconds(setting, widths.experts, widths.experts.token)
+        token_width = widths.experts.token
+        exchange = groups.expert_seconds(setting, widths.experts, token_width)
     hideable = exchange - groups.exposed(exchange, 1.5 * forward_compute, fit.experts_exposed)
     experts = exchange - _overlapped_share(layout) * hideable
 
@@ -160,12 +163,16 @@ def _selective_recomputation(
     """
     layout = setting.layout
 
-    # TorchTitan selects operations.
+    # TorchTitan selects operations to repeat. Those of version 0.4 (`follows_torchtitan`) are
+    # counted one by one, and need no communication.
     if layout.recomputes_operations and layout.follows_torchtitan:
-        # Norms, rotary embedding and activation functions, and the experts' first product.
+        # They are the norms (half of `norms`, which includes the residuals), the rotary embedding
+        # and activation functions (`inner`, `expert_inner`), and the experts' first product. That
+        # product covers two of a gated expert's three matrices, or else one of two.
         first_product = kernels.experts * (2 / 3 if widths.is_gated else 1 / 2)
         return kernels.norms / 2 + kernels.inner + first_product + kernels.expert_inner, 0.0
     if layout.recomputes_operations:
+        # Earlier versions are priced as a fixed share of the forward pass.
         share = SELECTIVE_OPERATIONS_REDONE
         return share * (kernels.total - kernels.core), share * (waits.tensor + waits.experts)
 
@@ -187,6 +194,9 @@ def _selective_recomputation(
         dense_parameters = matrices * widths.hidden * widths.feed_forward
         routed = kernels.experts + kernels.expert_inner + kernels.routing
         compute = compute + product_seconds(setting, widths.hidden, dense_parameters) + routed
+
+        # A dense block or the shared experts repeat one of the layer's all-reduces. A layer with
+        # only routed experts has no such block, and its `feed_forward` width is 0.
         block_wait = waits.tensor / widths.tensor_blocks if widths.feed_forward else 0.0
         wait = wait + block_wait + waits.experts
     elif "moe_act" in modules:
@@ -196,10 +206,13 @@ def _selective_recomputation(
 
 def _overlapped_share(layout: Layout) -> Values:
     """Return how much of the fitted overlap of expert exchanges a layout reaches, from 0 to 1."""
+    # Stored results that lack the correction `paired_passes` assume the full overlap.
     if not layout.recipe.paired_passes:
         return only_if(layout.overlaps_experts, 1)
 
-    # One stage pairs each backward pass but the last with the next forward pass.
+    # A single stage runs each backward pass beside the next forward pass, so the first and the last
+    # pass have no partner. From 5 micro-batches on, it pairs as many passes as the fitted runs did,
+    # and gets the full overlap. With 2, it gets 0.5 / 0.8 of it. A pipeline gets the full overlap.
     paired_share = 1 - 1 / layout.micro_batches
     single_stage_share = np.minimum(paired_share / FITTED_PAIRED_SHARE, 1)
     share = np.where(layout.pipeline == 1, single_stage_share, 1)

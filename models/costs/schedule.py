@@ -7,8 +7,10 @@ stages 0 to 3. Under hybrid sharding (HSDP), a shard group divides the state, an
 collectives run among the GPUs that hold the same shard in different groups. Costs may be arrays;
 `only_if(condition, value)` is `value` if the condition holds, and otherwise 0.
 
-With `recipe.as_exported`, the schedule is that of Megatron-FSDP 0.21 or TorchTitan 0.4.0, whose
-collectives `tests/peers` counts. That of Hugging Face's Trainer is the one of the `trl` export.
+With `recipe.as_exported`, the schedule is the one that the exported launch files run in
+Megatron-FSDP 0.21 or TorchTitan 0.4.0; `layout.follows_torchtitan` says that it is the latter.
+`tests/peers` counts the collectives of both. For Hugging Face's Trainer, the schedule is that of
+the `trl` export.
 """
 
 from typing import Literal, NamedTuple
@@ -44,31 +46,34 @@ class Transfers(NamedTuple):
 def end_units(layout: Layout, *, is_tied: bool) -> tuple[Unit, Unit]:
     """Return the units of the embedding and of the parameters after the last layer."""
     if layout.recipe.adapter and layout.recipe.adapter.also_trained:
-        is_tied = False  # A trained copy is a separate matrix.
+        # LoRA trains the embedding or the output layer as a separate copy, which unties the two.
+        is_tied = False
     if is_tied and layout.pipeline == 1:
-        return "tied", "layer"  # The output layer has no matrix of its own.
+        # The output layer has no matrix of its own, so what remains there is scheduled as a layer.
+        return "tied", "layer"
     return "embedding", "output"
 
 
 def accumulates_whole(layout: Layout) -> bool:
-    """Return whether FSDP keeps whole gradients until the last micro-batch.
-
-    PyTorch's pipelines do so. With `parameters`, Megatron FSDP reduces them in every pass.
-    """
+    """Return whether FSDP keeps whole gradients, and reduces them after the last micro-batch."""
+    # Without a pipeline, only ZeRO-1 does so, which TorchTitan runs with FSDP.
     if layout.pipeline == 1:
         return layout.sharding == "optimizer"
+
+    # PyTorch's pipelines always do so. Megatron-FSDP does under ZeRO-2, but under ZeRO-3 it reduces
+    # the gradients in every pass.
     return layout.sharding == "gradients" or layout.framework != "megatron"
 
 
 def stays_gathered(layout: Layout, unit: Unit) -> bool:
     """Return whether the peak memory includes the whole of a unit's gathered parameters."""
-    # Megatron-FSDP frees only transformer layers.
+    # Only ZeRO-3 frees parameters after their use, and Megatron-FSDP only those of the layers.
     is_kept = bool(layout.recipe.as_exported) and layout.framework == "megatron" and unit != "layer"
     return is_kept or layout.sharding != "parameters"
 
 
 def is_in_chunked_loss(layout: Layout, unit: Unit) -> bool:
-    """Return whether TorchTitan's chunked loss runs the unit."""
+    """Return whether the unit is the output layer, and TorchTitan computes the loss in chunks."""
     return layout.follows_torchtitan and layout.chunks_loss and unit in ("output", "tied")
 
 
@@ -94,7 +99,8 @@ def scheduled(
         The same among the GPUs that hold the same shard.
     """
     # An all-reduce costs two reduce-scatters. HSDP all-reduces gradients among the copies of a
-    # shard. Outer sharding only scatters them, and gathers the updated weights.
+    # shard. With "outer sharding", these copies divide the optimizer state further, so they only
+    # reduce-scatter the gradients, and all-gather the updated weights.
     among_copies = outer_reduction if layout.has_outer_sharding else 2 * outer_reduction
     if layout.sharding == "none":
         # Without sharding, all replicas are copies.
@@ -105,7 +111,9 @@ def scheduled(
         return _in_chunked_loss(layout, unit, gather, reduction + among_copies)
 
     if layout.zero_stage <= 1:
-        # After deferred reductions, FSDP2 prefetches the output layer for a pass that never comes.
+        # ZeRO-0 and ZeRO-1 communicate once per iteration. TorchTitan pays for one more gather:
+        # after the deferred reductions, FSDP2 prefetches the output layer for a pass that never
+        # comes.
         prefetches = layout.follows_torchtitan and layout.pipeline == 1 and unit == "output"
         at_end = reduction + among_copies + only_if(prefetches, gather)
         return Transfers(forward=0.0, backward=0.0, first_forward=gather, last_backward=at_end)
@@ -113,7 +121,8 @@ def scheduled(
     # ZeRO-2 and ZeRO-3 remain.
     is_freed = not stays_gathered(layout, unit)
     if layout.uses_trainer_fsdp:
-        # Each micro-batch is synchronised in full; the output layer stays for its backward pass.
+        # Trainer gathers and reduces for every micro-batch. The output layer stays gathered for its
+        # backward pass, which follows at once.
         gathers_backward = is_freed and unit in ("layer", "embedding")
         backward = only_if(gathers_backward, gather) + reduction + among_copies
         return Transfers(forward=gather, backward=backward, first_forward=0.0, last_backward=0.0)
@@ -124,7 +133,8 @@ def scheduled(
         # FSDP2 frees parameters after every backward pass, unless a pipeline tells it not to.
         gathers_forward = layout.pipeline == 1
 
-    # Some reductions are deferred to the last backward pass.
+    # Whole gradients are reduced only in the last backward pass. Otherwise the shard group reduces
+    # in every pass, but the exported jobs still defer the reduction among the copies.
     deferred = 0.0
     if accumulates_whole(layout):
         deferred = reduction + among_copies
@@ -133,7 +143,9 @@ def scheduled(
         deferred = among_copies
         among_copies = 0.0
 
-    # Megatron-LM repeats the outer all-gather if its first backward pass gathers too.
+    # Under outer sharding, the copies gather the updated weights in the first forward pass. If the
+    # unit is gathered backwards too, Megatron-LM repeats that in its first backward pass. This also
+    # happens once per iteration, so it is counted with the deferred reductions.
     outer_gather = only_if(layout.has_outer_sharding, outer_gather)
     deferred = deferred + only_if(gathers_backward, outer_gather)
 
@@ -148,12 +160,16 @@ def scheduled(
 def _in_chunked_loss(layout: Layout, unit: Unit, gather: Values, reduction: Values) -> Transfers:
     """Return the collectives of the output layer in TorchTitan's chunked loss, which defers none.
 
-    The final norm is in the same unit. The unit is gathered for that norm, for the chunks and for
-    the norm's backward pass, after which only a pipeline keeps it.
+    The final norm is in the same unit, so the unit is gathered three times per micro-batch: for
+    the norm's forward pass, for the chunks of the loss, and for the norm's backward pass. A
+    pipeline keeps it after the third, so that only the first micro-batch needs the first gather.
     """
     is_tied = unit == "tied"
     forward_gathers = 2 if layout.pipeline == 1 else 1
     reductions = 2 if is_tied else 1  # A tied matrix is also reduced as the embedding.
+
+    # The gather in `first_forward` is that first one in a pipeline. Without a pipeline, it occurs
+    # under ZeRO-1, where `scheduled` also counts one needless prefetch of an untied output layer.
     return Transfers(
         forward=forward_gathers * gather,
         backward=gather + reductions * reduction,

@@ -35,7 +35,8 @@ SHARES = tuple(
 
 FASTEST_ATTENTION = 0.73 * 3 / 3.5
 """Share of the peak that attention reaches at most. FlashAttention-2 reaches 73 % on A100 (Dao
-2023, arXiv 2307.08691), which counts forward and backward as 3.5 forward passes; here it is 3."""
+2023, arXiv 2307.08691). That paper counts the FLOP of both passes as 3.5 times those of the forward
+pass. This cost model counts 3 times, so the same speed is a smaller share of the peak."""
 _SCORE_FLOP = 4 * 128
 """FLOP of the matrix products per attention score, for the usual head size of 128."""
 MATMUL_SHARES = {"RTX-3090": 1.08, "RTX-4090": 1.0, "RTX-5090": 1.12, "T4": 0.65, "L4": 0.59}
@@ -64,7 +65,8 @@ class DataSheet(Protocol):
 
 
 def shipped_table() -> Mapping[str, Any]:
-    """Return the contents of `training_constants.toml`, which has no frozen copy."""
+    """Return the contents of `training_constants.toml`, in its current edition."""
+    # Some tables also have a frozen edition, for old stored results. This one has none.
     return table("training_constants", "current")
 
 
@@ -133,8 +135,12 @@ def _is_measured(gpu: DataSheet, framework: str, constants: Mapping[str, Any]) -
     """Return whether enough runs support the constants of this GPU with this framework."""
     family = family_of(gpu, constants)
     entry = constants["frameworks"].get(framework)
+
+    # A family has a validation note if only a few runs support it.
     if family is None or entry is None or validation_notes(gpu):
         return False
+
+    # A framework's entry may list the only families for which it counts as measured.
     return "gpus" not in entry or family in entry["gpus"]
 
 
@@ -153,6 +159,7 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
     values = {}
     for name, common in constants["common"].items():
         value = common * gpu_factors.get(name, 1.0) * framework_factors.get(name, 1.0)
+        # Constants such as `dense_error` are the expected relative errors of the predictions.
         if name.endswith("error") and not is_measured:
             value = max(value, constants["unmeasured_error"])
         if name in SHARES:
@@ -167,13 +174,14 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
     values["attention_speed"] = min(values["attention_speed"], _four_digits(speed_limit))
 
     if gpu.link == "measured":
-        values["link_efficiency"] = 1.0  # The measurement includes the losses.
+        # The GPU's link bandwidth is a result of nccl-tests, which includes the losses.
+        values["link_efficiency"] = 1.0
     elif gpu.link == "pcie":
         values["link_efficiency"] = PCIE_EFFICIENCY
 
     if framework == "deepspeed" or (framework == "transformers" and gpu.link == "pcie"):
         # ZeRO-3 prefetches about one matrix, not a layer. Published runs of it, and of FSDP over
-        # PCIe, hide little of their transfers.
+        # PCIe, hide little of their transfers, so none of them counts as hidden by computation.
         values["sharding_exposed"] = 1.0
     return Calibration(name=SHIPPED).model_copy(update=values)
 
@@ -183,7 +191,8 @@ def completed(given: Calibration | None, gpu: DataSheet, framework: str) -> Cali
     if given is None:
         return shipped(gpu, framework)
 
-    # `IDEAL_MECHANISMS` has the optional constants, with their values for loss-free software.
+    # `IDEAL_MECHANISMS` has the optional constants, with their values for loss-free software. The
+    # built-in calibration `ideal` is completed with these values, and any other with shipped ones.
     missing = [name for name in IDEAL_MECHANISMS if getattr(given, name) is None]
     if not missing:
         return given

@@ -12,6 +12,10 @@ from a guess of all fit probabilities, `equilibrium` repeats these steps until t
 All functions work on P allocations of memories to n routers at once. There are R streams (the
 requests of one caller to one destination) and S request sizes. An axis of length 2 is the router's
 role on a route: an end needs one memory per unit of size, and a swapping router needs two.
+
+`Traffic` describes the streams. Its `need` (2, S) is the memories of a request by role and size,
+and its `share` (R, S) the probability of each size. Its sparse matrix `roles` (R, 2n) has a one for
+each router on a stream's route, in the column of the router's role.
 """
 
 from typing import NamedTuple
@@ -58,14 +62,17 @@ def equilibrium(
     allocations = len(memories)
     need = traffic.need
     streams_by_role = traffic.roles.T  # (2n, R)
-    can_ever_fit = need <= memories[..., None, None]
+    can_ever_fit = need <= memories[..., None, None]  # (P, n, 2, S)
 
     # The recursion assumes unbounded Poisson traffic, so it predicts refusals even at a router with
-    # memories for all its callers. A router that sees one reservation at a time, or has `ample`
-    # memories, is therefore passed with 0 memories, for which the recursion returns a fit of 1.
+    # memories for all its callers. A router counts as refusing only if two reservations can meet
+    # there (`is_contended`), and it has fewer memories than make refusals negligible (`ample`). Any
+    # other router is passed with 0 memories, for which the recursion returns a fit of 1.
     can_refuse = traffic.is_contended & (memories < traffic.ample)
     scarce_memories = np.where(can_refuse, memories, 0)
 
+    # A request that is larger than a router has a fit probability of 0. Only `_grants` is given
+    # that value; `log_fit` stays finite, because the iteration divides by the probabilities.
     log_fit = np.where(can_ever_fit, start, 0.0)
     last_residual = np.zeros_like(log_fit)
     step = np.full(allocations, 0.5)
@@ -78,7 +85,9 @@ def equilibrium(
         grants_by_size = _grants(traffic, np.where(can_ever_fit[active], current, -np.inf))
         grants[active] = grants_by_size.sum(axis=2)
 
-        # A router's offered load is its carried load over its own fit probability, in erlangs.
+        # A stream's load in erlangs is its grant rate times the duration of a reservation. A router
+        # carries the loads of all streams that pass it. Dividing by its own fit probability gives
+        # the load that it is offered.
         stream_loads = grants_by_size * traffic.duration[:, None]
         carried = np.array([streams_by_role @ load for load in stream_loads])
         offered = carried.reshape(current.shape) * np.exp(-current)
@@ -113,14 +122,18 @@ def _grants(traffic: Traffic, log_fit: FloatArray) -> FloatArray:
     accepted = np.exp(log_route_fit) * traffic.share
     tries_per_grant = 1 / (accepted.sum(axis=2) + NEVER)
 
-    # A grant takes one `cycle`, plus a pause of `retry` for each refusal. A caller that retries
-    # keeps its destination until it is granted, so all its streams get equally many grants. Each
-    # gets one per `caller_seconds` (P, callers), the sum of these times over the caller's streams.
+    # Without refusals, a caller starts one reservation every `cycle` seconds. Each refusal adds a
+    # pause of `retry` seconds.
     seconds_per_grant = traffic.cycle + traffic.retry * (tries_per_grant - 1)
+
+    # A caller that retries keeps its destination until it is granted, so all its streams get
+    # equally many grants. Each gets one per `caller_seconds` (P, callers), the sum of the times
+    # above over the caller's streams. These are consecutive: `first` has the first stream of each
+    # caller, and `caller` the caller of each stream.
     caller_seconds = np.add.reduceat(seconds_per_grant, traffic.first, axis=1)
     retrying_rate = tries_per_grant / caller_seconds[:, traffic.caller]
 
-    # Poisson streams, whose `arrivals` are not zero, attempt at a fixed rate instead.
+    # Poisson streams attempt at the fixed rate `arrivals` instead, which is 0 for all others.
     attempt_rate = np.where(traffic.arrivals, traffic.arrivals, retrying_rate)
     return np.asarray(attempt_rate[..., None] * accepted)
 
@@ -147,8 +160,9 @@ def kaufman_roberts(erlangs: FloatArray, need: IntArray, memories: IntArray) -> 
         memory_load = (erlangs[..., role, :] * sizes).reshape(routers, -1)  # (routers, S)
         load[max_need - sizes] += memory_load[order].T
 
-    # Row max_need + k of `g` is g(k), after zeros for negative k. Each step rescales the rows that
-    # are still needed to G(k) = 1, so that nothing overflows.
+    # Row max_need + k of `g` is g(k), after zeros for negative k. To prevent overflow, the rows
+    # that step k reads are kept divided by G(k - 1). The step thus yields g(k) / G(k - 1), and 1
+    # plus that is G(k) / G(k - 1). Dividing by this growth rescales the rows for the next step.
     g = np.zeros((max_need + max_capacity + 1, routers))
     g[max_need] = 1
     growth = np.ones((max_capacity + 1, routers))  # Row k is G(k) / G(k - 1).
