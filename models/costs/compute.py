@@ -80,6 +80,8 @@ class Seconds(NamedTuple):
 
 def layer_flop(shape: Shape, sequence: Values) -> LayerFlop:
     """Return the FLOP per token of a dense layer with full attention."""
+    # Under the causal mask, a query sees sequence / 2 keys on average. For each key, the score and
+    # the weighted value both take 2 FLOP per element of the query.
     return LayerFlop(products=2 * shape.layer_parameters, core=2 * sequence * shape.queries)
 
 
@@ -96,7 +98,9 @@ def mean_layer_flop(model: Transformer, sequence: Values) -> LayerFlop:
         if tensor.is_matrix and tensor.layers
     )
 
-    # The mean number of keys that a query sees under the causal mask.
+    # The mean number of keys that a query sees under the causal mask. A `chunked` window is a fixed
+    # block of the sequence, of which a query sees half on average. A sliding window is seen whole,
+    # except that the first `window` queries see half of it on average.
     seen_in_full = sequence / 2
     window = np.minimum(model.window or sequence, sequence)
     seen_in_window = window / 2 if model.chunked else window - window**2 / (2 * sequence)
@@ -146,6 +150,7 @@ def layer_seconds(
     compute = products + core + fit.kernel_time + norm_traffic / device.memory_bandwidth
 
     # Each pass takes as long as the slower of the GPU and the host that launches its kernels.
+    # Tensor parallelism adds the launch of its collectives.
     launch = fit.launch_time + only_if(layout.tensor > 1, fit.collective_launch)
     forward = np.maximum(compute + 2 * all_reduce, launch)
     backward = np.maximum(2 * compute + 2 * all_reduce, 2 * launch)
@@ -157,6 +162,7 @@ def loss_seconds(shape: Shape, layout: Layout, sequence: Values, device: Device)
     """Return the seconds of the output layer and the loss, without communication."""
     logits = sequence * layout.micro_batch * shape.vocabulary / layout.tensor
     rate = device.matrix_rate(shape.hidden, layout.tensor)
+    # `logits` counts those of one GPU, but `rate` is that of the whole tensor group.
     product = 2 * logits * layout.tensor * shape.hidden / rate
     softmax = device.fit.logit_bytes * logits / device.memory_bandwidth
     loss = product + softmax

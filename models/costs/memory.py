@@ -87,9 +87,11 @@ def unfused_activation_bytes(model: Transformer, layout: Layout, sequence: Value
     # Bytes per token and layer.
     layer_bytes: float
     if model.gated:
-        # Each of two RMSNorms keeps its input in float32, and the gate keeps its activation.
+        # Each of two RMSNorms keeps its input in float32 (2 x 4 bytes). The gate keeps its
+        # activation, whose width is a third of `inner`, the summed width of the three matrices.
         layer_bytes = 8 * dense.hidden + ACTIVATION_BYTES * dense.inner / 3
     else:
+        # A model without a gate is charged only for its norms, at half as many bytes.
         layer_bytes = 4.0 * dense.hidden
     if model.settings and model.settings.qk_norm != "none":
         # The norms of queries and keys keep a float32 and a 16-bit tensor.
@@ -113,13 +115,15 @@ def _mean_kept_width(model: Transformer) -> float:
     These are the input of the last matrix of each block, and the outputs of all others.
     """
     experts_per_token = model.experts_per_token or 1
+    # An MoE layer also keeps the copy of a token that it sends to each of the token's experts.
     dispatched_copies = len(model.moe_layers) * experts_per_token * model.effective_expert_latent
 
     between_matrices = 0
     for tensor in model.tensors():
         if tensor.is_matrix and tensor.layers:
-            *stack, outputs, inputs = tensor.shape
-            # Tensor parallelism divides only the last matrix of a block by columns.
+            *stack, outputs, inputs = tensor.shape  # Routed experts are stacked on a first axis.
+            # `cut` is the axis that tensor parallelism divides. Only in the last matrix of a block
+            # is that the axis of the inputs (`COLUMNS`).
             is_last = tensor.cut == len(stack) + COLUMNS
             passes = experts_per_token if tensor.kind == "experts" else 1
             between_matrices += tensor.count * passes * (inputs if is_last else outputs)

@@ -42,7 +42,8 @@ class Links(NamedTuple):
     inside: float
     """Bytes per second that a GPU sends inside its domain, as the data sheet gives it."""
     is_mesh: bool
-    """Whether a group of j GPUs reaches only (j - 1) / (domain - 1) of that."""
+    """Whether the GPUs are linked in pairs instead of by a switch. A group of j GPUs then reaches
+    only (j - 1) / (domain - 1) of `inside`."""
     domain: int
     """GPUs of an NVLink domain."""
     is_one_domain: bool = True
@@ -122,7 +123,8 @@ class ModelCosts(NamedTuple):
     """One entry per kind of layer, as `layer_kinds` numbers them."""
     embedding: PartCosts
     output: PartCosts
-    """Output layer, loss and prediction layers. A tied matrix counts only with a pipeline."""
+    """Output layer, loss and prediction layers. A matrix that is tied to the embedding counts here
+    only with a pipeline, whose last stage needs its own copy."""
     workspace: Values
     """Bytes of every stage: buffers, gathered layers, and the layer that is being recomputed."""
     sync_latency: Values

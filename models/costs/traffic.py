@@ -52,6 +52,8 @@ def state_traffic(
     }
     expert_units: dict[Unit, Weights] = {"layer": routed_weights(layout, routed)}
 
+    # A shard group with its tensor ranks has `shard_gpus` GPUs. One copy of the routed experts
+    # takes `expert_gpus` of them, so the state of each expert is divided `expert_shards` ways.
     shard_gpus = layout.shards * layout.tensor
     expert_shards = shard_gpus // layout.expert_gpus
     copies = layout.replicas // layout.shards
@@ -106,7 +108,8 @@ def stage_traffic(
     kinds = [widths.layers[layer] for layer in layers if 0 <= layer < model.layers]
 
     # The parameters before the first layer and after the last. `dense` counts a GPU's weights by
-    # unit, and `adapters` the parameters that LoRA trains beside them.
+    # unit, and `adapters` the parameters that LoRA trains beside them. The stage with the output
+    # also holds any multi-token prediction layers.
     embedding_unit, output_unit = end_units(layout, is_tied=model.tied)
     dense = defaultdict[Unit, float](float)
     adapters = defaultdict[Unit, float](float)
@@ -129,7 +132,8 @@ def stage_traffic(
         context_bytes += sent_in_passes(setting, kind, context=forward_context, experts=0.0)
         if kind.experts:
             # Tokens go to their experts and come back.
-            dispatch = groups.expert_bytes(setting, kind.experts, kind.experts.token, expert_nodes)
+            token_width = kind.experts.token
+            dispatch = groups.expert_bytes(setting, kind.experts, token_width, expert_nodes)
             expert_bytes += sent_in_passes(setting, kind, context=0.0, experts=2 * dispatch)
 
     return state_traffic(layout, dense, routed, adapters) | {

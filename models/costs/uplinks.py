@@ -42,7 +42,8 @@ class _Tier(NamedTuple):
     uplink_rates: FloatArray
     """Bytes per second of all uplinks of each switch."""
     rails: int
-    """Rails between which an all-to-all must use the uplinks; 1 if NVLink relays it."""
+    """Leaves that count as one switch, and between which an all-to-all must use the uplinks. It is
+    1 if NVLink relays the data to the right rail (PXN)."""
 
 
 def _tier(pools: Sequence[WiredPool], name: str, efficiency: float) -> _Tier:
@@ -138,6 +139,8 @@ class Uplinks:
         A tier is skipped unless every switch has one consecutive range of whole NVLink domains.
         """
         for switch_of, rates, _ in self._tiers:
+            # With one slice, no domain spans two switches. Switch numbers that never fall along the
+            # ranks mean that the GPUs of each switch are consecutive.
             if self._slices == 1 and (np.diff(switch_of) >= 0).all():
                 most_gpus = int(np.bincount(switch_of).max())
                 total_rate = float(rates[np.unique(switch_of)].sum())
@@ -179,7 +182,8 @@ class Uplinks:
             also_in_domain = _class_sizes(group_and_domain * len(rates) + switch)
             local_peers = below_switch - also_in_domain
 
-            # Only the local peers on the same rail are reached without the uplinks.
+            # Only the local peers on the same rail, a share of 1 / rails, are reached without the
+            # uplinks. Each of the other peers gets 1 / members of the byte through them.
             uplink_bytes = (nic_peers - local_peers / rails) / members
             switch_bytes = np.bincount(switch, weights=uplink_bytes, minlength=len(rates))
             seconds = max(seconds, float((switch_bytes / rates).max()))
