@@ -21,6 +21,7 @@ class Record(BaseModel):
         frozen=True,
         # A command uses few of the records that it imports; this saves a quarter of its start-up.
         defer_build=True,
+        # Parsing docstrings slows imports, so the command line sets `deferred` to put it off.
         use_attribute_docstrings=not deferred.is_set(),
         extra="forbid",
         allow_inf_nan=False,

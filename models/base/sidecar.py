@@ -65,10 +65,12 @@ class AmbiguousPoints:
     @property
     def fix(self) -> str:
         """How to make the table clear."""
+        # One number with four decimals, such as `6.1000`, shows that the points are decimal points.
         return f"Remove thousands separators; for decimals write `{self.first}0` once."
 
     def may_affect(self, values: NDArray[Any]) -> bool:
         """Return whether some of these numbers may be among values taken from the table."""
+        # Only the first such number is recorded, and any fractional value may be another one.
         is_first = values == float(self.first)
         is_fractional = values != values.round()
         return bool((is_first | is_fractional).any())

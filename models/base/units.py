@@ -140,6 +140,7 @@ def _metric(unit: str, symbol: str, names: str) -> Fraction | None:
     `symbol` is the base unit's symbol, and `names` a regular expression for its full names.
     """
     # A one-letter prefix is case-sensitive (`ms`, `msec`), and a word is not (`Milliseconds`).
+    # All prefixes that are words have four or five letters.
     match = re.fullmatch(rf"(.?)(?:{symbol}|(?:{names})s?)", unit)
     if match is None:
         match = re.fullmatch(rf"(|.{{4,5}})(?:{names})s?", unit.lower())

@@ -70,7 +70,7 @@ def place_of(error: PydanticCustomError, data: Mapping[str, Any]) -> tuple[str, 
 
 
 class _Values(dict[str, Any]):
-    """A mapping that records which keys were asked for."""
+    """A mapping that records which keys were asked for, so that unused keys can be reported."""
 
     asked: frozenset[str] = frozenset({"model_type", "architectures"})
 

@@ -80,7 +80,8 @@ def network_notes(networks: Sequence[Network]) -> list[str]:
     notes = [note for network in networks for note in network.notes]
     for network in networks:
         nic = network.nic
-        if not isinstance(nic.efficiency, float):
+        has_efficiency_curves = not isinstance(nic.efficiency, float)
+        if has_efficiency_curves:
             notes.append(
                 f"Of the efficiency curves on `{nic.fabric}`, the value at the largest size is "
                 f"used for all transfers: {nic.large_efficiency:.0%}."
@@ -155,7 +156,8 @@ def interconnect(cluster: Cluster) -> Interconnect:
     networks = [fastest_network(cluster, pool) for pool in pools if pool.nodes > 1]
     for one, other in itertools.combinations(pools, 2):
         route = required_route(cluster, one, other)
-        if route.bandwidth == route.trunk:
+        is_trunk_bottleneck = route.bandwidth == route.trunk
+        if is_trunk_bottleneck:
             message = f"this problem cannot model the trunk from `{one.name}` to `{other.name}`"
             raise ExpansionError("cluster.links", message, fix)
         networks += route.ends
