@@ -104,7 +104,8 @@ def _matches_by_prefix(words: list[str], catalog: Catalog) -> list[str]:
             continue
         key_of_prefix[key] = key
         if "base" in entry:
-            # A later release has aliases longer than the name of its `base`, so they match first.
+            # This entry is a later release, which inherits from the entry `base`. Its aliases are
+            # longer than the name of that entry, so the loop below matches them first.
             for alias in entry.get("aliases", ()):
                 key_of_prefix[alias] = key
 

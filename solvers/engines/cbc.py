@@ -152,6 +152,7 @@ def _command(scaled: Linear, run: Run, folder: Path) -> list[str]:
 
     # The preprocessing of CBC 2.10 loses solutions (tests/engines holds a case).
     command += ["-preprocess", "off"]
+    # CBC takes a 32-bit seed, and reads 0 as "use the time of day".
     command += ["-randomCbcSeed", str(1 + run.seed % (2**31 - 1))]
     if (run.budget.workers or 1) > 1:
         command += ["-threads", str(run.budget.workers)]

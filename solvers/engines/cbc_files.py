@@ -144,6 +144,7 @@ def _write_bounds(program: Linear, file: IO[str], columns: Sequence[str]) -> Non
 
 def write_start(hint: FloatArray, path: Path) -> None:
     """Write a MIP start; columns without a hint (NaN) are left out."""
+    # The format is that of a solution file: index, name, value and reduced cost of each column.
     lines = [f"{i} X{i} {hint[i]:.17g} 0\n" for i in np.flatnonzero(~np.isnan(hint))]
     path.write_text("Start - objective value 0\n" + "".join(lines), encoding="ascii")
 

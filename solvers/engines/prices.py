@@ -95,6 +95,7 @@ def best_prices(knapsack: Knapsack, run: Run) -> Relaxation:
         prices = -outcome.duals[num_groups:]
         prices[prices < TINY] = 0.0
 
+    # With zero costs, a feasible choice has the value 0, so a positive bound proves there is none.
     is_infeasible = feasibility.bound(prices) > 0
     return Relaxation(prices, shares, is_infeasible, outcome.backends)
 
