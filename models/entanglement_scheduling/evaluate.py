@@ -72,6 +72,7 @@ VIOLATIONS = {
 }
 
 
+# The decorator passes the two kinds of plan without a timetable to their own evaluators.
 @by_kind(reservations=evaluate_reservations, allocation=evaluate_allocation)
 def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evaluation:
     """Return the objective, metrics and violations of a schedule.
@@ -83,6 +84,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
     """
     view = instance.view
     if instance.mode == "reservations" or instance.workload.kind == "requests":
+        # The instance asks for one of the other kinds of plan, so a schedule is a violation.
         return in_other_mode(view)
 
     parsed = parse_plan(view, plan)

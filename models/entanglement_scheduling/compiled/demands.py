@@ -112,13 +112,15 @@ def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
     """Return the period of each entry of the workload, in slots."""
     if isinstance(instance.workload, Tasks):
         return [task.period for task in instance.workload.tasks]
-    if instance.limits.periods is not None:
+    if instance.limits.periods is not None:  # Given by the user, or stored from an earlier solve.
         return list(instance.limits.periods)
 
     # `longest_period` rounds 1 / (rate * slot) down, so the rate is met; `period_slots` rounds up.
     period_for = longest_period if instance.limits.rates == "scheduled" else period_slots
     rates = [entry.rate for entry in entries if isinstance(entry, Demand)]
     periods = [period_for(rate, instance.hardware.slot) for rate in rates]
+
+    # Periods are shortened where their least common multiple would exceed the hyperperiod's limit.
     return fit_periods(periods, instance.limits.hyperperiod)
 
 
@@ -139,8 +141,9 @@ def _compile_demand(
         longest = longest_period(entry.rate, slot)
         request = RateRequest(entry.rate, slot, entry.window, entry.confidence)
 
-    # The objective credits either one pair per period or the requested rate. It is the former under
-    # `scheduled`, and also if `limits.rates` is not set and the period has been shortened.
+    # The objective credits one pair per period under `scheduled`, and the requested rate under
+    # `delivered`. `limits.rates` can stay unset where no period needs rounding. The two rates then
+    # differ only if the period was shortened to fit the hyperperiod, and the scheduled one counts.
     rates = instance.limits.rates
     credits_scheduled_rate = rates == "scheduled" or (rates is None and period < longest)
 
@@ -157,6 +160,7 @@ def _compile_demand(
         rate=rate_of(1, period, slot) if credits_scheduled_rate else request.rate,
         period=period,
         longest_period=longest,
+        # The objective `latency` minimises the protocol lengths, with every demand admitted.
         mandatory=entry.mandatory or instance.objective == "latency",
         weight=entry.weight,
         jitter=_jitter_slots(jitter_limits, period, slot),

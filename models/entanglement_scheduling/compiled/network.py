@@ -81,7 +81,8 @@ class Network:
     delays: Mapping[int, float] = field(default_factory=dict)
     """Seconds of a message, for the links that state them."""
     speedups: Mapping[int, tuple[float, float]] = field(default_factory=dict)
-    """Factors on the rate of a reservation that enters at each end, for links that state them."""
+    """Two factors on a link's rate, for a reservation that is requested from the side of its first
+    end and from that of its second. Only links that state them have an entry."""
     ring_detours: bool = False
     """Whether the route search also looks for long detours, such as the other way round a ring."""
 

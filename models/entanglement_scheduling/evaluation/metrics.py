@@ -39,7 +39,9 @@ def measure(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) ->
     variances = timing.variance * view.slot**2
     response_times = timing.response * view.slot
 
-    # If rates count delivered pairs, the credited rates allow for failed attempts already.
+    # A demand's scheduled rate is its attempts per second, and its credited rate is what it adds to
+    # the throughput. Goodput is attempts times their success probability. If rates count delivered
+    # pairs, the credited rate allows for failures already, so goodput uses the scheduled rate.
     credited = credited_rates(view, timetable)
     scheduled = scheduled_rates(view, timetable)
     attempt_rates = scheduled if view.counts_pairs else credited
