@@ -150,8 +150,8 @@ class Layout:
     def has_moving_peak(self) -> bool:
         """Whether peak memory is the maximum over the phases of a step, not the sum of all terms.
 
-        Activations and gradients need not be at their largest in the same phase. Only fine-tuning
-        without a pipeline is priced that way. Pre-training is calibrated with the sum, and
+        The maximum can be smaller, since activations and gradients peak in different phases. It is
+        used only for fine-tuning without a pipeline. Pre-training is calibrated with the sum, and
         Megatron-LM preallocates its gradients, so that it holds them in every phase.
         """
         is_summed = self.framework in ("megatron", "torchtitan") or self.pipeline > 1

@@ -211,8 +211,8 @@ def _overlapped_share(layout: Layout) -> Values:
         return only_if(layout.overlaps_experts, 1)
 
     # A single stage runs each backward pass beside the next forward pass, so the first and the last
-    # pass have no partner. From 5 micro-batches on, it pairs as many passes as the fitted runs did,
-    # and gets the full overlap. With 2, it gets 0.5 / 0.8 of it. A pipeline gets the full overlap.
+    # pass have no partner. With 2 micro-batches, half of the passes are paired, which gives
+    # 0.5 / 0.8 of the fitted overlap. From 5 micro-batches on, or in a pipeline, all of it counts.
     paired_share = 1 - 1 / layout.micro_batches
     single_stage_share = np.minimum(paired_share / FITTED_PAIRED_SHARE, 1)
     share = np.where(layout.pipeline == 1, single_stage_share, 1)

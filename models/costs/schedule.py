@@ -168,8 +168,8 @@ def _in_chunked_loss(layout: Layout, unit: Unit, gather: Values, reduction: Valu
     forward_gathers = 2 if layout.pipeline == 1 else 1
     reductions = 2 if is_tied else 1  # A tied matrix is also reduced as the embedding.
 
-    # The gather in `first_forward` is that first one in a pipeline. Without a pipeline, it occurs
-    # under ZeRO-1, where `scheduled` also counts one needless prefetch of an untied output layer.
+    # In a pipeline, `first_forward` is the first micro-batch's gather for the norm. Without one,
+    # ZeRO-1 also gathers an untied output layer once more per iteration, as it does in `scheduled`.
     return Transfers(
         forward=forward_gathers * gather,
         backward=gather + reductions * reduction,

@@ -66,8 +66,8 @@ def equilibrium(
 
     # The recursion assumes unbounded Poisson traffic, so it predicts refusals even at a router with
     # memories for all its callers. A router counts as refusing only if two reservations can meet
-    # there (`is_contended`), and it has fewer memories than make refusals negligible (`ample`). Any
-    # other router is passed with 0 memories, for which the recursion returns a fit of 1.
+    # there (`is_contended`), and it has fewer than the `ample` memories with which it would refuse
+    # hardly any. Others are passed with 0 memories, for which the recursion gives a fit of 1.
     can_refuse = traffic.is_contended & (memories < traffic.ample)
     scarce_memories = np.where(can_refuse, memories, 0)
 
