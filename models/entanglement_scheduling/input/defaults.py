@@ -1,7 +1,8 @@
 """The defaults of schema version 2: delivered pairs, lossy fibre, and timing from the hardware.
 
 Each `Default` has the path of a field, and a function of the instance that gives its value. Files
-of version 1 keep the former values; they get a warning where the function `matters` is true.
+of version 1 keep the former values; they get a warning where the function `matters` is true for
+their instance, `old`. The defaults are applied in order, so each sees the values of those before.
 """
 
 from planner.models.base.defaults import Default
@@ -30,6 +31,7 @@ def _meshed_links(instance: Fields) -> int:
     """Return the number of links if there are more than a tree has, and otherwise zero."""
     links = instance.topology.graph().links
     linked_nodes = {node for link in links for node in (link.a, link.b)}
+    # A tree has one link fewer than it has nodes.
     return len(links) if len(links) >= len(linked_nodes) else 0
 
 
@@ -41,9 +43,14 @@ def _has_alternative_routes(instance: Fields) -> bool:
 
 
 def _reservation_routes(instance: Fields) -> str | None:
-    """Return `auto` for a mesh that is too large for `routes: auto`, but not for reservations."""
-    is_decided = "routes" in instance.protocols.model_fields_set
-    if is_decided or instance.workload.kind != "demands" or _has_alternative_routes(instance):
+    """Return the default of `reservation_routes`, which replaces `routes` for reservations.
+
+    The default of `routes` gives alternative routes only in a small mesh, and one route otherwise.
+    Reservations can search for alternatives in a larger mesh, up to `MAX_ROUTING_WORK`, so between
+    the two limits the result is `auto`. Elsewhere it is `None`, and they follow `routes`.
+    """
+    has_given_routes = "routes" in instance.protocols.model_fields_set
+    if has_given_routes or instance.workload.kind != "demands" or _has_alternative_routes(instance):
         return None
 
     work = len(instance.workload.demands) * _meshed_links(instance)
@@ -52,6 +59,8 @@ def _reservation_routes(instance: Fields) -> str | None:
 
 def _fine_slot(instance: Fields) -> float | None:
     """Return a shorter slot for the solve to try, unless the user has set the slot."""
+    # The planner may choose the slot and the generation times (`_is_tunable`) only for listed
+    # demands whose rates count delivered pairs. `corrected` fills in what the rates count.
     if "slot" in instance.hardware.model_fields_set or not instance.corrected()._is_tunable:
         return None
     return derived_slot(instance, FINE_RESOLUTION)
@@ -60,6 +69,7 @@ def _fine_slot(instance: Fields) -> float | None:
 DEFAULTS = (
     Default(
         path="mode",
+        # Periods and cyclic time exist only in a timetable, so a user who sets them wants one.
         value=lambda instance: (
             "timetable" if instance.limits.periods or instance.limits.wrap else "auto"
         ),
@@ -100,6 +110,7 @@ DEFAULTS = (
         path="hardware.swap",
         value=lambda _: SWAP_TIME,
         meaning="a swap in a metropolitan network",
+        # Tasks have no swaps, and a swap that takes one slot already cannot become shorter.
         matters=lambda old: old.workload.kind != "tasks" and old.hardware.slot < old.hardware.swap,
     ),
     Default(
@@ -118,10 +129,12 @@ DEFAULTS = (
         path="hardware.slot",
         value=derived_slot,
         meaning="a slot that resolves generations and swaps",
+        # Only a timetable counts in slots, and the warning is for a slot that is too coarse.
         matters=lambda old: old.mode != "reservations" and derived_slot(old) < old.hardware.slot,
     ),
     Default(
         path="hardware.link_success",
+        # `auto` leaves the generation times to the planner; see `_fine_slot` for the condition.
         value=lambda instance: "auto" if instance.corrected()._is_tunable else None,
         meaning="generations that suit the routes and memories",
         matters=_never,

@@ -6,7 +6,9 @@ collide if together they need more qubits of a pool than it has.
 
 Shapes that behave alike are merged into one of K kinds. A state is a collision vector: an integer
 whose bit d K + b is set if kind b may not start d slots from now. Starting a kind ORs its own
-vector into the state, and the passing of a slot shifts the state right by K bits.
+vector into the state, and the passing of a slot shifts the state right by K bits. With two kinds,
+for example, the state 0b01_11 forbids both kinds now, and kind 0 in the next slot. One slot later,
+the state is 0b01.
 
 Only pairwise collisions count, so the automaton is a relaxation: every schedule is a path, but not
 every path is a schedule. The longest path therefore bounds what any schedule can gain.
@@ -40,14 +42,17 @@ def collisions(shapes: Sequence[Shape], capacity: IntArray) -> Flags:
                 intervals = holding.setdefault((pool, qubits), [])
                 intervals.extend((index, begin, end) for begin, end in spans.tolist())
 
-    # An interval with q qubits must not overlap one with capacity + 1 - q. If the other shape
-    # starts d slots later, they overlap for begin - other_end < d < end - other_begin. Add 1 where
-    # that range begins and -1 after it, so that the running sum over d counts the overlaps.
+    # Two shapes overload a pool if they hold capacity + 1 qubits together. An interval with at
+    # least q qubits must therefore not overlap one with at least capacity + 1 - q.
     change = np.zeros((len(shapes), len(shapes), 2 * longest + 1), np.int32)
     for (pool, qubits), intervals in holding.items():
         incompatible = holding.get((pool, int(capacity[pool]) + 1 - qubits))
         if not incompatible:
             continue
+
+        # If the other shape starts d slots later, its interval is [other_begin + d, other_end + d).
+        # That overlaps [begin, end) for begin - other_end < d < end - other_begin. Add 1 where this
+        # range of d begins and -1 after it, so that the running sum over d counts the overlaps.
         other, other_begin, other_end = np.array(incompatible).T
         for index, begin, end in intervals:
             np.add.at(change[index], (other, longest + begin - other_end + 1), 1)
@@ -81,15 +86,21 @@ class Automaton:
     """(moves, K): 1 for the kinds that start together."""
 
     def longest_path(self, gain: FloatArray) -> float:
-        """Return the largest total gain of a path, given gains (K, H) per kind and start slot."""
+        """Return the largest total gain of a path, by dynamic programming over the slots.
+
+        `gain` is (K, H): what a start of each kind earns in each of the H slots.
+        """
         states = len(self.states)
         _, horizon = gain.shape
 
-        # Dynamic program. `best` is a flattened table (slots, states) of the best gain with which a
-        # path arrives at a state in a slot. Each step extends the paths of one slot by all edges.
+        # `best[slot * states + state]` is the best gain with which a path arrives at that state in
+        # that slot. It has extra slots, because the last edge of a path may end beyond the horizon.
         best = np.full((horizon + int(self.slots.max())) * states, -np.inf)
         best[0] = 0.0
-        arrival = self.slots * states + self.target  # Relative to the slot of departure.
+
+        # Extend the paths of each slot by all edges. `from_now` is the part of `best` from that
+        # slot on, in which an edge leads from the index `source` to the index `arrival`.
+        arrival = self.slots * states + self.target
         gain_by_move = gain.T @ self.moves.T  # (H, moves): summed over the kinds that start.
         for slot, move_gain in enumerate(gain_by_move):
             from_now = best[slot * states :]
@@ -102,9 +113,10 @@ def build_automaton(
 ) -> Automaton | None:
     """Return the automaton of the shapes that use `pools`; `collide` is their `collisions`.
 
-    Shapes that use these pools identically form one kind. Two kinds collide if all their shapes do,
-    on any pool. A kind that can start twice in one slot is ignored. The result is `None` if no kind
-    remains, or if there are more than `max_edges` edges.
+    Shapes that use these pools identically are of the same kind. Two kinds collide only if all
+    their shapes do, on any pool, so merging shapes never forbids a feasible start. A kind that can
+    start twice in one slot is ignored. The result is `None` if no kind remains, or if there are
+    more than `max_edges` edges.
     """
     kind, kind_collisions = _kinds(shapes, collide, pools)
     kinds = len(kind_collisions)
@@ -164,18 +176,19 @@ def _kinds(shapes: Sequence[Shape], collide: Flags, pools: Sequence[int]) -> tup
             by_usage.setdefault(usage, []).append(index)
 
     # A move starts each kind at most once, so keep only groups that cannot start twice in a slot.
-    collide_at_once = collide[:, :, collide.shape[2] // 2]
+    zero_offset = collide.shape[2] // 2
+    collide_at_once = collide[:, :, zero_offset]
     groups = [group for group in by_usage.values() if collide_at_once[np.ix_(group, group)].all()]
     kind = np.full(len(shapes), -1, np.int64)
     if not groups:
-        return kind, collide[:0, :0]
+        return kind, collide[:0, :0]  # An empty table, (0, 0, offsets).
 
     # Two groups collide at an offset if every shape of one collides with every shape of the other.
     # `group_with_shape` is (groups, shapes, offsets), and `by_group` is (groups, groups, offsets).
     group_with_shape = np.stack([collide[group].all(axis=0) for group in groups])
     by_group = np.stack([group_with_shape[:, group].all(axis=1) for group in groups], axis=1)
 
-    # Groups with identical collisions form one kind.
+    # Groups with identical collisions form one kind, which its first group represents.
     numbers: dict[bytes, int] = {}
     kind_of_group = [numbers.setdefault(row.tobytes(), len(numbers)) for row in by_group]
     for group, number in zip(groups, kind_of_group, strict=True):

@@ -5,15 +5,19 @@ distillations. Its links always contain a route between those ends, and each gen
 communication qubit at both nodes of its link. `node_use_bound` prices that qubit time with one dual
 variable per node. `chain_bound` bounds the sum of the protocols' lengths.
 
-Swaps never raise the largest probability of a Bell-diagonal state, and a distillation takes two
-pairs between the same nodes. For a pair of fidelity F, a link thus either generates with that
-fidelity, or takes part in a distillation, which needs a second pair. By induction over the
-operations, the pair costs at least as much as the cheapest route whose links each count
-min(d_F, 2 d) time slots. Here d_F is the duration of the link's shortest setting (operating point)
-with the fidelity F, and d that of its shortest setting of all.
+The qubit time of a pair of fidelity F has two lower bounds, of which the higher counts. The first
+is a shortest path. A link offers settings, which trade fidelity against the slots of a generation.
+Let d be the slots of its shortest setting, and d_F those of the shortest with the fidelity F.
 
-`least_use` gives a second bound, from the two ends and the cut vertices, which are the nodes that
-every route passes. The higher of the two bounds counts.
+1. A swap never raises the largest probability of a Bell-diagonal state. Where no distillation
+   follows, a link must therefore generate with the fidelity F, which takes at least d_F slots.
+2. A distillation takes two pairs between the same nodes, of any fidelity. Together they cost at
+   least twice as much as the cheaper of their routes, which is 2 d slots for each of its links.
+3. By induction over the operations, the final pair thus costs at least as much as the cheapest
+   route whose links each count min(d_F, 2 d) slots.
+
+The second bound is `least_use`. It counts only the time at the two ends and at the cut vertices,
+which are the nodes that every route passes.
 """
 
 import heapq
@@ -36,11 +40,14 @@ from planner.models.entanglement_scheduling.view import View
 def node_use_bound(view: View, duals: FloatArray) -> float | None:
     """Return an upper bound over all protocols and routes; `None` for rigid tasks.
 
-    The bound is sum_v y_v C_v + sum_j max(0, v_j - need_j / p_j). Node v has the dual y_v and C_v
-    communication qubits. Demand j has the value v_j and the period p_j, and need_j is the least
-    dual-weighted qubit time of any protocol. A mandatory demand counts even if its term is
-    negative. The bound does not apply to rigid tasks, which have a fixed qubit usage instead of
-    protocols.
+    Node v has C_v communication qubits and the dual y_v. Demand j has the objective value value_j,
+    and runs a protocol once in p_j slots. Each run costs at least need_j, which is its qubit time
+    weighted by the duals. The bound is
+
+        sum_v y_v C_v + sum_j max(0, value_j - need_j / p_j).
+
+    A mandatory demand counts even if its term is negative. The bound does not apply to rigid tasks,
+    which have a fixed qubit usage instead of protocols.
 
     Parameters
     ----------
@@ -61,7 +68,8 @@ def node_use_bound(view: View, duals: FloatArray) -> float | None:
     # go anywhere; they are worth most at the node with the largest dual.
     terms = [*(duals * view.network.minimum).tolist(), view.network.spare * float(duals.max())]
 
-    # `lower` and `upper` round to the safe side, by the error of that many operations.
+    # The second sum. `lower(x, k)` and `upper(x, k)` move x down or up by the rounding error of k
+    # floating-point operations. A need sums over the nodes; the constants allow for further steps.
     for demand, value, need in zip(view.demands, values.tolist(), needs, strict=True):
         if not math.isfinite(need):  # No route joins its ends.
             continue
@@ -99,6 +107,7 @@ def _slots_per_attempt(view: View, demand: DemandSpec) -> float:
     if view.counts_pairs:
         # The rate counts delivered pairs. Each takes at least one run, whatever the period and the
         # number of parallel copies, so runs are on average at most 1 / rate seconds apart.
+        # A plan may fall short of the rate by the relative tolerance `RATE_SLACK`.
         return upper((1 + float(RATE_SLACK)) / (demand.rate * view.slot), 8)
 
     # The planner may have shortened the period to reduce the hyperperiod. The bound is for all
@@ -133,6 +142,7 @@ def _cheapest_route_cost(view: View, demand: int, duals: FloatArray) -> float:
 def _cut_vertex_cost(view: View, demand: int, duals: FloatArray) -> float:
     """Return the least dual-weighted qubit time at a demand's ends and the cut vertices between."""
     source, target, fidelity = view.demands[demand].ends_and_fidelity
+    # The evaluator always accepts BBPSSW, even if `protocols.distillation` does not list it.
     schemes = ("bbpssw", *view.instance.protocols.distillation)
     slots = least_use(view.network, source, target, fidelity, schemes)
     return math.fsum(float(duals[node]) * count for node, count in slots.items())
@@ -154,9 +164,10 @@ def _min_latency(network: Network, source: int, target: int) -> int | None:
     slots = [min(setting.slots for setting in settings) for settings in network.settings]
     adjacency = neighbours(network)
 
-    # A direct link needs no swap.
+    # The search below adds a swap to every route. A direct link needs none, so it competes apart.
     direct = [slots[link] for other, link in adjacency[source] if other == target]
 
+    # An entry is (time of the busiest node so far, node reached, link by which it was reached).
     queue = [(slots[link], other, link) for other, link in adjacency[source]]
     heapq.heapify(queue)
     settled: set[tuple[int, int]] = set()
@@ -171,7 +182,7 @@ def _min_latency(network: Network, source: int, target: int) -> int | None:
         for neighbour, outgoing in adjacency[node]:
             if outgoing == incoming:
                 continue
-            if network.communication[node] == 1:
+            if network.communication[node] == 1:  # It generates its two links in turn.
                 node_slots = slots[incoming] + slots[outgoing]
             else:
                 node_slots = max(slots[incoming], slots[outgoing])

@@ -7,6 +7,9 @@ reservations, on one or more routes, that meets the demand's rate and fidelity.
 `rejection` builds the message for one demand. It says which further qubits would admit the demand,
 and at which lower rate or fidelity the free qubits suffice. Throughout, `demand` is an index, and
 `held` is the memories that other demands hold at each node, (nodes,).
+
+On a route, `route.most_beside(held)` is the largest m that still fits. `route.rate(m)` is the rate
+that m memories promise, and is zero if they miss the demand's fidelity.
 """
 
 from functools import partial
@@ -46,12 +49,14 @@ def mandatory_reasons(view: View) -> tuple[Reason, ...]:
     says what the last one needs beside the others.
     """
     mandatory = [j for j, spec in enumerate(view.demands) if spec.mandatory]
+
+    # `candidates_of` lists what fits into the empty network, the smallest candidate first.
     blamed = [j for j in mandatory if not candidates_of(view, j)]
     if not blamed:
         blamed = mandatory[-1:]
 
-    # The other mandatory demands each hold their smallest candidate, which is the first.
-    held = memories_held(view, ())
+    # The other mandatory demands each hold their smallest candidate.
+    held = memories_held(view, ())  # Zero at every node.
     for j in set(mandatory) - set(blamed):
         held += candidates_of(view, j)[0].held
     return tuple(rejection(view, demand, held) for demand in blamed)
@@ -132,10 +137,12 @@ def missing_qubits(view: View, demand: int, held: IntArray) -> IntArray | None:
     # reservation that would serve the demand if qubits were unlimited.
     needs = [candidate.held for candidate in candidates_of(view, demand)]
     for route in routes:
-        memories = route.fewest(view.demands[demand].rate, MAX_MEMORIES)
-        if memories <= MAX_MEMORIES:
+        memories = route.fewest(view.demands[demand].rate, limit=MAX_MEMORIES)
+        if memories <= MAX_MEMORIES:  # A larger result means that no size serves it.
             needs.append(memories_held(view, [route.reserve(memories)]))
 
+    # `minimum` is the qubits of each node. Under a qubit budget, it leaves out the `spare` ones
+    # that the planner may put anywhere, so these can still cover a shortfall.
     shortfalls = [np.maximum(held + need - view.network.minimum, 0) for need in needs]
     return min(shortfalls, key=np.sum, default=None)
 
@@ -148,7 +155,8 @@ def at_nodes(view: View, qubits: IntArray) -> str:
 
 def routes_hint(view: View) -> str:
     """Return a sentence on further routes, unless the network has too few links for a cycle."""
-    if len(view.network.ends) < len(view.network.names):
+    links, nodes = len(view.network.ends), len(view.network.names)
+    if links < nodes:
         return ""
     return " A larger `protocols.routes` may find another route."
 
@@ -165,6 +173,8 @@ def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason
     tried = f"Standing reservations on {counted(len(routes), 'candidate route')}"
     reason = partial(Reason, code="reservation-rejected", where=view.described(demand))
 
+    # If no number of qubits admits the demand, `missing` is `None`, and a target is at fault. That
+    # is the rate if the largest reservation on some route has the fidelity, and else the fidelity.
     if not routes:
         field = "topology.links"
         message = "No links join its nodes."
@@ -174,7 +184,7 @@ def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason
     elif missing is None:
         field = f"{spec.field}.min_fidelity"
         message = f"{tried} miss its fidelity."
-    elif missing.sum() <= network.spare:  # The present qubits, or their budget, suffice.
+    elif missing.sum() <= network.spare:  # Nothing is missing, or spare qubits of a budget suffice.
         message = f"{tried} can serve it: `--set mode=reservations --method auto` plans them."
         return reason(constraint=spec.field, message=message)
     elif view.instance.topology.qubit_budget:

@@ -50,6 +50,7 @@ def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
     if not shapes:
         return _why_no_candidate(view, spec, round_down=round_down)
 
+    # The demand is known to be unserved, so a shape that is short enough must need too many qubits.
     shortest = min(shape.length for shape in shapes)
     if shortest <= spec.period:
         name = _overloaded_pool(view, demand)
@@ -79,7 +80,11 @@ def _overloaded_pool(view: View, demand: int) -> str:
 
 
 def _highest_rate(view: View, period: int, round_down: bool) -> float:
-    """Return the rate of one pair per `period` slots, in pairs per second."""
+    """Return the rate of one pair per `period` slots, in pairs per second.
+
+    Messages print six digits. `rate_to_request` rounds down to these, so that a user who enters
+    the printed rate does not get a shorter period.
+    """
     return rate_to_request(period, view.slot) if round_down else 1 / (period * view.slot)
 
 
@@ -97,8 +102,11 @@ def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> st
     if not is_connected(view.network, demand.source, demand.target):
         return f"No links lead from {source} to {target}. Add some to `topology.links`."
 
-    # Test whether the qubit budget is the cause, by giving every node all its spare qubits.
     between = f"from {source} to {target}"
+
+    # Test whether a qubit budget is the cause. Under a budget, `communication` is the most qubits
+    # that each node could get, and this view gives all nodes that many at once. Without a budget,
+    # the view is unchanged, and again has no candidates.
     without_budget = view.with_qubits(view.network.communication)
     if without_budget.candidates_for(demand, view.instance.protocols):
         return f"Its protocols {between} need more qubits in all. Raise `topology.qubit_budget`."
@@ -139,6 +147,7 @@ def _slow_link(view: View, demand: DemandSpec) -> str:
 
     for link in routes[0]:
         rate = max(setting.rate for setting in network.settings[link])
+        # Each parallel generation needs a communication qubit at both ends of the link.
         qubits = network.communication[network.ends[link]].min()
         if rate * qubits < HOPELESS_SHARE * demand.requested_rate:
             return (
@@ -150,18 +159,22 @@ def _slow_link(view: View, demand: DemandSpec) -> str:
 
 def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
     """Return what a demand for delivered pairs can get instead, and what else to change."""
+    # The demand has no candidate in the period that it was given beside the other demands. This
+    # test takes it alone, and leaves the period open unless the user has set it.
     if is_served_under(view, demand, view.instance.protocols):
         return (
             "It can be served alone, but the search found no period for it beside the others. "
             "If a time limit ended the search, raise that."
         )
 
+    # A network has `spare` qubits only under a qubit budget.
     more_qubits = "raise `topology.qubit_budget`" if view.network.spare else "add qubits"
     fix = _slow_link(view, demand) or f"Ask for less, improve the links, or {more_qubits}"
     if demand.request.confidence is not None:
         fix += ", or lower `confidence` or lengthen `window`"
     fix += _settings_hint(view, demand)
 
+    # `attainable` searches for lower rates and fidelities at which the demand is served alone.
     nearest = in_words(view, demand, attainable(view, demand))
     return f"No candidate protocol {between} meets its targets: {nearest}. {fix}"
 
@@ -169,6 +182,8 @@ def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
 def _candidates_of_any_length(
     view: View, demand: DemandSpec, fidelity: float
 ) -> list[CandidateProtocol]:
+    """Return the protocols that reach a fidelity, whether or not they fit into the period."""
+    # Rates count attempts here, so a protocol never runs in parallel copies (lanes).
     source, target, _ = demand.ends_and_fidelity
     rules = view.instance.protocols
     return all_candidates(view.network, source, target, fidelity, rules, for_lanes=False)
