@@ -112,6 +112,8 @@ def pool_field(view: View, pool: int) -> str:
     topology = view.instance.topology
     node = int(view.pool_node[pool])
     kind = view.pools[pool][len(view.network.names[node]) + 1]  # The letter after `<node>-`.
+
+    # A budget is the total of communication qubits, which the planner divides among the nodes.
     if kind == "C" and topology.qubit_budget is not None:
         return "topology.qubit_budget"
 
@@ -129,6 +131,7 @@ def pool_words(view: View, pool: int) -> str:
         return f"the qubit {view.pools[pool]}"
 
     use = "storage" if pool % 2 else "communication"
+    # If a qubit budget has `spare` qubits to divide, the number at a node is not fixed.
     noun = "qubit" if view.capacity[pool] == 1 and not view.network.spare else "qubits"
     return f"the {use} {noun} of {view.network.names[pool // 2]}"
 

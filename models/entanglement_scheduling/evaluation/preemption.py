@@ -67,7 +67,7 @@ def preempted_timetable(
         return violation
 
     # Sort the pieces by job and then by start, and check that they cover each job.
-    first_job = np.cumsum(repetitions) - repetitions
+    first_job = np.cumsum(repetitions) - repetitions  # By row.
     job = first_job[plan.row] + plan.repetition
     order = np.lexsort((plan.start, job))
     pieces = _Pieces(job[order], plan.begin[order], plan.end[order], plan.start[order])
@@ -161,7 +161,8 @@ def _piece_violation(
         where = f"{_job_name(view, plan, int(incomplete[0]))}: not every slot runs once, in order"
         return Violation(code="pieces-missing", constraint="plan.begin", where=where)
 
-    # In the schedule, a piece must not start before the job's previous piece has stopped.
+    # In the schedule, a piece must not start before the job's previous piece has stopped. Entry i
+    # compares piece i + 1 with piece i; they are of the same job unless the later one is a first.
     stop = pieces.start + pieces.end - pieces.begin
     overlaps = np.flatnonzero(~is_first[1:] & (pieces.start[1:] < stop[:-1]))
     if len(overlaps):

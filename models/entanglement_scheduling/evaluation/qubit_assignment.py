@@ -34,6 +34,7 @@ def assign_qubits(view: View, timetable: Timetable) -> IntArray | None:
     arcs_by_pool = np.split(order, first[1:])
 
     qubits = np.zeros(len(held.pool), dtype=np.int64)
+    # Without any reservations, `split` still returns one empty part, for which there is no pool.
     for pool, arcs in zip(pools.tolist(), arcs_by_pool, strict=False):
         size = int(view.capacity[pool])
         colours = colour_arcs(held.begin[arcs], held.end[arcs], size, view.hyperperiod)

@@ -102,6 +102,7 @@ def _column_violations(view: View, plan: EntanglementPlan) -> Iterator[Violation
         where = f"{view.demands[int(repeated[0])].name} is admitted twice"
         yield Violation(code="demand-repeated", constraint="plan.demand", where=where)
 
+    # A plan has the column `protocol` exactly if its workload does not consist of rigid tasks.
     if view.is_rigid != (plan.protocol is None):
         rule = "is the task's own" if view.is_rigid else "has to be given"
         yield _shape_violation("protocol", f"the protocol of every row {rule}")
@@ -148,9 +149,10 @@ def _assess_protocols(
         shape, quality = cache[key]
 
         if view.counts_pairs:
-            # The rate counts delivered pairs, so it determines the lanes (parallel attempts). The
-            # limit here is only the size of the largest pool. If the lanes overload a smaller pool,
-            # the later check of the capacities reports that pool by name.
+            # The rate counts delivered pairs, and an attempt may fail. Each period therefore runs
+            # as many parallel attempts (lanes) as the rate needs at this success probability. The
+            # limit here is only the size of the largest pool of qubits. If the lanes overload a
+            # smaller pool, the later check of the capacities reports that pool by name.
             lanes = demand.request.lanes(quality.success, demand.period, int(view.capacity.max()))
             if lanes is None:
                 where = (

@@ -61,6 +61,9 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
     served = by_demand(plan)
     held = memories_held(view, plan.reservations)
     deliveries = [delivered(view, reservations) for reservations in served.values()]
+
+    # The throughput credits each admitted demand with its requested rate, even if it gets more.
+    # The goodput is what the reservations are predicted to deliver.
     requested = math.fsum(view.rate[plan.demand])
     metrics: dict[str, Any] = {
         "admitted": len(served),
@@ -77,6 +80,7 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
         **allocation_metrics(view, held),
     }
 
+    # The scope names a class of plans, so that a plan is compared only with bounds that hold there.
     is_in_scope = all(
         _covers_a_candidate(view, demand, reservations) for demand, reservations in served.items()
     )
@@ -96,8 +100,9 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
 def _covers_a_candidate(view: View, demand: int, reservations: list[Reservation]) -> bool:
     """Return whether a demand holds, at every node, at least the memories of one of its candidates.
 
-    Solvers prove their bounds over the enumerated candidates. Such a bound is also valid for plans
-    that only hold more memories.
+    A candidate is one of the smallest sets of reservations that serve the demand. Solvers prove
+    their bounds over the enumerated candidates. Such a bound is also valid for plans that only hold
+    more memories.
     """
     held = memories_held(view, reservations)
     return any((candidate.held <= held).all() for candidate in candidates_of(view, demand))
@@ -195,8 +200,12 @@ def _service_violations(view: View, served: dict[int, list[Reservation]]) -> Ite
 def _memory_violations(view: View, held: IntArray) -> Iterator[Violation]:
     """Yield violations if the memories `held` at the nodes exceed the budget or a node's qubits."""
     network = view.network
-    yield from budget_violations(view.with_qubits(np.maximum(held, network.minimum)))
 
+    # Under a qubit budget, each node is allocated what it holds, but at least its own minimum.
+    allocation = np.maximum(held, network.minimum)
+    yield from budget_violations(view.with_qubits(allocation))
+
+    # `communication` is the qubits of each node, or under a budget the most that it can get.
     for node, excess in enumerate((held - network.communication).tolist()):
         if excess > 0:
             communication_pool = 2 * node

@@ -41,8 +41,9 @@ from planner.models.entanglement_scheduling.view import View
 class Knapsack:
     """The knapsack of an instance, in which every demand takes exactly one of its columns.
 
-    Column j rejects demand j, and the candidates of all demands follow. Branching decisions
-    (`Fixings`) map a column to whether it is taken.
+    With d demands, the columns 0 to d - 1 stand for rejecting one of them. The candidates of demand
+    0 follow, then those of demand 1, and so on. Branching decisions (`Fixings`) map a column to
+    whether it is taken.
     """
 
     def __init__(self, view: View) -> None:
@@ -87,7 +88,7 @@ class Knapsack:
         gain = np.full(len(self.demand_value), -np.inf)
         np.maximum.at(gain, self.demand[allowed], (self.value - cost)[allowed])
 
-        # A budget's spare qubits are worth most at the node with the largest dual.
+        # C_n is `minimum`, and the S spare qubits are worth most at the node with the largest dual.
         capacity_value = duals @ self.network.minimum + self.network.spare * duals.max()
 
         # Allow for the rounding errors of the sums, and of 16 further operations.
@@ -96,6 +97,7 @@ class Knapsack:
         bound = float(capacity_value + gain.sum()) + rounding_margin
 
         # No feasible plan has a negative value, or more than that of all demands together.
+        # Values are multiples of the gcd of the demands' values, to which `round_down` rounds.
         if bound < 0:
             return -self.penalty
         return min(round_down(bound, self.demand_value), math.fsum(self.demand_value))
@@ -114,6 +116,7 @@ def check_memories(instance: EntanglementScheduling, proof: MemoryCertificate) -
     leaves = leaf_fixings(proof) if has_one_row_per_leaf else None
     if not leaves or any(column >= len(knapsack.value) for leaf in leaves for column in leaf):
         return refused("certificate-shape", "the leaves do not match the candidates and nodes")
+    # `keeps_digits` refuses numbers so small or large that the rounding margin would not hold.
     if (proof.price < 0).any() or not keeps_digits(proof.price):
         return refused("certificate-price", "a dual variable is negative or out of range")
     if not covers_all_admissions(leaves):
@@ -124,7 +127,8 @@ def check_memories(instance: EntanglementScheduling, proof: MemoryCertificate) -
     )
     is_infeasible = value < 0
 
-    # The bound holds only for these candidates, unless it is the value of all demands.
+    # The bound holds only for plans of these candidates, which is its scope. The exception is a
+    # bound that equals the value of all demands, up to rounding error: no plan can exceed that.
     holds_for_all_plans = value >= lower(math.fsum(knapsack.demand_value), len(view.demands))
     return CheckedBound(
         bounds={} if is_infeasible else {instance.objective: value},

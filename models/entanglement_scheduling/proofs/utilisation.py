@@ -51,7 +51,7 @@ def round_down(bound: float, values: FloatArray) -> float:
     The bound is unchanged if that grid is too fine to matter. Conversion to float rounds up.
     """
     grid = value_grid(values)
-    if grid is None:
+    if grid is None:  # There is no non-zero value, so every plan is worth zero.
         return max(bound, 0.0) if len(values) else 0.0
     if not math.isfinite(bound) or grid < MIN_RELATIVE_GRID * abs(bound):
         return bound
@@ -136,9 +136,12 @@ def dual_bound(
 ) -> float:
     """Return an upper bound on all schedules of candidate protocols, for non-negative duals.
 
-    The bound is sum_q y_q C_q + sum_c z_c + sum_j max(0, g_j), where the reduced value g_j is max_a
-    (v_ja - sum_q y_q busy_jaq / p_j) minus the z_c of the cliques of j. Mandatory demands
-    contribute g_j itself. Under a qubit budget the first sum is `capacity_value`.
+    With a dual z_c for each clique c, the reduced value of demand j and the bound are
+
+        g_j = max_a (v_ja - sum_q y_q busy_jaq / p_j) - (sum of z_c over the cliques that contain j)
+        bound = sum_q y_q C_q + sum_c z_c + sum_j max(0, g_j).
+
+    Mandatory demands contribute g_j itself. Under a qubit budget the first sum is `capacity_value`.
 
     Parameters
     ----------
@@ -174,7 +177,8 @@ def dual_bound(
     # Rejecting a demand gains zero. A demand without alternatives counts as rejected.
     is_optional = np.array([not demand.mandatory for demand in view.demands])
     is_optional[list(admitted)] = False
-    gain = np.where(is_optional | np.isinf(gain), np.maximum(gain, 0.0), gain)
+    has_no_alternative = np.isinf(gain)
+    gain = np.where(is_optional | has_no_alternative, np.maximum(gain, 0.0), gain)
     gain[list(left_out)] = 0.0
 
     max_admitted = np.array([len(members) - 1.0 for members in conflict_sets])
@@ -211,6 +215,7 @@ def overload(view: View, duals: FloatArray) -> float | None:
     cheapest = np.full(len(view.demands), np.inf)
     np.minimum.at(cheapest, table.demand, table.cost(duals))
     is_mandatory = np.array([demand.mandatory for demand in view.demands])
+    # A demand without alternatives still has an infinite cost. Leaving it out is the safe side.
     needed = float(cheapest[is_mandatory & np.isfinite(cheapest)].sum())
     available = float(capacity_value(view, duals).sum())
 

@@ -3,11 +3,16 @@
 The whole network counts as one processor. A job is one repetition of a task's protocol, and
 consists of pieces between which it may pause, for at most `budget` slots in all.
 
-Started jobs form a queue, whose head runs. After each piece, the released job with the earliest
-deadline may start in one of two ways: at the head of the queue, or for its first piece only, after
-which it waits at the tail. All queued jobs must still meet their deadlines and budgets, and none
-may need a qubit in which a paused job stores a pair. The published code differs in keeping no fixed
-order among paused jobs.
+A job is released at the start of its period, and its deadline is the end of that period. Started
+jobs form a queue, whose head runs. After each piece, the released job with the earliest deadline may
+start in one of two ways:
+
+- It preempts the others, and becomes the head of the queue.
+- It runs only its first piece, and then waits at the tail.
+
+Either way, all queued jobs must still meet their deadlines and budgets, and none may need a qubit
+in which a paused job stores a pair. The published code differs in keeping no fixed order among
+paused jobs.
 """
 
 import heapq
@@ -78,12 +83,15 @@ class _Processor:
     def __init__(self, tasks: Sequence[PeriodicTask], budget: int, tick: Tick) -> None:
         self._tasks = tasks
         self._budget = budget
-        self._tick = tick
-        self._pieces = [split_into_pieces(task, "shape") for task in tasks]
+        self._tick = tick  # Raises an error if the solver's time is up.
+        # Under the policy `shape`, a piece reserves each qubit only while the protocol holds it.
+        self._pieces = [split_into_pieces(task, policy="shape") for task in tasks]
         self._horizon = hyperperiod(tasks)
         self._now = 0
 
-        # Heaps of (release, deadline, task) before the release, and (deadline, rank, task) after.
+        # A job moves through three collections. Until its release, it is in the heap `_future`, as
+        # (release, deadline, position in `tasks`). It then waits in the heap `_ready`, as
+        # (deadline, rank, position), where the rank breaks ties. At last it joins `_started`.
         self._future = [(0, task.period, index) for index, task in enumerate(tasks)]
         heapq.heapify(self._future)
         self._ready: list[tuple[int, tuple[str, int], int]] = []
@@ -95,6 +103,8 @@ class _Processor:
         """Return the execution of each repetition, or `None` if one misses its deadline."""
         while self._future or self._ready or self._started:
             self._tick()
+
+            # Skip any idle time, and release the jobs whose periods have begun.
             if not self._ready and not self._started:
                 next_release, _, _ = self._future[0]
                 self._now = max(self._now, next_release)
@@ -102,6 +112,7 @@ class _Processor:
                 _, deadline, index = heapq.heappop(self._future)
                 heapq.heappush(self._ready, (deadline, self._tasks[index].rank, index))
 
+            # Try to start the most urgent job. If it may not start yet, it stays in `_ready`.
             if self._ready:
                 deadline, _, index = self._ready[0]
                 newcomer = ActiveJob(
@@ -111,6 +122,7 @@ class _Processor:
                     return None
                 if self._try_start(newcomer):
                     heapq.heappop(self._ready)
+                    # The task's next job is released at this job's deadline.
                     if deadline < self._horizon:
                         next_deadline = deadline + newcomer.task.period
                         heapq.heappush(self._future, (deadline, next_deadline, index))
@@ -139,6 +151,8 @@ class _Processor:
     def _may_start_and_wait(self, newcomer: ActiveJob) -> bool:
         """Return whether a job may run its first piece now, and the rest after all started jobs."""
         first = newcomer.next_piece
+
+        # The job needs a second piece to pause before, and pauses until all others have finished.
         pause = sum(job.remaining for job in self._started)
         if len(newcomer.pieces) == 1 or pause > newcomer.budget:
             return False

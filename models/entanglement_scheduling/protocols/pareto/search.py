@@ -8,8 +8,8 @@ its busiest node needs, and the total slots of its generations.
 1. `chain_labels` joins the labels of adjacent subchains by swaps, and improves them by
    distillation. Only labels on a Pareto front of fidelity against cost are kept.
 2. The cheapest labels of the full chain that reach the fidelity are scheduled on the qubits.
-3. The fastest swap-only protocol is added or, if swaps alone miss the fidelity, the tree of the
-   search by Skrzypczyk and Wehner (`published/`).
+3. The fastest swap-only protocol is added. If swaps alone miss the fidelity, the tree that the
+   search of Skrzypczyk and Wehner finds (`published/`) is added instead.
 
 All fidelities here are ideal: they ignore decoherence and gate noise.
 """
@@ -54,9 +54,10 @@ from planner.models.entanglement_scheduling.protocols.validity import length_of
 DISTILLATION_ROUNDS = 3
 """Most levels of distillation on one subchain."""
 LABELS_PER_RANKING = 8
-"""Labels that are scheduled from the front of load and total slots, and by least load."""
+"""For each target fidelity, this many labels are scheduled from the Pareto front of load and total
+slots, and as many from the ranking by load alone."""
 LABELS_BY_TOTAL_SLOTS = 2
-"""Labels that are scheduled by fewest total slots."""
+"""This many are also scheduled from the ranking by total slots alone."""
 FIDELITY_MARGINS = (0.0, 0.01, 0.02, 0.04, 0.07, 0.1, 0.15, 0.2)
 """Margins added to the target of the ideal fidelity, to allow for decoherence."""
 
@@ -79,6 +80,7 @@ def pareto_protocols(
         if swap_only is not None:
             protocols.append(place_swap_chain(chain, swap_only).protocol)
 
+    # A label may be promising for several targets. `dict.fromkeys` drops repeats, keeping order.
     labels = chain_labels(chain, distillation)
     indices = dict.fromkeys(index for target in targets for index in _promising(labels, target))
     for index in indices:
@@ -86,7 +88,8 @@ def pareto_protocols(
         if protocol is not None:
             protocols.append(protocol)
 
-    # The published search distils only by BBPSSW.
+    # Where swaps alone miss the fidelity, add the tree of the published search. It distils only by
+    # BBPSSW, so that scheme must be allowed. `MIN_RATE` is so low that it excludes next to nothing.
     if "bbpssw" in distillation and swap_chain(chain, min_fidelity) is None:
         tree = published_tree(chain, min_fidelity, MIN_RATE)
         protocol = None if tree is None else _schedule_tree(chain, tree)
@@ -157,7 +160,9 @@ def _distil_repeatedly(
     rounds: list[Labels] = []
     latest = base
     for _ in range(DISTILLATION_ROUNDS):
-        # Distil the latest labels with those of `base` (pumping), and with each other (nesting).
+        # `latest` holds the results of the previous round. Each is distilled with an undistilled
+        # pair of `base` (pumping), or with another such result (nesting). In the first round, the
+        # two are the same. `distil_labels` keeps only results that are better than both inputs.
         partners = [base] if latest is base else [base, latest]
         improved = []
         for scheme in distillation:
@@ -204,9 +209,13 @@ def _front(labels: Labels, by_load: IntArray) -> list[int]:
 
 @lru_cache(maxsize=65536)
 def _schedule_tree(chain: Chain, tree: ProtocolTree) -> Protocol | None:
-    """Return the shortest backward or forward schedule of a tree, or `None` if none fits."""
+    """Give a tree's operations starts and qubits; return the shortest result, or `None`.
+
+    Two list schedulers compete. `place_backward` works from the root to the generations, once for
+    each of its priority rules. `map_tree` is the published one, and works forwards from them.
+    """
     raise_if_stopped()
     protocols = [builder.protocol for builder in place_backward(chain, tree)]
-    with suppress(Unmappable):
+    with suppress(Unmappable):  # It has found too few qubits for the tree.
         protocols.append(protocol_of(chain, map_tree(chain, tree)))
     return min(protocols, key=length_of, default=None)

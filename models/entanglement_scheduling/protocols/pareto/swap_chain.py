@@ -58,9 +58,15 @@ def place_swap_chain(chain: Chain, solution: SwapChain) -> ProtocolBuilder:
 
     builder = ProtocolBuilder(chain)
     for link, (start, setting) in enumerate(zip(starts, solution.settings, strict=True)):
-        stored = (_is_stored(chain, starts, link, link), _is_stored(chain, starts, link, link + 1))
+        left_node, right_node = link, link + 1
+        stored = (
+            _is_stored(chain, starts, link, left_node),
+            _is_stored(chain, starts, link, right_node),
+        )
         builder.link(link, setting, start - earliest, stored)
 
+    # Operation i is the generation on link i. Each swap extends the pair so far by the next link,
+    # and all swaps start at the end of the window.
     left_pair = 0
     for link in range(1, chain.hops):
         left_pair = builder.swap(left_pair, link, window - earliest)
@@ -100,7 +106,8 @@ def _shortest_window(chain: Chain, min_fidelity: float) -> int | None:
     if not reaches(fidelity(_best_product(chain, ordered[-1])), min_fidelity):
         return None
 
-    # The window at `high` reaches the fidelity, and the one at `low` does not.
+    # The window at `high` reaches the fidelity, and the one at `low` does not. The index -1 stands
+    # for a window that is shorter than all.
     low, high = -1, len(ordered) - 1
     while high - low > 1:
         middle = (low + high) // 2
@@ -200,8 +207,9 @@ def _starts(chain: Chain, durations: list[int], window: int, early_parity: int) 
 def _is_stored(chain: Chain, starts: list[int], link: int, node: int) -> bool:
     """Return whether a link's qubit at `node` moves to storage; the earlier link has precedence.
 
-    Link i joins the nodes i and i + 1. Of a repeater's two links, the one that starts first needs
-    the repeater to have one storage qubit, and the other needs it to have a second.
+    A qubit moves whenever a storage qubit is free, which releases its communication qubit. Of a
+    repeater's two links, the one that starts first takes the first storage qubit, so the other
+    needs a second. Link i joins the nodes i and i + 1.
     """
     other_link = node - 1 if link == node else node
     is_end_node = other_link < 0 or other_link >= chain.hops
