@@ -171,6 +171,8 @@ def changes(old: Plan, new: Plan) -> int | None:
     before, after = set(old.demand.tolist()), set(new.demand.tolist())
     if before != after:
         return len(after - before)
+    # Even with the same demands, the entries do not match if a plan lists a demand twice, or if
+    # the plans were made for different periods.
     if len(old.demand) != len(new.demand) or len(old.start) != len(new.start):
         return None
 

@@ -121,11 +121,16 @@ class Fields(Instance):
     @property
     def _allows_fitting(self) -> bool:
         """Whether each generation of a pair can be given the length that suits its demand."""
+        # Fitted protocols belong to the scheme `pareto`, so the user must not have excluded it.
         return self._is_tunable and "pareto" in self.protocols.schemes
 
     @property
     def _is_fitted(self) -> bool:
-        """Whether generations are or will be fitted; `latency` would reward hopeless attempts."""
+        """Whether generations are or will be fitted, that is, given lengths to suit their demands.
+
+        `auto` does not fit them for the objective `latency`. That minimises the protocols' lengths,
+        and would reward generations so short that they hardly ever succeed.
+        """
         if self.hardware.link_success == "auto":
             return self._allows_fitting and self.objective != "latency"
         return self.hardware.link_success == "fitted"
@@ -141,5 +146,6 @@ class Fields(Instance):
     def _with_fields(self, **values: object) -> Self:
         """Return a copy with other top-level fields, which remembers the written input too."""
         changed = self.model_copy(update=values)
+        # `_written` is the user's input, which `model_copy` drops; `data()` stands in if unknown.
         changed._written = self._written or self.data()
         return changed

@@ -1,4 +1,12 @@
-"""Input schema of the hardware (timing, noise, link models) and of the protocol search."""
+"""Input schema of the hardware (timing, noise, link models) and of the protocol search.
+
+A generation is a run of attempts on one link that should yield one entangled pair, and its herald
+is the signal that an attempt has succeeded. Generations are fitted if the planner chooses the
+length of each to suit its demand; see `Hardware.link_success`.
+
+A field of the type `Correction` is a switch that a new solve turns on. It is `None` in results from
+before the correction, so that these are still verified with the model that produced them.
+"""
 
 import functools
 from typing import Annotated, Literal, Self

@@ -139,7 +139,8 @@ def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
         rate = 2.0 * alpha * model.detection * transmission / attempt
         if rate < SMALLEST:
             continue
-        # Skip validation, which would refuse values that are already in base units.
+        # No pair is worse than pure noise, whose fidelity is 0.25. `model_construct` skips the
+        # validation, which would refuse values that are already in base units.
         capabilities.append(
             Capability.model_construct(fidelity=max(0.25, fidelity), rate=rate, bright=alpha)
         )
@@ -156,9 +157,11 @@ def _setting(capability: Capability, length: float, hardware: Hardware) -> LinkS
     elif hardware.link_success == "fitted":
         # A generation lasts at least the flight time over the link, which the signal of success
         # (the herald) needs. If the given rate yields pairs sooner than that, 1 / rate counts.
-        slots = min(math.ceil(min(length / FIBRE_SPEED, 1 / rate) / slot), MAX_PERIOD)
+        min_seconds = min(length / FIBRE_SPEED, 1 / rate)
+        slots = min(math.ceil(min_seconds / slot), MAX_PERIOD)
     else:  # Solve 1 - exp(-rate * time) = target for the time.
         given = hardware.link_success
+        # The keywords `auto` and `uniform` mean that the planner has not chosen a probability yet.
         target = LINK_SUCCESSES[0] if isinstance(given, str) else given
         slots = math.ceil(-math.log1p(-target) / (rate * slot))
 

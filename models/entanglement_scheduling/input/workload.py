@@ -104,6 +104,7 @@ class Tasks(Record):
 
 Size = Annotated[int, Field(strict=True, ge=1, le=500), WHOLE]
 Seconds = Annotated[Duration, Field(le=1e7)]
+# Two shorthands: one size n stands for the range (n, n), and one name for a list of that name.
 _RANGE = BeforeValidator(
     lambda size: size if isinstance(size, list | tuple) else (size, size),
     json_schema_input_type=int | tuple[int, int],
@@ -143,6 +144,7 @@ class Requests(Record):
     kind: Literal["requests"]
     callers: Annotated[tuple[Callers, ...], Field(min_length=1, max_length=1_000)] = (Callers(),)
     """Groups of callers."""
+    # This is no input field. Code that reads `workload.demands` finds none, and needs no test.
     demands: ClassVar[tuple[Demand, ...]] = ()
 
 
