@@ -59,6 +59,9 @@ class BranchingCertificate(Certificate):
     """(leaves, crowds): in units of the objective."""
 
 
+# Each group of pools is scheduled on its own, and the constraint that a demand starts once in each
+# window is relaxed. Its multiplier is thus a cost to the demand and a gain to the group.
+# The module `sequences` derives the bound.
 class SequencesCertificate(Certificate):
     """Lagrange multipliers of time windows, at each leaf of a tree as in `branching`.
 
@@ -143,6 +146,8 @@ class OverloadCertificate(Certificate):
     """(P,): not negative."""
 
 
+# The columns are the binary variables of `reservations.Knapsack`: each demand is either rejected,
+# or takes one of its candidate sets of reservations.
 class MemoryCertificate(Certificate):
     """Standing reservations: a branch-and-bound tree with dual variables of the nodes' memories.
 

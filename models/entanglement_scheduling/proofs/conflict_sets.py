@@ -5,10 +5,11 @@ which are consecutive intervals of one period. The shape of an alternative says 
 of which pool. A set of demands conflicts if every choice of alternatives and starts overloads a
 pool.
 
-With harmonic periods (each divides the next) and non-cyclic time, windows nest. Once the demands
-with longer periods are placed, the windows of a shorter period are independent subproblems. The
-search therefore places the longest periods first, and solves windows with equal usage only once.
-Certificates store conflict sets under the name `crowds`.
+With harmonic periods (each divides the next) and non-cyclic time, windows nest: a window of 8 slots
+consists of two windows of 4, and no run with a period of 4 or less crosses from one to the other.
+Once the demands with longer periods are placed, the windows of a shorter period are thus
+independent subproblems. The search places the longest periods first, and solves windows with equal
+usage only once. Certificates store conflict sets under the name `crowds`.
 """
 
 import itertools
@@ -59,6 +60,7 @@ class ConflictSetOracle:
         view = self.view
         periods = sorted({int(view.period[demand]) for demand in members}, reverse=True)
         is_harmonic = all(longer % shorter == 0 for longer, shorter in itertools.pairwise(periods))
+        # An alternative is usable if it fits into its period and the pools on its own.
         alternatives = [self.pairs.usable(demand) for demand in members]
         combinations = np.prod([float(len(usable)) for usable in alternatives])
         if view.wraps or not is_harmonic or combinations > MAX_COMBINATIONS:

@@ -53,6 +53,7 @@ def non_preemptive_answer(
     if not all(_uses_candidate(view, task) for task in tasks):
         certificate = general_certificate(view, certificate)
 
+    # If admission was stopped early, the plan depends on how far it had got by then.
     return Answer(
         plan=schedule_of(view, admitted),
         objective=_objective(instance, tasks, [task.length for task in tasks]),
@@ -72,7 +73,7 @@ def preemptive_answer(
     tasks = [entry.task for entry in scheduled]
 
     columns = [_piece_columns(view, row, entry) for row, entry in enumerate(scheduled)]
-    no_pieces = np.zeros((5, 0), np.int64)
+    no_pieces = np.zeros((5, 0), np.int64)  # Gives five empty columns if no task is admitted.
     row, repetition, begin, end, start = np.concatenate([no_pieces, *columns], axis=1)
     protocol, protocols = protocol_column(tasks)
     plan = PreemptedPlan(
@@ -113,7 +114,8 @@ def _piece_columns(view: View, row: int, scheduled: ScheduledTask[Execution]) ->
         pieces += [(row, repetition, begin, end, start) for begin, end, start in execution]
     first_cycle = np.array(pieces, dtype=np.int64).T
 
-    # Repeat the task's cycle over the instance's hyperperiod; only repetition and start advance.
+    # The task was scheduled for one cycle: the hyperperiod of the tasks that were scheduled with
+    # it. Repeat that over the instance's hyperperiod. Only the repetition and the start advance.
     step = np.array([0, len(scheduled.repetitions), 0, 0, scheduled.hyperperiod])[:, None]
     cycles = view.hyperperiod // scheduled.hyperperiod
     return np.concatenate([first_cycle + cycle * step for cycle in range(cycles)], axis=1)
@@ -166,6 +168,7 @@ def general_certificate(view: View, certificate: Certificate | None) -> Certific
     may use a protocol that is no candidate. It gets the node-use bound, which charges each demand
     the least qubit time that any protocol needs.
     """
+    # Only this kind has a dual for each pool to reuse; other kinds are passed on unchanged.
     if not isinstance(certificate, UtilisationCertificate):
         return certificate
 

@@ -41,6 +41,7 @@ _SHOWN = 8
 
 
 def _period_hint(view: View) -> str:
+    """Return sentences on periods that were rounded down or shortened, which raises the rates."""
     return "".join(f" {note}" for note in period_notes(view))
 
 
@@ -51,7 +52,8 @@ def _hints(view: View) -> str:
 def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reason, ...]:
     """Return the reason for a mandatory demand without a usable candidate protocol."""
     demand = view.demands[certificate.demand]
-    # Certificates without a period come from versions that rounded the suggested rate to nearest.
+    # The message may suggest a rate, which is rounded down. Earlier versions rounded it to nearest,
+    # and their certificates, which have no period, keep that message.
     message = why_unserved(view, certificate.demand, round_down=certificate.period is not None)
     message += _period_hint(view)
     where = view.described(certificate.demand)

@@ -103,6 +103,7 @@ def highest_fidelity(
     if not targets or not is_served(targets[0]):
         return None
 
+    # The targets ascend, so the key is false up to some index, and true from there on.
     first_unserved = bisect.bisect_left(targets, True, lo=1, key=lambda value: not is_served(value))
     return targets[first_unserved - 1]
 
@@ -114,6 +115,7 @@ def more_protocols(rules: Protocols) -> Iterator[tuple[str, Protocols]]:
         text = f"`protocols.schemes: [{', '.join(schemes)}]`"
         yield text, rules.model_copy(update={"schemes": schemes})
 
+    # A number asks for that many shortest paths, which may differ from the routes of `auto`.
     if rules.routes == "auto" or rules.routes < WIDER_ROUTES:
         text = f"`protocols.routes: {WIDER_ROUTES}`"
         yield text, rules.model_copy(update={"routes": WIDER_ROUTES})
