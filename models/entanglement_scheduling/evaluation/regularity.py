@@ -7,6 +7,7 @@ and jitter is the difference between consecutive ones.
 
 A timetable has r rows, one per admitted demand, and lists all m repetitions row after row. `first`
 (r,) is the index of each row's first repetition, so `reduceat(values, first)` reduces by row.
+`array_form` passes the starts of many plans at once, (plans, m), so the code uses the last axis.
 """
 
 from collections.abc import Iterator

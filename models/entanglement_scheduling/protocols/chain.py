@@ -109,7 +109,8 @@ class ProtocolBuilder:
     """Collects the operations of a protocol on a chain.
 
     Links are indexed along the chain, and `stored` refers to their left and right node. Operations
-    are not validated: they may exceed the limits of a plan until they are filtered by length.
+    are built without validation, since their times may exceed the million slots that a plan allows.
+    Protocols of that length are dropped later.
     """
 
     def __init__(self, chain: Chain) -> None:

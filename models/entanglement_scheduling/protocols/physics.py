@@ -64,6 +64,7 @@ def bbpssw(x: Bell, y: Bell) -> tuple[Bell, float]:
     """
     f1, f2 = x[0], y[0]
     e1, e2 = (1.0 - f1) / 3.0, (1.0 - f2) / 3.0
+    # It succeeds if neither pair has a bit flip, (f1 + e1)(f2 + e2), or both have one, 4 e1 e2.
     success = f1 * f2 + f1 * e2 + f2 * e1 + 5.0 * e1 * e2
     return werner((f1 * f2 + e1 * e2) / success), success
 
@@ -149,7 +150,7 @@ def epl(x: BrightPair, y: BrightPair) -> tuple[Bell, float]:
     # coherence moves weight between these two. |00> and |11> give the other two states equally.
     unflipped = (p01 + p10) / 2.0
     flipped = (p00 + p11) / 2.0
-    coherence = 2.0 * x_coherence * y_coherence
+    coherence = 2.0 * x_coherence * y_coherence  # The weight of Psi+ minus that of Psi-.
     state = (
         (unflipped + coherence / 2.0) / success,
         (unflipped - coherence / 2.0) / success,
@@ -172,7 +173,10 @@ def herald_loss(rate: float, duration: float, decay: float) -> float:
 
     A link of `rate` pairs per second stops at its first pair, which is heralded at an exponentially
     distributed time t within `duration` seconds. The pair then decays at `decay` per second. The
-    result is -ln E[exp(-decay (duration - t))]. With g(x) = (1 - exp(-x)) / x, this mean is
+    result is -ln E[exp(-decay (duration - t))].
+
+    Let g(x) = (1 - exp(-x)) / x. Given that a pair arrives in time, t has the density
+    exp(-rate t) / (duration g(rate duration)). Integrating from 0 to `duration` gives the mean
 
         exp(-min(rate, decay) duration) g(|rate - decay| duration) / g(rate duration).
     """

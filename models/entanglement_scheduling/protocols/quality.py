@@ -84,6 +84,7 @@ def _propagate(network: Network, trace: ProtocolTrace, *, waiting: bool) -> tupl
                 state = physics.swap(
                     _wait(states[first], first_wait), _wait(states[second], second_wait)
                 )
+                # `swap_noise` is the wait that depolarises as much as the gate does.
                 state = physics.depolarise(state, network.physics.swap_noise)
                 probability = network.physics.swap_success
             case Distil() as distil:
@@ -111,7 +112,7 @@ def _herald_decays(network: Network, link: Link) -> tuple[float, float]:
     """Return the decay rate of each half between its herald and the end of the generation."""
     hardware = network.physics
     if not hardware.herald_wait:
-        return NO_WAIT
+        return NO_WAIT  # Both rates are zero: the pair decays only after its generation.
     first, second = (
         1 / (hardware.storage_time if stored else hardware.communication_time)
         for stored in link.stored
