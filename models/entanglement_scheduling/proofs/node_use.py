@@ -164,7 +164,7 @@ def _min_latency(network: Network, source: int, target: int) -> int | None:
     slots = [min(setting.slots for setting in settings) for settings in network.settings]
     adjacency = neighbours(network)
 
-    # The search below adds a swap to every route. A direct link needs none, so it competes apart.
+    # The search below adds a swap to every route. A direct link needs none, so list these apart.
     direct = [slots[link] for other, link in adjacency[source] if other == target]
 
     # An entry is (time of the busiest node so far, node reached, link by which it was reached).

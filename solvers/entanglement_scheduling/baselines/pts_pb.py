@@ -4,8 +4,8 @@ The whole network counts as one processor. A job is one repetition of a task's p
 consists of pieces between which it may pause, for at most `budget` slots in all.
 
 A job is released at the start of its period, and its deadline is the end of that period. Started
-jobs form a queue, whose head runs. After each piece, the released job with the earliest deadline may
-start in one of two ways:
+jobs form a queue, whose head runs. After each piece, the released job with the earliest deadline
+may start in one of two ways:
 
 - It preempts the others, and becomes the head of the queue.
 - It runs only its first piece, and then waits at the tail.
@@ -91,7 +91,7 @@ class _Processor:
 
         # A job moves through three collections. Until its release, it is in the heap `_future`, as
         # (release, deadline, position in `tasks`). It then waits in the heap `_ready`, as
-        # (deadline, rank, position), where the rank breaks ties. At last it joins `_started`.
+        # (deadline, rank, position), where the rank breaks ties. Finally it joins `_started`.
         self._future = [(0, task.period, index) for index, task in enumerate(tasks)]
         heapq.heapify(self._future)
         self._ready: list[tuple[int, tuple[str, int], int]] = []

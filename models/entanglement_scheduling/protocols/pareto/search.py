@@ -212,10 +212,10 @@ def _schedule_tree(chain: Chain, tree: ProtocolTree) -> Protocol | None:
     """Give a tree's operations starts and qubits; return the shortest result, or `None`.
 
     Two list schedulers compete. `place_backward` works from the root to the generations, once for
-    each of its priority rules. `map_tree` is the published one, and works forwards from them.
+    each of its priority rules. `map_tree` is the published one, and works in the other direction.
     """
     raise_if_stopped()
     protocols = [builder.protocol for builder in place_backward(chain, tree)]
-    with suppress(Unmappable):  # It has found too few qubits for the tree.
+    with suppress(Unmappable):  # `map_tree` ran out of qubits at some node.
         protocols.append(protocol_of(chain, map_tree(chain, tree)))
     return min(protocols, key=length_of, default=None)
