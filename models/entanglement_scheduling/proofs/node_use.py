@@ -40,7 +40,7 @@ from planner.models.entanglement_scheduling.view import View
 def node_use_bound(view: View, duals: FloatArray) -> float | None:
     """Return an upper bound over all protocols and routes; `None` for rigid tasks.
 
-    Node v has C_v communication qubits and the dual y_v. Demand j has the objective value value_j,
+    Node v has C_v communication qubits and the dual y_v. Demand j adds value_j to the objective,
     and runs a protocol once in p_j slots. Each run costs at least need_j, which is its qubit time
     weighted by the duals. The bound is
 

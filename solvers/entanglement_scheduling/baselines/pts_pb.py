@@ -152,7 +152,7 @@ class _Processor:
         """Return whether a job may run its first piece now, and the rest after all started jobs."""
         first = newcomer.next_piece
 
-        # The job needs a second piece to pause before, and pauses until all others have finished.
+        # The job would pause until all others have finished. A job of one piece cannot pause.
         pause = sum(job.remaining for job in self._started)
         if len(newcomer.pieces) == 1 or pause > newcomer.budget:
             return False

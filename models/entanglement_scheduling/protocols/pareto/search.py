@@ -161,8 +161,8 @@ def _distil_repeatedly(
     latest = base
     for _ in range(DISTILLATION_ROUNDS):
         # `latest` holds the results of the previous round. Each is distilled with an undistilled
-        # pair of `base` (pumping), or with another such result (nesting). In the first round, the
-        # two are the same. `distil_labels` keeps only results that are better than both inputs.
+        # pair of `base` (pumping), or with another such result (nesting). The first round has only
+        # `base`. `distil_labels` keeps only results that are better than both inputs.
         partners = [base] if latest is base else [base, latest]
         improved = []
         for scheme in distillation:
