@@ -1,16 +1,18 @@
 """Policy filter: which enumerated shardings are allowed, and at which bit widths.
 
-A family holds the plans that one framework runs under one precision preset (a bit width for each
-collective), so it has one set of cost tables. Without a restriction on frameworks, there is a
-single family.
+A state is sharded by a degree vector, which gives its number of shards at each level. On 4 nodes of
+8 GPUs, (8, 1) shards it within each node. A plan has one vector each for the parameters (p), their
+secondary copy of ZeRO++ (q, equal to p if there is none), the gradients (g) and the optimizer state
+(o). In the order q, p, g, o each vector divides the next, so the four are called a chain.
 
-A degree vector gives a state's number of shards at each level. A sharding, also called a chain,
-has one for the parameters (p), their secondary copy (q), the gradients (g) and the optimizer state
-(o). A `PlanBatch` holds them as indices, where 0 means replicated and the last index fully sharded.
-`keep` means that gathered parameters stay in memory for the backward pass.
+A `PlanBatch` stores each vector as an index, where 0 means replicated and the last index fully
+sharded. The separate flag `keep` says that gathered parameters stay in memory for the backward
+pass.
 
-The policy is the user's restrictions on the plans. One of them, `view.communicators`, limits the
-number of distinct process groups.
+The user's policy may restrict the frameworks, the bit widths of the collectives, `keep`, and the
+number of distinct process groups (`view.communicators`). A framework offers only certain
+combinations of bit widths, its presets. The plans are therefore filtered and priced in families,
+one for each framework and preset. If any framework is allowed, there is a single family.
 """
 
 import functools
@@ -64,6 +66,7 @@ class PlanFamily:
         # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
         allowed = np.where(plans.parameters > 0, keep in view.keeps, not keep)
         if keep:
+            # A secondary copy serves only the backward all-gather, which kept parameters skip.
             allowed &= plans.secondary == plans.parameters
 
         if self.preset is not None:
@@ -83,20 +86,26 @@ class PlanFamily:
     def spans(self, plans: PlanBatch, keep: bool) -> list[tuple[IntArray, IntArray]]:
         """Return the pair of vectors (inner, outer) between which each collective moves data.
 
-        At each level, the collective's process groups have outer / inner members.
+        An all-gather turns the finer shards of `outer` into the coarser ones of `inner`, and a
+        reduce-scatter does the reverse. At each level, its groups have outer / inner members.
         """
         p, q, g, o = plans.states
         unsharded = np.zeros_like(p)
         all_ranks = np.full_like(p, len(self.costs.vectors) - 1)
-        # After the optimizer step, updated weights are all-gathered from o to p. With hybrid rings
-        # (HSDP), replicated weights go in two steps: from o to g, and then from g to unsharded.
-        # The second step has the groups of the gradients' reduce-scatter, so it needs no entry.
-        update_target = np.where(self.view.hybrid_rings & (p == 0), g, p)
 
+        # The forward pass gathers the parameters from p, and the backward pass from q.
         all_gathers = [(unsharded, p)]
         if not keep:
             all_gathers.append((unsharded, q))
+
+        # Each micro-batch reduce-scatters its gradients to g. Once per step, they are
+        # reduce-scattered further to o, and then all-reduced among the replicas of each shard.
         reductions = [(unsharded, g), (g, o), (o, all_ranks)]
+
+        # After the optimizer step, updated weights are all-gathered from o to p. With hybrid rings
+        # (HSDP), replicated weights go in two steps: from o to g, and then from g to unsharded.
+        # The second step has the same groups as (unsharded, g) above, so it needs no entry.
+        update_target = np.where(self.view.hybrid_rings & (p == 0), g, p)
         return [*all_gathers, *reductions, (update_target, o)]
 
     def sharding(self, plans: PlanBatch, row: int, keep: bool) -> Sharding:
@@ -128,7 +137,8 @@ def plan_families(view: View) -> tuple[PlanFamily, ...]:
     families = []
     for framework in view.frameworks:
         for preset in presets_of(view, framework):
-            # ZeRO stage 3 always runs these two collectives, so their widths must be allowed.
+            # Some presets apply only to ZeRO stage 3, which always gathers parameters and reduces
+            # gradients. Such a preset has no plan unless the user allows both of these widths.
             always_running = ("forward", "gradients") if preset.needs_stage_3 else ()
             if all(preset.bits[name] in view.bits(name) for name in always_running):
                 families.append(PlanFamily(view, framework, preset))
@@ -153,15 +163,19 @@ def _group_counts(vectors: DegreeVectors, spans: Sequence[tuple[IntArray, IntArr
     """Return the number of distinct process groups of more than one device, by plan.
 
     Two collectives share their groups if they span the same levels, with the same inner and outer
-    degrees there. That information is packed into one integer key per collective and plan.
+    degrees there. For example, the spans (1, 1) to (8, 1) and (1, 4) to (8, 4) both join the 8 GPUs
+    of a node. Each collective gets an integer key that ignores the levels that it does not span, so
+    that equal keys mean equal groups.
     """
-    # A vector's index is a mixed-radix number: the sum over the levels of digit times stride.
+    # A vector's index is a mixed-radix number: the sum over the levels of digit times stride, where
+    # the digit is the position of the degree among the divisors of the level's fanout.
     radix = [len(degrees) for degrees in vectors.digits]
     digits = np.arange(len(vectors))[:, None] // vectors.stride % radix  # (vectors, levels)
     index_terms = (digits * vectors.stride).T  # (levels, vectors)
 
-    # The key is inner + len(vectors) * outer, with only the terms of the levels that are spanned.
-    # Groups of a single device span no level, and so have the key 0.
+    # A level is spanned if the inner and outer terms differ. Summing only those levels gives two
+    # indices i and j below len(vectors), and the key is i + len(vectors) * j. Groups of a single
+    # device span no level, and so have the key 0.
     keys = []
     for inner, outer in spans:
         key = np.zeros(len(inner), dtype=np.int64)

@@ -6,10 +6,13 @@ optimizer state, fanouts), where a | b means that a divides b at every level. Wi
 copy, s_q = s_p. The order of enumeration breaks ties between plans.
 
 Divisibility holds level by level, so the chains of a machine are the Cartesian product of those of
-its levels. A vector is stored as its mixed-radix index in `DegreeVectors`, which is a sum of one
-term per level. Chains of different levels are therefore combined by adding them. A set of chains is
-an array of shape (fields, chains), with one row for each field of `PlanBatch`: s_p, s_q, s_g, s_o,
-and the quotients s_o / s_g and s_o / s_p.
+its levels. To form that product, it is enough to add indices, because a vector is stored as a
+mixed-radix number. Its digit at a level is the position of its degree among the divisors of the
+fanout. With the fanouts (8, 4), the first level has four divisors, so the place values (strides)
+are 1 and 4. Then (2, 1) has the index 1, (1, 4) the index 8, and (2, 4) the index 1 + 8.
+
+A set of chains is an array of such indices, of shape (fields, chains). Its six rows are the fields
+of `PlanBatch`: s_p, s_q, s_g, s_o, and the quotients s_o / s_g and s_o / s_p.
 """
 
 import functools
@@ -41,10 +44,11 @@ EXPANSION_SIZE = BATCH_SIZE // 8
 @functools.cache
 def chain_count(fanout: Vector, *, secondary: bool) -> int:
     """Return the number of chains, with or without secondary copies, without listing them."""
-    length = 4 if secondary else 3
+    length = 4 if secondary else 3  # The vectors s_p, s_g and s_o, and perhaps s_q.
     total = 1
     for children in fanout:
-        # `ending_at[d]` counts this level's chains that end in d, and each round adds a link.
+        # `ending_at[d]` counts this level's chains whose last degree is d. Each round makes the
+        # chains one longer: d can follow any chain that ends in a divisor of d.
         ending_at = dict.fromkeys(divisors(children), 1)
         for _ in range(length - 1):
             ending_at = {
@@ -65,7 +69,8 @@ def all_chains(fanout: Vector, *, secondary: bool) -> Iterator[PlanBatch]:
     outer_choices = itertools.product(*(level.T for level in reversed(outer_levels)))
     outer_per_batch = math.ceil(BATCH_SIZE / inner.shape[1])
     while choices := list(itertools.islice(outer_choices, outer_per_batch)):
-        outer = np.sum(choices, axis=1).T  # (chains, levels, fields) becomes (fields, chains).
+        # `choices` has the shape (chains, outer levels, fields). Adding its levels combines them.
+        outer = np.sum(choices, axis=1).T  # (fields, chains)
         yield PlanBatch(*_product(outer, inner))
 
 
@@ -98,7 +103,8 @@ def _level_digits(degrees: tuple[int, ...], *, secondary: bool) -> IntArray:
         for p in divisors(g)
         for q in (divisors(p) if secondary else (p,))
     ]
-    return np.ascontiguousarray(np.searchsorted(degrees, chains).T)
+    digits = np.searchsorted(degrees, chains)  # (chains, fields)
+    return np.ascontiguousarray(digits.T)
 
 
 def undominated_chains(vectors: DegreeVectors, gather_time: FloatArray) -> Iterator[PlanBatch]:
@@ -108,9 +114,11 @@ def undominated_chains(vectors: DegreeVectors, gather_time: FloatArray) -> Itera
     from a copy with vector v. So a copy is useful only if it is faster than having none, and faster
     than every copy that needs less memory.
     """
-    # The useful copies of each possible s_p. More shards mean less memory, so the first candidate
-    # is s_p itself, which stands for no copy.
+    # Sort all vectors by increasing memory, which is by decreasing shard count, and ties by time.
     by_memory = np.lexsort((gather_time, -vectors.product))
+
+    # For each possible s_p, the candidates are its divisors in that order. The first is s_p itself,
+    # which stands for no copy. A later one is useful if it is faster than all before it.
     useful_copies = []
     for degrees in vectors.table:
         is_divisor = (degrees % vectors.table == 0).all(axis=1)
@@ -124,12 +132,15 @@ def undominated_chains(vectors: DegreeVectors, gather_time: FloatArray) -> Itera
 
     for batch in all_chains(vectors.fanout, secondary=False):
         for plans in split_batch(batch, EXPANSION_SIZE):
-            # Repeat each plan once per useful copy; `shift` maps a row to its entry of
-            # `all_copies`. If a plan gets the rows 3 and 4, and its list is the entries 10 and 11,
-            # these ranges end before 5 and 12, and the shift is 7.
+            # Repeat each plan once per useful copy of its s_p.
             repeats = copy_counts[plans.parameters]
             rows = np.repeat(np.arange(len(plans)), repeats)
-            shift = list_ends[plans.parameters] - np.cumsum(repeats)
+
+            # A plan's repetitions and its list in `all_copies` are ranges of equal length, so the
+            # difference of their ends maps one to the other. For example, the repetitions 3 and 4
+            # take the entries 10 and 11 by a shift of 7.
+            repetition_ends = np.cumsum(repeats)
+            shift = list_ends[plans.parameters] - repetition_ends
             secondary = all_copies[np.arange(len(rows)) + shift[rows]]
             yield replace(plans.take(rows), secondary=secondary)
 
@@ -151,7 +162,7 @@ def framework_plans(vectors: DegreeVectors, framework: str, *, secondary: bool) 
 
 def block_plans(vectors: DegreeVectors) -> PlanBatch:
     """Return the chains in which every state is sharded over consecutive ranks."""
-    blocks = np.flatnonzero(vectors.is_block)
+    blocks = np.flatnonzero(vectors.is_block)  # The vectors whose groups are consecutive ranks.
     degrees = vectors.table[blocks]
     # `divides[a, b]` says whether block a divides block b at every level.
     divides = (degrees[None, :, :] % degrees[:, None, :] == 0).all(axis=2)
@@ -176,6 +187,7 @@ def _mesh_plans(vectors: DegreeVectors) -> PlanBatch:
     copies = [np.arange(len(vectors))]
 
     # A copy has the mesh's degrees below some level, a proper divisor at that level, and 1 above.
+    # For example, the mesh (4, 2) has the copies (1, 1), (2, 1) and (4, 1).
     for level, stride in enumerate(vectors.stride):
         degrees = vectors.table[:, level]
         for digit, divisor in enumerate(vectors.digits[level]):

@@ -81,6 +81,7 @@ def option_batches(
 
     `costs_only` is faster: the order is arbitrary, and dominated options may be missing.
     """
+    # Cost tables price a whole model, so they are given a model of just one such layer.
     single_layer = replace(layer, count=1)
     layer_view = replace(view, frameworks=per_layer_frameworks(view), layers=(single_layer,))
     families = plan_families(layer_view)
@@ -155,7 +156,8 @@ def process_groups(options: LayerOptions, option: int) -> frozenset[Hashable]:
 
     A key holds a pair (stride, extent) for each level: the group has every stride-th child of a
     block of `extent` children. For example, (2, 8) stands for the GPUs 0, 2, 4 and 6 of a node.
-    Both numbers include the expert-parallel degree, as the ranks of other experts lie in between.
+    Both numbers are multiplied by the level's expert-parallel degree, because devices with other
+    experts lie between those that share a state.
     """
     vectors = vectors_of(options.layer.fanout)
     plan = options.plans.take(slice(option, option + 1))

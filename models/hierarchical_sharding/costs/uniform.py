@@ -48,7 +48,8 @@ class Variant(NamedTuple):
 def variants(view: View) -> tuple[Variant, ...]:
     """Return all variants, in the order that breaks ties."""
     # Replicated parameters need `keep=False`, whatever the policy allows.
-    # In FSDP2 an unsharded secondary copy ties with `keep`, which is simpler and so comes first.
+    # If memory is counted as the frameworks allocate it, an unsharded secondary copy ties with
+    # `keep=True` in FSDP2. The latter is simpler, and so comes first in that case.
     keeps = sorted({False, *view.keeps}, reverse=view.counts_framework_memory)
     choices = itertools.product(range(len(view.schedules)), keeps, range(len(plan_families(view))))
     return tuple(itertools.starmap(Variant, choices))
@@ -81,7 +82,7 @@ class PlanSpace:
                 schedule = view.schedules[variant.schedule]
 
                 if view.counts_framework_memory:
-                    # Shape (plans, states, levels).
+                    # Add the framework's own buffers. `degrees` is (plans, states, levels).
                     degrees = self.vectors.table[np.stack(batch.take(rows).states, axis=1)]
                     framework = self.families[variant.family].framework
                     memory = memory + uniform_overheads(
@@ -148,8 +149,9 @@ def uniform_plan_count(view: View) -> int:
 
 
 def verification_size(view: View) -> int:
-    """Return the plans that a certificate check enumerates, not counting prunable copies."""
-    # Secondary copies can be pruned, unless the number of process groups is limited.
+    """Return the number of plans by which the effort of a certificate check is estimated."""
+    # The check skips dominated secondary copies, so copies are not counted. Under a limit on
+    # process groups it cannot skip them, because a slower copy may reuse a group.
     secondary = view.secondary and view.communicators is not None
     keep_settings = len({False, *view.keeps})
     if view.mixed:

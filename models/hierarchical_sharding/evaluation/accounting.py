@@ -95,6 +95,7 @@ class CostAccumulator:
         self._add_memory(layer, layers, sharding)
 
         unsharded = (1,) * len(layer.fanout)
+        # Kept parameters are already whole in the backward pass, so that all-gather is empty.
         backward_source = unsharded if sharding.keep else sharding.secondary
         # Hybrid sharding gathers replicated weights in two steps: first between the shard groups
         # of the gradients, then inside them. Otherwise the second step has nothing to do.
@@ -128,13 +129,15 @@ class CostAccumulator:
             return  # Every group is a single device.
 
         view = self.view
+        # The ZeRO stages below `bucket_stages` send gradient buckets instead of single layers,
+        # which changes the latency.
         if zero_stage(sharding) < view.bucket_stages:
-            view = view.in_buckets()  # Gradient buckets have another latency than layers.
+            view = view.in_buckets()
 
         bits = int(getattr(sharding.bits, collective))
         width = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
         payload = width * layer.parameters / self._shard_count(layer, lower)
-        sent = view.wire_share(bits) * payload
+        sent = view.wire_share(bits) * payload  # Bytes after quantisation, with its scales.
         traffic = count_traffic(view.machine, label, sent, layer.buckets, operation)
 
         # Quantisation takes `kernel` seconds per byte, and an all-reduce sends the data twice.
@@ -178,6 +181,7 @@ class CostAccumulator:
             buffer = view.gradient_bytes * layer.unit
             self.total.scatter_buffer = max(self.total.scatter_buffer, buffer)
 
+        # Each layer is padded to the next multiple of the largest shard count, the optimizer's.
         self.total.padding += layers * (-layer.parameters % optimizer_shards)
 
     def _shard_count(self, layer: Layers, vector: Vector) -> int:
