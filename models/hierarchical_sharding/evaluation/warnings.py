@@ -122,7 +122,8 @@ def framework_costs(
     if has_no_framework(view, shares):
         yield NO_FRAMEWORK
     if view.counts_framework_memory:
-        # The plan's memory includes the overhead, and the policy excludes plans that send more.
+        # Under `policy.as_exported`, the plan's memory already includes the framework's overhead,
+        # and plans that would send more are excluded. Neither warning below can apply.
         return
 
     overhead_by_framework = overheads(view, shares, terms)
@@ -131,6 +132,7 @@ def framework_costs(
         if extra and not peak_memory.fits(view, planned, extra):
             yield out_of_memory(view, name, planned, extra)
 
+    # DeepSpeed's `BF16_Optimizer` all-reduces the gradients that the plan reduce-scatters.
     is_deepspeed = any(name.startswith("deepspeed") for name in overhead_by_framework)
     if is_deepspeed and peak_memory.uses_bf16_optimizer(view, shares[0].sharding):
         yield SENDS_MORE
@@ -141,6 +143,7 @@ def out_of_memory(view: View, framework: str, planned: float, extra: float) -> P
     assert view.memory is not None
     needed = planned - view.reserve + extra  # The framework may use the reserve.
 
+    # Suggest the settings under which the next search leaves enough memory for this framework.
     changes = []
     if view.frameworks != (framework,):
         changes.append(f"`policy.frameworks: [{framework}]`")

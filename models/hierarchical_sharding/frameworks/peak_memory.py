@@ -67,10 +67,12 @@ def fsdp2_saving(view: View, terms: Mapping[str, float]) -> float:
     """Return the bytes by which FSDP2's peak stays below the planned memory of a sharded plan.
 
     With float32 gradients, FSDP2 stores only float32 weights and casts them when it gathers, so it
-    lacks the 16-bit weight shard that the plan counts. The saving is credited only if
-    `policy.frameworks` lists FSDP2 but not `any`, and `policy.as_exported` and
-    `policy.by_framework` are on. Mixed plans, with a sharding per layer, never get it.
+    lacks the 16-bit weight shard that the plan counts. The result is 0 unless the policy asks for
+    costs by framework, and lists FSDP2 but not `any`.
     """
+    # `counts_framework_memory` requires `policy.as_exported`. `priced_frameworks` is the policy's
+    # list of frameworks under `policy.by_framework`. It is empty without that option, and also if
+    # each layer may have its own sharding.
     is_restricted = view.counts_framework_memory and "any" not in view.priced_frameworks
     is_credited = is_restricted and "fsdp2" in view.priced_frameworks
     if not is_credited or view.gradient_bytes != FLOAT32:
@@ -132,6 +134,8 @@ def _deepspeed_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) 
 def _pytorch_peak(view: View, terms: Mapping[str, float], *, is_sharded: bool) -> float:
     """Return the peak of the backward pass in FSDP2 or, if nothing is sharded, in DDP."""
     # Weights, gradients and moments are sharded alike, and all have the format of the gradients.
+    # Their sizes are therefore multiples of the gradients' bytes. The moments are
+    # `_moment_bytes / FLOAT32` numbers per parameter, which is 2 for Adam.
     gradients = terms["gradients"]
     weights = gradients
     moments = gradients * _moment_bytes(view) / FLOAT32
@@ -159,9 +163,12 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     optimizer = updated_parameters * (_moment_bytes(view) + FLOAT32)
     resident = terms["parameters"] + terms["gradients"] + optimizer
 
-    # Sizes in parameters. A unit is a layer with its experts. The class `embedding` has one matrix
-    # if the output layer is tied, and otherwise two. Without `separate_output`, they count as one.
+    # The next sizes are in parameters. Megatron-FSDP gathers a layer together with its experts,
+    # which are separate classes of `view.layers`, so its unit is the sum over those classes.
     unit = sum(layer.unit for layer in view.layers if layer.name != "embedding")
+
+    # The class `embedding` holds the input embedding and the output layer. These are two matrices
+    # only if they are untied and `separate_output` is on; otherwise both sizes below are equal.
     embeddings = [layer for layer in view.layers if layer.name == "embedding"]
     one_matrix = sum(layer.unit for layer in embeddings)
     all_matrices = one_matrix
@@ -175,8 +182,10 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     # holds the unsharded gradients that wait for their reduce-scatter.
     backward = terms["activations"] + view.parameter_bytes * max(unit, one_matrix)
     if stage == 2 and not view.separate_output:
-        # Without `separate_output`, the queue of reductions is counted at its greatest length,
-        # `LONGEST_QUEUE` parameters. With it, `gradient_buckets` models the buckets instead.
+        # The option `separate_output` also selects Megatron-LM's bucket size for the queue of
+        # reductions. Without it, the queue is counted at its greatest length, `LONGEST_QUEUE`
+        # parameters. Beside the queue, one unit has just been sent, and the next unit and the
+        # embedding are being filled.
         waiting = min(LONGEST_QUEUE, view.parameters) + 2 * unit + one_matrix
         backward += view.gradient_bytes * float(waiting)
     elif stage >= 2:
@@ -198,6 +207,7 @@ def _largest_units(view: View) -> list[float]:
     for layer in view.layers:
         units.append(layer.unit)
 
+        # A class that is larger than one unit, such as one of several layers, can supply both.
         has_second_unit = layer.count * layer.parameters > layer.unit
         # The embedding and the output layer are at opposite ends of a pass, so they never meet.
         is_split_embedding = view.separate_output and layer.name == "embedding"

@@ -34,7 +34,8 @@ def divisors(number: int) -> tuple[int, ...]:
 class DegreeVectors:
     """Every vector s with s_l dividing the fanout n_l, numbered in mixed radix.
 
-    Vector number i has the digit `i // stride[l] % len(divisors(n_l))` at level l.
+    Vector number i has the digit `i // stride[l] % len(divisors(n_l))` at level l. The digit d
+    stands for the degree `digits[l][d]`.
     """
 
     def __init__(self, fanout: Sequence[int]) -> None:
@@ -91,8 +92,8 @@ class DegreeVectors:
     def has_rings_apart(self, plans: "PlanBatch") -> NDArray[np.bool_]:
         """Return for each plan whether its rings inside and between shard groups share no level.
 
-        That is the case if parameters and gradients are, at each level, either replicated or fully
-        sharded.
+        Such rings use different links, and so can run concurrently. That is the case if parameters
+        and gradients are, at each level, either replicated or fully sharded.
         """
         splits_no_level = ((self.table == 1) | (self.table == self.fanout)).all(axis=1)
         return np.asarray(splits_no_level[plans.parameters] & splits_no_level[plans.gradients])

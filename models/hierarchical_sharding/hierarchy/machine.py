@@ -126,7 +126,8 @@ def compile_machine(topology: Machine, algorithm: Algorithm) -> MachineArrays:
 def _hierarchy(topology: Hierarchy, algorithm: Algorithm) -> MachineArrays:
     levels = topology.levels
     outermost = levels[-1]
-    pool = WiredPool(outermost.switches, topology.devices, topology.devices // outermost.fanout)
+    devices_per_child = topology.devices // outermost.fanout
+    pool = WiredPool(switches=outermost.switches, gpus=topology.devices, domain=devices_per_child)
     unlimited = np.finfo(np.float64).max
     return MachineArrays(
         names=tuple(level.name for level in levels),

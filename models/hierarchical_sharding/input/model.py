@@ -107,6 +107,7 @@ def layer_classes(model: Transformer, separate_output: bool) -> tuple[LayerClass
     embeddings = sum(tensor.size for tensor in tensors if not tensor.layers)
     two_units = {}
     if separate_output and not model.tied:
+        # One unit is a vocabulary-by-hidden matrix; the other has the second matrix and the rest.
         larger_unit = embeddings - model.vocabulary * model.hidden
         two_units = {"unit_parameters": larger_unit, "buckets": 2}
     return (*classes, LayerClass(name="embedding", parameters=embeddings, **two_units))
