@@ -195,13 +195,16 @@ def _multiplier_violations(
 
 def _is_dual_feasible(view: View, duals: Multipliers) -> bool:
     """Return whether multipliers lie in the range in which they give a valid bound."""
-    # With overlap, a pass takes at least any weighted mean of its communication and its compute.
+    # The weights are those of the communication in each pass. With overlap, a pass takes the
+    # maximum of communication and compute, which is at least any weighted mean of the two.
+    # Otherwise communication counts in full.
     weights = (duals.forward, duals.backward)
     if view.overlap and view.minimises_step_time:
         weights_valid = min(weights) >= 0 and max(weights) <= 1
     else:
         weights_valid = weights == (1.0, 1.0)
 
+    # Without a memory limit there is no constraint to relax, so its multiplier must be 0.
     memory_valid = duals.memory >= 0 if view.memory is not None else duals.memory == 0
     return weights_valid and memory_valid
 

@@ -48,7 +48,8 @@ class PartialSums(NamedTuple):
     """Shape (n,). The process groups in use as a bit set; 0 if their number is not limited."""
 
 
-# The columns of `PartialSums.costs`.
+# The columns of `PartialSums.costs`: an option's TERMS costs, of which the last is STATE, and then
+# the two buffers.
 _WIDTH = TERMS + 2
 _TIMES = slice(STATE)
 _BYTES = slice(STATE, None)
@@ -134,6 +135,8 @@ def _layer_costs(view: View, layer: Layers, bit_of_group: dict[Hashable, int]) -
     Process groups that `bit_of_group` lacks are added to it.
     """
     options = join_options(layer, list(option_batches(view, layer, costs_only=True)))
+
+    # The all-gather buffer holds two units of parameters: the current one and the prefetched one.
     gather = np.where(options.buffers & GATHER, 2 * view.parameter_bytes * layer.unit, 0.0)
     scatter = np.where(options.buffers & SCATTER, view.gradient_bytes * layer.unit, 0.0)
 
@@ -162,6 +165,7 @@ def _fastest(view: View, schedule: Schedule, sums: PartialSums) -> float | None:
         forward = np.maximum(forward, schedule.forward)
         backward = np.maximum(backward, schedule.backward)
     elif view.minimises_step_time:
+        # Without overlap only the sum matters, so `forward` takes the compute of both passes.
         forward = forward + schedule.forward + schedule.backward
 
     values = schedule.microbatches * (forward + backward) + once

@@ -142,6 +142,8 @@ def lagrangian_certificate(view: View, run: Run) -> ShardingCertificate | None:
     if branches is None:
         return None
 
+    # Each branch fixes a schedule and the buffer sizes, and the lowest of their bounds holds for
+    # all mixed plans. `uniform_bound` covers the frameworks that cannot shard layers differently.
     weakest = tighten_lowest_bound(branches, run)
     if min(weakest.bound, branches.uniform_bound) == float("inf"):
         return None
@@ -156,7 +158,8 @@ def fallback_answer(instance: HierarchicalSharding, run: Run) -> Answer:
         if infeasible is not None:
             return infeasible
 
-    # `smallest_plan` does not count the process groups of all layers together.
+    # `smallest_plan` does not count the process groups of all layers together, so it could exceed a
+    # limit on them (`view.communicators`).
     if view.mixed and why_no_exact_search(view) is None and view.communicators is None:
         note = "No uniform plan that was tried fits; this is the mixed plan with the least memory."
         return certified_answer(instance, run, smallest_plan(view), note)

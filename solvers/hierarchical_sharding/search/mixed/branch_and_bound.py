@@ -73,7 +73,8 @@ def branch_and_bound(
             break
 
         if not branch.is_relaxation_solved:
-            # This may raise the bounds of all branches, so the lowest is chosen again.
+            # The LP's duals are valid multipliers in every branch, and may raise any of their
+            # bounds. The lowest branch is therefore chosen again.
             solve_relaxation(branches, branch, run)
             continue
 
@@ -88,7 +89,8 @@ def branch_and_bound(
             incumbent = Answer(plan=best.plan, objective=best.time)
             run.report("mixed plans", answer=incumbent, bound=branch.bound)
 
-    # `uniform_bound` covers the frameworks that cannot shard layers differently.
+    # Every plan lies in an open or a closed branch, unless its framework cannot shard layers
+    # differently. Such plans are enumerated separately, and bounded by `uniform_bound`.
     open_bounds = [branch.bound for branch in open_branches.values()]
     lowest = min(branches.uniform_bound, *closed_bounds, *open_bounds)
     if best.time is not None:
@@ -115,17 +117,21 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     backend = str(run.options.get("backend", "highs"))
     solver = SOLVER_NAMES.get(backend, backend)
     branches = branches_of(view)
-    if branches is None:
+    if branches is None:  # The size was accepted above, so this means that there is no plan.
         return _infeasible_answer(view, MixedIncumbent(), solver)
 
     start = _uniform_incumbent(view, run)
     if start.plan is not None:
         run.report("uniform plans", answer=Answer(plan=start.plan, objective=start.time))
     best = branch_and_bound(branches, copy.copy(start), run, backend)
+    # A search that was merely interrupted has a finite bound, even if it has found no plan.
     if best.plan is None and best.bound is None:
         return _infeasible_answer(view, best, solver)
 
-    # The ILP leaves out a framework's buffers: reserve them and search again until the plan fits.
+    # Under `policy.as_exported`, the evaluator adds the framework's own buffers to the memory, but
+    # the ILP does not, so its plan may not fit. In that case, set the bytes of those buffers aside
+    # and search again. Only the plan is replaced: the tighter limit may exclude feasible plans, so
+    # the bound and the certificate remain those of the first search.
     while view.counts_framework_memory and best.plan is not None:
         evaluation = evaluate(instance, best.plan)
         if not evaluation.violations:
@@ -154,6 +160,7 @@ def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
         return
 
     plan = _uniform_incumbent(view, run.part(seconds=INITIAL_SECONDS)).plan
+    # `smallest_plan` could exceed a limit on the process groups of all layers together.
     if plan is None and view.communicators is None:
         every_class_has_options = all(len(options) for options in all_options(view))
         if every_class_has_options:
@@ -174,7 +181,12 @@ def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
 
 
 def _infeasible_answer(view: View, best: MixedIncumbent, solver: str) -> Answer:
-    """Return infeasibility: certified, or solver-reported if due to `limits.communicators`."""
+    """Return the answer that no plan is feasible, with a certificate if possible.
+
+    The certificate shows that even the smallest allowed plan exceeds the memory, or that there is
+    none. It cannot show that the layers together need too many process groups, so that cause is
+    only reported by the solver.
+    """
     if (infeasible := excluded_by_policy(view)) is not None:
         return infeasible
 

@@ -1,7 +1,8 @@
 """Solves the knapsack of one branch by a core ILP and reduced-cost fixing.
 
 Each layer picks one option (a sharding) of its layer class, for the least time within the memory
-budget. A branch fixes the schedule and the buffer sizes, and has a Lagrangian bound.
+budget. `branches.pool` lists the options of each class. A branch fixes the schedule and the buffer
+sizes, and has a Lagrangian bound.
 
 A plan that uses an option of reduced cost r takes at least that bound plus r. A first ILP over the
 options of least reduced cost (the core; Balas and Zemel 1980) finds a good incumbent. If a gap
@@ -89,6 +90,7 @@ def _solve_restricted(
             groups = [process_groups(options, row) for row in rows.tolist()]
         classes.append(class_columns(options, rows, groups))
 
+    # The ILP's objective is in multiples of `time_scale` seconds.
     time_scale = max(branch.bound, branches.time_scale)
     program = build_knapsack(view, branch, classes, time_scale, integer=True)
     outcome = solve_pulp(program.problem, run=run, backend=backend)
@@ -157,6 +159,7 @@ def _select_options(
     costs = branches.reduced_costs(branch)
 
     # An option can beat the cutoff only if its reduced cost is within the gap to the bound.
+    # The gap is widened by the relative tolerance `TIE`, so that rounding excludes no such option.
     slack = np.inf
     if cutoff is not None:
         slack = max(cutoff - branch.bound, 0.0) * (1 + TIE) + cutoff * TIE
@@ -166,7 +169,8 @@ def _select_options(
         rows = np.flatnonzero(np.isfinite(cost) & (cost <= slack))
         # Dominated options are of no use, unless they help to meet a limit on process groups.
         if view.communicators is None:
-            rows = np.intersect1d(rows, branch_options(view, branch, options))
+            undominated_rows = branch_options(view, branch, options)
+            rows = np.intersect1d(rows, undominated_rows)
         candidates.append(rows)
 
     candidate_costs = [cost[rows] for cost, rows in zip(costs, candidates, strict=True)]
