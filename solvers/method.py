@@ -6,6 +6,9 @@ Each problem lists its algorithms and baselines as `Method` records. A record na
 `auto` is the default method. It starts with the first method that supports the instance (`refuses`)
 and suits it (`fits`), and may continue with others (`follows`) while a gap and time remain.
 
+A method that might overrun the time limit runs in a separate worker process (`isolated`,
+`is_quick`). Its `opening` supplies a plan to fall back on if the worker has none in time.
+
 A *scheme* (`Contender`) is a method together with options and changes to the instance, such as
 tuned ECMP. It has a name of its own, and gives one row in the table of `planner compare`.
 """

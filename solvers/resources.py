@@ -118,7 +118,9 @@ def memory_share(worker: int) -> float:
     pages = 0
     for pid in _process_tree(worker):
         with suppress(OSError):
-            if os.getpgid(pid) == worker:  # The workers of a study each have their own limit.
+            # A descendant in another process group belongs to another worker, as in a study, and
+            # has its own limit.
+            if os.getpgid(pid) == worker:
                 _, resident, shared, *_ = Path(f"/proc/{pid}/statm").read_bytes().split()
                 pages += int(resident) - int(shared)
     return pages * mmap.PAGESIZE / memory_limit

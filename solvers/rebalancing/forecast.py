@@ -34,7 +34,10 @@ SKEW_DRIFT = 3
 GROUP_DRIFT = 2
 """Common drift of the experts of a routing group, as a multiple of `DRIFT`."""
 GRID_BITS = 25
-"""Products of vectors on this grid are exact in double precision if their norms are below 2."""
+"""Dot products of vectors on this grid are exact in double precision if their norms are below 2.
+
+Every partial sum is then a multiple of 2^-50 below 4, which needs 52 of a double's 53 bits.
+"""
 BLOCK_SIZE = 200_000
 """Number of loads that are fitted together, so that they stay in the processor's cache."""
 
@@ -99,6 +102,7 @@ class Forecast(NamedTuple):
             for group in range(groups):
                 drift_factors.append(np.where(group_of == group, GROUP_DRIFT * drift * mean, 0.0))
 
+        # The copy puts the array in C order, whatever the memory layout of its parts.
         all_factors = np.dstack([factors, *drift_factors]).copy()
         return cls(mean, all_factors, independent + (drift * mean) ** 2)
 
@@ -121,20 +125,23 @@ class Forecast(NamedTuple):
 def _fit_recording(steps: FloatArray, rank: int) -> Forecast:
     """Return the distribution of the `steps` [n, T, E] of n layers, which are overwritten."""
     step_count = steps.shape[1]
+    step_tokens = steps.sum(axis=2, keepdims=True)  # [n, T, 1]
+    total = _safe_divisor(step_tokens.sum(axis=1, keepdims=True))  # [n, 1, 1]
+    # A forecast is for one step with all the tokens, so its mean [n, E] is the sum of the steps.
     mean = steps.sum(axis=1)
-    step_tokens = steps.sum(axis=2, keepdims=True)
-    total = _safe_divisor(step_tokens.sum(axis=1, keepdims=True))
 
-    # A step that is merely larger loads all GPUs alike, so only its mix of experts counts. Row t
-    # becomes sqrt(w_t) (p_t - p), where w_t is the step's fraction of all tokens, p_t its mix and
-    # p the overall mix. For this matrix D, the weighted covariance of the mixes is D^T D.
+    # A step that is merely larger loads all GPUs alike, so only its mix counts: the fraction of its
+    # tokens that each expert receives. Let step t have the mix p_t and the fraction w_t of all N
+    # tokens, and let p be the overall mix. Row t of `steps` is then N w_t p_t, and `mean` is N p.
     step_weight = step_tokens / total
-    steps -= step_weight * mean[:, None]
-    steps *= 1 / (total * _safe_divisor(np.sqrt(step_weight)))
+    steps -= step_weight * mean[:, None]  # Row t is now N w_t (p_t - p).
+    steps *= 1 / (total * _safe_divisor(np.sqrt(step_weight)))  # Now it is sqrt(w_t) (p_t - p).
+    # For this matrix D, the product D^T D is the covariance of the mixes under the weights w_t.
     deviations = on_grid(steps)
 
-    # With few steps, each row of D is a factor. Otherwise subspace iteration, from evenly spaced
-    # rows, finds the leading factors [n, rank, E].
+    # The factors F [n, rank, E] should make F^T F close to D^T D. With few steps, F = D is exact.
+    # Otherwise subspace iteration starts from evenly spaced rows of D. Each round takes an
+    # orthonormal basis Q [n, rank, T] of the rows of F D^T, and projects D onto it: F = Q D.
     factors = deviations
     if step_count > rank:
         factors = deviations[:, np.arange(rank) * step_count // rank]
@@ -146,6 +153,8 @@ def _fit_recording(steps: FloatArray, rank: int) -> Forecast:
     variance = np.einsum("nte,nte->ne", deviations, deviations)
     explained = np.einsum("nte,nte->ne", factors, factors)
     independent = np.maximum(variance - explained, 0.0) + EXTRA_VARIANCE * variance
+
+    # Convert from mixes back to tokens: factors scale with N, and variances with its square.
     return Forecast(mean, total * factors.swapaxes(1, 2), total[:, 0] ** 2 * independent)
 
 

@@ -31,7 +31,7 @@ JUMP = 5
 MIN_DRIFT = 0.005
 """Lower limit on the estimated drift, and on the change that a jump is compared with."""
 MAX_TREND = 0.2
-"""Usual change from which the default decay is kept.
+"""If the usual change is at least this, the default decay is kept without a backtest.
 
 Such large changes are read as switches between kinds of traffic, which may return, not as a trend.
 """
@@ -79,7 +79,10 @@ def weighted_steps(windows: list[FloatArray]) -> Prediction:
     drift = DRIFT
     decay = DEFAULT_DECAY
     if len(changes):
+        # The median is robust to a jump. If the latest change is smaller, it counts instead, so
+        # that the estimate falls as soon as the traffic settles.
         usual_change = min(changes[0], np.median(changes))
+        # Half the L1 distance is the fraction of the tokens that went to other experts.
         drift = float(np.clip(usual_change / 2, MIN_DRIFT, DRIFT))
 
         # A window with few tokens differs by sampling error alone, which is no evidence of a jump.
@@ -99,6 +102,8 @@ def weighted_steps(windows: list[FloatArray]) -> Prediction:
     steps *= _window_weights(DEFAULT_DECAY, len(windows)).repeat(step_counts)[:, None, None]
 
     # A faster decay sets only the mean, since older windows still show how the traffic can vary.
+    # So the steps keep their default weights, and each expert is rescaled to the total [L, E] that
+    # it has under the faster decay.
     if decay != DEFAULT_DECAY:
         weights = _window_weights(decay, len(windows))
         totals = sum(

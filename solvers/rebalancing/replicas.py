@@ -67,7 +67,8 @@ def apportion(
 
     In each round and layer, the expert with the highest load per replica (the *taker*) gets one
     more slot. That slot comes from the expert (the *donor*) whose remaining replicas would be the
-    lightest. No GPU receives an expert that it already has.
+    lightest. No GPU receives an expert that it already has. If the taker cannot enter any slot that
+    may be freed, it takes a slot of another GPU, whose expert moves into the freed slot instead.
 
     Parameters
     ----------
@@ -89,15 +90,19 @@ def apportion(
     """
     layer_count, gpus, slots_per_gpu = placed.shape
     experts = allowed.shape[2]
-    load = forecast.mean + RISK * np.sqrt(forecast.variance)
-    mean_gpu_load = forecast.mean.sum(axis=1) / gpus
+    load = forecast.mean + RISK * np.sqrt(forecast.variance)  # [L, E]
+    mean_gpu_load = forecast.mean.sum(axis=1) / gpus  # [L]
     min_gain = hysteresis * mean_gpu_load
 
+    # The rounds update the expert in each slot and, for each expert [L, E], its number of replicas,
+    # its load per replica, and what that load would be after it has donated a slot.
     slots = placed.reshape(layer_count, -1).copy()  # [L, G c]
     counts = tally(slots, experts)
     replica_load = load / counts
     load_if_donor = _replica_load_with_one_fewer(load, counts)
-    may_receive = allowed & ~holds(placed, experts)
+
+    # They also update which experts each GPU may still receive, and in how many slots.
+    may_receive = allowed & ~holds(placed, experts)  # [L, G, E]
     gpu_moves_left = np.full((layer_count, gpus), np.inf)
     if gpu_moves is not None:
         gpu_moves_left = gpu_moves.astype(float)
@@ -115,22 +120,30 @@ def apportion(
         if not len(layers):
             break
 
-        # Find the slots [layers, G c] that may be freed, and those that may hold the taker.
-        taker = replica_load[layers].argmax(axis=1)
+        # For the n layers that continue, `donor_load` [n, G c] is the load per replica that a
+        # slot's expert would have without that slot.
+        taker = replica_load[layers].argmax(axis=1)  # [n]
         flat_expert_of_slot = slots[layers] + experts * layers[:, None]  # Indexes [L, E].
         donor_load = load_if_donor.take(flat_expert_of_slot)
-        has_moves = gpu_moves_left[layers] > 0
+
+        # A slot can be freed if that load stays `min_gain` below the taker's, and its GPU is
+        # allowed for the taker. A slot can host the taker if its GPU is allowed and does not have
+        # the taker yet. In both cases, the GPU must have a move left.
+        has_moves = gpu_moves_left[layers] > 0  # [n, G]
         can_free = donor_load < (replica_load[layers, taker] - min_gain[layers])[:, None]
         can_free &= (allowed[layers, :, taker] & has_moves).repeat(slots_per_gpu, axis=1)
         can_host = (may_receive[layers, :, taker] & has_moves).repeat(slots_per_gpu, axis=1)
-        replica_load[layers, taker] = 0  # A taker that finds no slot is not tried again.
+
+        # A zero load takes the taker out of later rounds. It is recomputed below if a slot is
+        # found, so only a taker without a slot is not tried again.
+        replica_load[layers, taker] = 0
         if not can_free.any():
             continue
         freed, target, moves = _choose_slots(
             slots[layers], donor_load, tie_break[layers], can_free, can_host, may_receive, layers
         )
 
-        # The layers use the budget in their order.
+        # The layers use up `max_moves` in their order. Drop those that make no reassignment.
         is_made = (moves > 0) & (moves.cumsum() <= max_moves)
         max_moves -= moves[is_made].sum()
         layers, taker, freed, target = (array[is_made] for array in (layers, taker, freed, target))
@@ -138,7 +151,7 @@ def apportion(
         donor = slots[layers, freed]
         counts[layers, taker] += 1
         counts[layers, donor] -= 1
-        both = (layers, np.array([taker, donor]))
+        both = (layers, np.array([taker, donor]))  # Indexes [L, E] at the two experts of a layer.
         replica_load[both] = load[both] / counts[both]
         load_if_donor[both] = _replica_load_with_one_fewer(load[both], counts[both])
 
@@ -148,7 +161,8 @@ def apportion(
         changed_slots = np.array([freed, target])
         changed_gpus = changed_slots // slots_per_gpu
         may_receive[layers, changed_gpus, slots[layers, changed_slots]] = False
-        gpu_moves_left[layers, changed_gpus] -= 1  # numpy counts a repeated index only once.
+        # A direct move lists its GPU twice, but numpy subtracts only once at a repeated index.
+        gpu_moves_left[layers, changed_gpus] -= 1
 
     return slots.reshape(placed.shape)
 
@@ -171,7 +185,7 @@ def _choose_slots(
     cost = donor_load + tie_break
     freed, is_direct = _cheapest_slot(cost, can_free & can_host)
     moves = np.where(is_direct, 1, 0)
-    if not can_free[~is_direct].any():
+    if not can_free[~is_direct].any():  # The remaining layers have no slot to free.
         return freed, freed, moves
 
     # Engines start with all redundant slots on a few GPUs, which soon hold the taker. It then
@@ -179,6 +193,7 @@ def _choose_slots(
     slots_per_gpu = slots.shape[1] // may_receive.shape[1]
     chain_freed, has_freed = _cheapest_slot(cost, can_free)
     freed_gpu = chain_freed[:, None] // slots_per_gpu
+    # The taker can displace an expert only if the GPU of the freed slot may receive that expert.
     can_displace = can_host & may_receive[layers[:, None], freed_gpu, slots]
     chain_target, has_target = _cheapest_slot(tie_break, can_displace)
 
