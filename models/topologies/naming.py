@@ -123,7 +123,8 @@ def unknown_node(loc: tuple[str | int, ...], name: str, kind: str, *groups: Nami
 
 def suggest(name: str, *groups: Naming) -> str:
     """Return a fix for an unknown name: the nearest known one, or what the names are."""
-    # Where there are hosts, a bare number counts those and not the leaves.
+    # A bare number is looked up only in the first group that has nodes. For the groups (hosts,
+    # leaves), it thus means a leaf only if there are no hosts.
     meant = next((names.numbered(name) for names in groups if len(names)), None)
     if meant is not None:
         return f"Did you mean `{meant}`?"
@@ -139,7 +140,11 @@ def suggest(name: str, *groups: Naming) -> str:
 
 
 def _candidates(name: str, names: Naming) -> Iterator[str]:
-    """Yield the names that `name` is compared with: the first ones, and that with its number."""
+    """Yield the names with which a misspelt `name` is compared.
+
+    These are the first `_TRIED` names, and the one that ends in the same number, such as `leaf5000`
+    for `laef5000`.
+    """
     yield from names[:_TRIED]
 
     number = re.search(r"([0-9]+)$", name)

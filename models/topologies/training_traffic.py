@@ -19,7 +19,7 @@ from planner.models.descriptions.hostlist import Hosts
 Pattern = Literal["ring", "all_to_all"]
 StageSizes = AnySize | tuple[AnySize, ...]
 RINGS = {"data", "shards", "replicas", "expert_gradients", "context"}
-"""The names under which a training plan lists the `flows` of its rings."""
+"""The keys of `TrainingTraffic.flows` that denote rings, in traffic written by a training plan."""
 
 
 class Exchange(Record):
@@ -117,24 +117,29 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
     stage_nodes = nodes // traffic.pipeline
 
     # Each node sends to the same position of the next stage; the last stage only if interleaved.
-    last_stage = nodes - stage_nodes
+    last_stage_start = nodes - stage_nodes
     wraps_around = traffic.interleaved and nodes > stage_nodes
-    senders = np.arange(nodes if wraps_around else last_stage)
+    senders = np.arange(nodes if wraps_around else last_stage_start)
     receivers = (senders + stage_nodes) % nodes
     activations = np.full(len(senders), traffic.pipeline_size)
-    activations[last_stage:] = traffic.effective_wraparound_size
+    activations[last_stage_start:] = traffic.effective_wraparound_size
 
     def within_stages(
         name: str, pattern: Pattern, group: int, stride: int, size: StageSizes
     ) -> Phase:
         """Return the flows of groups of `group` nodes whose positions are `stride` apart."""
-        # Member m sends to member m + shift, modulo the group: in a ring only to the next.
+        # Member m of a group sends to member m + shift, modulo the group's size. A ring has only
+        # the shift 1, an all-to-all has every shift, and a group of one node has none.
         shifts = np.arange(1, min(group, 2) if pattern == "ring" else group)
+
+        # There is one flow per node and shift. In groups of 2 at stride 3, for example, the
+        # position 4 is member 1 of the group (1, 4), and sends to member 0 at the position 1.
         source = np.repeat(np.arange(nodes), len(shifts))
         member = source // stride % group
         partner = (member + np.tile(shifts, nodes)) % group
         target = source + (partner - member) * stride
 
+        # A node divides its bytes equally among its partners.
         size_by_stage = np.broadcast_to(np.asarray(size, dtype=float), traffic.pipeline)
         flow_size = size_by_stage[source // stage_nodes] / max(len(shifts), 1)
         return Phase(name, source, target, flow_size)
@@ -159,20 +164,25 @@ def spread_rings(phase: Phase, domain: IntArray) -> Phase:
     """Return a phase of rings in which each hop between two NVLink domains is spread over nodes.
 
     NCCL runs one copy of a ring per NIC, and each copy leaves a domain at another of its nodes. So
-    a hop is divided among pairs of the ring's members in the two domains. `domain` is by position.
+    a hop is divided among pairs of the ring's members in the two domains. For example, if the ring
+    0, 1, 2, 3 has the domains {0, 1} and {2, 3}, the hop from 1 to 2 becomes two flows of half the
+    size, from 0 to 2 and from 1 to 3. `domain` gives the NVLink domain of each position.
     """
     flows = list(zip(phase.source.tolist(), phase.target.tolist(), phase.size, strict=True))
-    spread = [
+    inner_hops = [
         (source, target, size) for source, target, size in flows if domain[source] == domain[target]
     ]
 
-    # For each position, find those of the same ring and domain, by joining the ends of each hop.
+    # `members[p]` lists the positions that hops inside a domain connect with p: its part of a ring.
     members = [[position] for position in range(len(domain))]
-    for source, target, _ in spread:
+    for source, target, _ in inner_hops:
         joined = sorted({*members[source], *members[target]})
         for position in joined:
             members[position] = joined
 
+    # Hops inside a domain stay as they are. For the others, members are paired in order, until the
+    # side with fewer members runs out.
+    spread = list(inner_hops)
     for source, target, size in flows:
         if domain[source] != domain[target]:
             pairs = list(zip(members[source], members[target], strict=False))

@@ -21,7 +21,7 @@ INPUT_ERRORS = {
     ),
 }
 _REPORTED = 10
-"""Errors of one kind in `hosts`; the hosts of another fabric would give thousands."""
+"""Limit on the errors of one kind in `hosts`; a list meant for another fabric gives thousands."""
 
 
 def check_graph(graph: Graph) -> Iterator[Issue]:

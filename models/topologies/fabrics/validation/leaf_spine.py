@@ -32,6 +32,7 @@ def _check_links(
                 continue
 
             fix = names.suggested_fix(name, end)
+            # Unless it is a bare number, the name may be left over from a fabric of another size.
             if not str(name).isdigit():
                 fix += f" If you resized the fabric, set its `{loc[-1]}=[]` (`[[]]` in --vary)."
             message = f"there is no {end} `{name}`"

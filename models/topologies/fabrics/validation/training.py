@@ -55,6 +55,7 @@ def check_training(
     names = job_servers(servers, traffic)
     nodes = traffic.nodes or len(names)
     ports = len(servers[names[0]])
+    # Between two nodes, each port sends to its counterpart or, with `across_rails`, to all ports.
     port_pairs = ports**2 if traffic.across_rails else ports
 
     if issues := list(_check_groups(traffic, nodes, port_pairs)):
@@ -104,9 +105,10 @@ def _check_servers(traffic: TrainingTraffic, servers: Mapping[str, Sized]) -> It
 
 def _check_flows(traffic: TrainingTraffic, nodes: int) -> Iterator[Issue]:
     """Check the phases that the user lists flow by flow."""
-    taken = {phase.name for phase in phases(traffic.model_copy(update={"flows": {}}), nodes)}
-    further = {*traffic.flows, *(each.name for each in traffic.other)}
-    if traffic.context_ports and "context" not in further:
+    generated_phases = phases(traffic.model_copy(update={"flows": {}}), nodes)
+    taken = {phase.name for phase in generated_phases}
+    user_phases = {*traffic.flows, *(each.name for each in traffic.other)}
+    if traffic.context_ports and "context" not in user_phases:
         message, fix = "no phase is named `context`", "Add it to `other`, or remove this field."
         yield Issue(code="out-of-range", loc=(*_LOC, "context_ports"), message=message, fix=fix)
 
@@ -127,7 +129,8 @@ class _Group(NamedTuple):
 
     loc: Loc
     span: int
-    """Consecutive positions over which a set of interleaved groups extends."""
+    """Group size times stride. For example, groups of 2 at stride 3 interleave as (0, 3), (1, 4)
+    and (2, 5), and so repeat every 6 positions."""
     partners: int
     """Nodes that each node sends to."""
 
