@@ -12,7 +12,7 @@ pass.
 The user's policy may restrict the frameworks, the bit widths of the collectives, `keep`, and the
 number of distinct process groups (`view.communicators`). A framework offers only certain
 combinations of bit widths, its presets. The plans are therefore filtered and priced in families,
-one for each framework and preset. If any framework is allowed, there is a single family.
+one for each framework and preset. Under the framework `any`, there is a single family.
 """
 
 import functools

@@ -164,7 +164,7 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     resident = terms["parameters"] + terms["gradients"] + optimizer
 
     # The next sizes are in parameters. Megatron-FSDP gathers a layer together with its experts,
-    # which are separate classes of `view.layers`, so its unit is the sum over those classes.
+    # which are a separate class of `view.layers`. So its unit is taken as the sum over the classes.
     unit = sum(layer.unit for layer in view.layers if layer.name != "embedding")
 
     # The class `embedding` holds the input embedding and the output layer. These are two matrices
@@ -207,7 +207,7 @@ def _largest_units(view: View) -> list[float]:
     for layer in view.layers:
         units.append(layer.unit)
 
-        # A class that is larger than one unit, such as one of several layers, can supply both.
+        # A class with more than one unit, for example with several layers, may hold both of them.
         has_second_unit = layer.count * layer.parameters > layer.unit
         # The embedding and the output layer are at opposite ends of a pass, so they never meet.
         is_split_embedding = view.separate_output and layer.name == "embedding"

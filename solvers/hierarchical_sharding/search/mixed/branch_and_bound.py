@@ -117,7 +117,8 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     backend = str(run.options.get("backend", "highs"))
     solver = SOLVER_NAMES.get(backend, backend)
     branches = branches_of(view)
-    if branches is None:  # The size was accepted above, so this means that there is no plan.
+    if branches is None:
+        # `refuses` has ruled out too many options, so the policy allows no plan at all.
         return _infeasible_answer(view, MixedIncumbent(), solver)
 
     start = _uniform_incumbent(view, run)
