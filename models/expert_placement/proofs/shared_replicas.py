@@ -5,13 +5,16 @@ and S spare slots for extra replicas. Each step would like to replicate its own 
 choice of S replicas must serve all steps. The bound is derived as follows:
 
 1. For each step, run S rounds of greedy replication: give one more replica to the expert whose
-   replicas are heaviest. The step *wants* these replicas. Its heaviest replica falls to the value
-   after round k only if the placement has the replicas of all the first k rounds.
-2. Each round thus lowers a bound on the step's peak load. This *saving* needs all replicas of the
-   rounds so far, and is divided among them in proportion to arbitrary positive *multipliers*. A
-   replica's *credit* is the sum of its portions over all rounds and steps.
-3. A placement has at most S of the wanted replicas, and loses at least the credits of the others.
-   So it costs at least the peaks with all savings, plus the smallest credits that must be absent.
+   replicas are heaviest. We say that the step *wants* these replicas. Several steps may want the
+   same one, such as the second extra replica of expert 7.
+2. The heaviest replica gives a lower bound on the step's peak load. The amount by which a round
+   lowers this bound is the round's *saving*. If a placement lacks the replica of round k, that
+   expert's replicas stay as heavy as before the round, so the savings from round k on are all lost.
+3. Divide the saving of each round k among the replicas of rounds 1 to k, in proportion to arbitrary
+   positive *multipliers*. A replica's *credit* is the sum of its portions over all rounds and
+   steps. A placement then loses at least the credits of all the wanted replicas that it lacks.
+4. A placement has at most S of the wanted replicas. So it costs at least the peaks after all
+   savings, plus the sum of all credits except the S largest.
 
 For example, let a step want replicas a and b, whose rounds save 6 and 4. With equal multipliers,
 a has the credit 6 + 2 and b the credit 2. A placement without a loses 10, and one without b loses
@@ -66,11 +69,15 @@ class ReplicaDemand:
         self.spare = view.width - view.experts
         entries_per_step = view.layers * (view.experts + ENTRIES_PER_SPARE_SLOT * self.spare)
         self.steps = step_weights(view, max(MAX_ENTRIES // entries_per_step, 1))
+
+        # An engine may divide an expert's tokens unequally. With at most r replicas, the heaviest
+        # carries at least the tokens divided by `heavy_divisors[r - 1]`; equal shares give r. Both
+        # tables end at the most replicas that an expert can have, so larger indices are clipped.
         heavy_divisors, self.light_divisors = share_divisors(view, max_replicas(view))
 
         # Replicate greedily in all steps and layers at once. Each list gets a [T, L] per round.
         replica_loads = self.steps.copy()
-        extra = np.zeros(self.steps.shape, dtype=np.int64)
+        extra = np.zeros(self.steps.shape, dtype=np.int64)  # Replicas beyond an expert's first.
         step, layer = np.indices(replica_loads.shape[:2])
         chosen_experts = []
         extra_before = []
@@ -88,7 +95,9 @@ class ReplicaDemand:
         heaviest.append(replica_loads.max(axis=2))
         self.heaviest = np.array(heaviest)
 
-        # The wanted replicas of a layer are numbered expert by expert.
+        # The wanted replicas of a layer are numbered expert by expert. If `max_extra` is [2, 0, 1],
+        # expert 0 has the columns 0 and 1, and expert 2 has column 2. A round adds the replica at
+        # its expert's first column plus the extra replicas that the expert had before.
         self.max_extra = extra.max(axis=0)
         columns = int(self.max_extra.sum(axis=1).max())
         self.shape = view.layers, columns
@@ -133,9 +142,11 @@ class ReplicaDemand:
         _, wanted_count = self.shape
         bounds = np.full(self.view.layers, np.inf)
 
-        # A placement may spend 0 to S spare slots on unwanted replicas. Take the minimum over the
-        # ranges 0, 1, 2-3, 4-6, ... of that number, each bounded by its most favourable ends. With
-        # one slot per GPU, `peaks` does not depend on the number, so one range is enough.
+        # A placement may spend 0 to S spare slots on replicas that no step wants. More of them
+        # lower `peaks`, but leave fewer slots for wanted replicas. Take the minimum over the ranges
+        # 0, 1, 2-3, 4-6, ... of their number. A bound holds for a whole range if it takes the peaks
+        # at the range's upper end, and the slots for wanted replicas at its lower end. With one
+        # slot per GPU, `peaks` does not depend on the number, so one range is enough.
         min_unwanted = 0
         while min_unwanted <= self.spare:
             max_unwanted = min_unwanted * 3 // 2 if self.view.slots > 1 else self.spare
@@ -145,7 +156,8 @@ class ReplicaDemand:
             absent_count = wanted_count - self.spare + min_unwanted
             ascending_credits = np.sort(self.credits(peaks, multipliers))  # [L, wanted replicas]
             lost_credits = ascending_credits[:, :absent_count].sum(axis=1)
-            bounds = np.minimum(bounds, peaks[-1].sum(axis=0) + lost_credits)
+            with_all_savings = peaks[-1].sum(axis=0)  # [L]
+            bounds = np.minimum(bounds, with_all_savings + lost_credits)
             min_unwanted = max_unwanted + 1
 
         # Allow one unit of rounding error for each operation in the sums above.

@@ -55,6 +55,8 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     with suppress(StoppedError):
         for start in (by_load, network.even.communication):
             for memories, grants in _ascent(traffic, start, network.minimum, run):
+                # An ascent only improves, so this can hold only for the even allocation itself.
+                # If that does not beat the first ascent's result, no second ascent is made.
                 if grants <= best_grants:
                     break
                 best_grants = grants
@@ -66,16 +68,21 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
 
 def _by_load(traffic: Traffic, minimum: IntArray, budget: int) -> IntArray:
     """Return an allocation by load, in which as many callers as possible can be served at all."""
-    # With `ample` memories, a router hardly ever refuses a request.
+    # `apportion(start, total, load)` adds to `start` until it sums to `total`, one at a time to the
+    # router with the highest load per memory. With `ample` memories, a router hardly ever refuses.
     ample = np.maximum(minimum, traffic.ample)
     if ample.sum() <= budget:
         return apportion(ample, budget, traffic.ample.astype(float))
 
-    # `needs` (streams, n) is the memories with which a stream's smallest request fits. A caller
-    # that retries gets stuck on an impossible request, so it needs those of all its streams.
-    needs = traffic.use * traffic.smallest
-    needs_of_caller = np.maximum.reduceat(needs, traffic.first)[traffic.caller]
-    needs = np.where(traffic.arrivals[:, None], needs, needs_of_caller)
+    # These are the memories (streams, n) with which each stream's smallest request fits.
+    own_needs = traffic.use * traffic.smallest
+
+    # A caller either sends Poisson requests, or has no arrival rate and retries until it succeeds.
+    # One that retries gets stuck on an impossible request, so its streams are served only if all of
+    # them fit. The streams of a caller are consecutive, and begin at its entry of `traffic.first`.
+    is_poisson = traffic.arrivals[:, None] != 0
+    needs_by_caller = np.maximum.reduceat(own_needs, traffic.first)  # (callers, n)
+    needs = np.where(is_poisson, own_needs, needs_by_caller[traffic.caller])
 
     # Cover these needs first, since a route that lacks memories at two routers gains nothing from
     # any single move. If the budget cannot cover all, take the cheapest per offered request.
@@ -91,16 +98,22 @@ def _by_load(traffic: Traffic, minimum: IntArray, budget: int) -> IntArray:
         cheapest = affordable[np.argmin((shortfall / traffic.offered)[affordable])]
         base = np.maximum(base, needs[cheapest])
 
-    # The rest goes by load to the routers of the covered streams, or of those closest to it.
-    is_useful = needs[shortfall == shortfall.min()].any(axis=0)
+    # The rest goes by load to the routers of the covered streams, whose final shortfall is 0. If no
+    # stream could be covered, it goes to the routers of those that lack the fewest memories.
+    is_best_covered = shortfall == shortfall.min()  # (streams,)
+    is_useful = needs[is_best_covered].any(axis=0)  # (n,)
     load = np.where(is_useful, traffic.load, 0.0)
 
-    # Memories are of use only in multiples of the sizes' common divisor, so these go first.
+    # Requests take memories only in multiples of the sizes' greatest common divisor, so the rest is
+    # handed out in units of that many memories.
     unit = np.gcd.reduce(traffic.sizes)
     base_units = -(-base // unit)  # Rounded up.
     spare_units = (budget - base.sum()) // unit
     added_units = apportion(base_units, base_units.sum() + spare_units, load) - base_units
-    return apportion(base + unit * added_units, budget, load)
+    in_whole_units = base + unit * added_units
+
+    # Less than one unit is left of the budget, and is handed out in single memories.
+    return apportion(in_whole_units, budget, load)
 
 
 def _ascent(
@@ -146,11 +159,16 @@ def _moves(
     memories: IntArray, step: int, estimate: Callable[[IntArray], FloatArray]
 ) -> Iterator[IntArray]:
     """Yield changes of the allocation, (n,), each of which keeps the total of memories."""
-    # Row v adds one step to router v. `donors` and `receivers` are these rows, ordered by the
-    # grants that remain without that step, and by those that result with it.
+    # Router v is represented by row v of `one_step`, which adds one step to it. A move is then a
+    # difference of rows: [0, 0, 4] - [4, 0, 0] moves four memories from router 0 to router 2.
     one_step = step * np.eye(len(memories), dtype=np.int64)
-    grants = estimate(memories + np.concatenate([-one_step, one_step])).reshape(2, -1)
-    donors, receivers = one_step[np.argsort(-grants, kind="stable")]
+
+    # Estimate the grants if each router alone had one step less, or one step more. The best donor
+    # is the router that misses a step least, and the best receiver gains most from one.
+    grants = estimate(memories + np.concatenate([-one_step, one_step]))
+    grants_with_less, grants_with_more = grants.reshape(2, -1)
+    donors = one_step[np.argsort(-grants_with_less, kind="stable")]
+    receivers = one_step[np.argsort(-grants_with_more, kind="stable")]
 
     yield np.zeros_like(memories)
     for donor, receiver in itertools.product(donors[:SHORTLIST], receivers[:SHORTLIST]):
@@ -165,6 +183,7 @@ def _moves(
     for router in one_step[np.argsort(-memories, kind="stable")[:SHORTLIST]]:
         # With the sign 1 the router takes from its partners, and with -1 it gives to them.
         for sign, ranked in ((1, donors), (-1, receivers)):
-            is_other_router = ranked @ router == 0
+            is_other_router = ranked @ router == 0  # The rows of different routers are orthogonal.
             partners = ranked[is_other_router][:2]
-            yield sign * (len(partners) * router - partners.sum(axis=0))
+            take_from_partners = len(partners) * router - partners.sum(axis=0)
+            yield sign * take_from_partners

@@ -5,8 +5,11 @@ Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage qubit
 the period, the protocol, and its number of lanes, which are parallel copies.
 
 The use of a pool is stored as levels: level k is the set of slots in which more than k qubits are
-busy. In a pool of `size` qubits, level `size - q` is thus the slots in which q more do not fit.
-Shifts and bitwise operations then test all start slots of the cycle at once.
+busy. If slots 0, 1 and 2 have 1, 2 and 0 busy qubits, level 0 is 0b011 and level 1 is 0b010. Empty
+levels are not stored, so the number of levels is the pool's peak use.
+
+In a pool of `size` qubits, level `size - q` is the set of slots in which q more do not fit. Shifts
+and bitwise operations then test all start slots of the cycle at once.
 """
 
 from collections import defaultdict
@@ -100,16 +103,18 @@ class Occupancy:
         first_slots = 1 if is_strict else _multiples(period, self.cycle)
         last_slots = first_slots << (period - 1)
         # Begin with the offsets 0 to period - length, at which the protocol ends within its period.
+        # In each period, subtracting bit 0 from bit k sets the k bits below: 0b1000 - 1 = 0b0111.
         starts = (first_slots << (period - option.shape.length + 1)) - first_slots
 
         spare = self._unspent() if may_spend else 0
         sizes: dict[int, int] = {}  # The pools' sizes, including growth for earlier holds.
         for pool, qubits, begin, end in holds:
             levels = self.levels[pool]
-            size = sizes.get(pool) or max(self.minimum[pool], len(levels))
+            peak_use = len(levels)
+            size = sizes.get(pool) or max(self.minimum[pool], peak_use)
 
             # The hold restricts the starts only if it does not fit on top of the peak use.
-            while size < len(levels) + qubits:
+            while size < peak_use + qubits:
                 if size >= qubits:
                     # Start t is blocked if the pool is too full in some slot of [t + begin,
                     # t + end). A strict offset is blocked if that happens in any period.
@@ -118,8 +123,11 @@ class Occupancy:
                         blocked = _any_of_next(blocked, self.cycle // period, period)
                     remaining = starts ^ (starts & blocked)
 
-                    # Test all periods for a remaining start at once. Set each period's last bit
-                    # and subtract its first: the last bit survives only if a lower one was set.
+                    # The size is enough if every period keeps a start. To test all periods at
+                    # once, set each period's last bit and subtract its first. The last bit is
+                    # borrowed unless a lower one was set: with a period of 4, 0b0010 becomes
+                    # 0b1001, but 0b0000 becomes 0b0111. A start in the last slot itself is read
+                    # from `remaining`.
                     has_earlier_start = (remaining | last_slots) - first_slots
                     if (has_earlier_start | remaining) & last_slots == last_slots:
                         starts = remaining
@@ -136,6 +144,7 @@ class Occupancy:
 
     def tiled(self, starts: int, period: int) -> int:
         """Repeat the starts of one period over the cycle."""
+        # The product adds one copy of `starts`, shifted to the first slot of each period.
         return starts * _multiples(period, self.cycle)
 
     def _unspent(self) -> int:
@@ -170,11 +179,14 @@ class Occupancy:
             # The subtraction sets the bits [start + begin, start + end) for every start.
             slots = (starts << end) - (starts << begin)
             old = self.levels[pool]
-            if qubits == 1 and old and not old[0] & slots:  # The usual case changes one level.
+
+            # Usually one qubit is taken while the pool is idle, which changes only level 0.
+            if qubits == 1 and old and not old[0] & slots:
                 self.levels[pool] = [old[0] | slots, *old[1:]]
                 continue
 
             # Within `slots`, level k gains the old level k - qubits, or all slots if k < qubits.
+            # Pair k holds the old level k (`same`) and that source (`lower`).
             pairs = zip(old + [0] * qubits, [slots] * qubits + old, strict=True)
             self.levels[pool] = [new for same, lower in pairs if (new := same | (lower & slots))]
 
@@ -183,6 +195,8 @@ class Occupancy:
         for pool, qubits, begin, end in holds:
             slots = (starts << end) - (starts << begin)
             old = self.levels[pool]
+
+            # With a peak use of one qubit, the released slots become idle.
             if len(old) == 1:
                 self.levels[pool] = [] if old[0] == slots else [old[0] ^ slots]
                 continue

@@ -4,9 +4,10 @@ In each period, a demand runs an integer number of lanes (parallel attempts), wh
 reach its rate. A poor period therefore wastes attempts. The hyperperiod, the least common multiple
 of all periods, must also stay short.
 
-Each demand gets one reference protocol, for which `choose_periods` finds periods that waste little.
-If the instance is small enough, other sets of periods compete with these, and the set in which
-first-fit insertion admits most wins:
+The attempts that a demand needs depend on its protocol, which is chosen only later. The search
+therefore assumes a reference protocol for each demand: the one that would serve it best if it were
+alone. `choose_periods` finds periods that waste little with these. If the instance is small enough,
+other sets of periods compete with them, and the set in which first-fit insertion admits most wins:
 
 1. periods for reference protocols that take detours around full pools of qubits;
 2. periods with a longer hyperperiod, which waste even less;
@@ -60,7 +61,7 @@ def search_periods(
     view = compile_view(instance._with_periods([1] * count_demands(instance)))
     demands = view.demands
     limit = instance.limits.hyperperiod
-    ends = [demand.ends_and_fidelity[:2] for demand in demands]
+    ends = [demand.ends_and_fidelity[:2] for demand in demands]  # (source, target)
     references: list[ReferenceProtocol | None] = [None] * len(demands)
 
     try:
@@ -76,18 +77,23 @@ def search_periods(
         if not max_sets:
             return best.period.tolist(), True
 
+        # (1) With `routes: auto`, a demand may take a detour. The full score decides, so periods
+        # with less load also win a tie in value.
         if instance.protocols.routes == "auto":
             periods = choose_periods(_rerouted(view, references), limit)
             rerouted = compile_view(instance._with_periods(periods))
             if periods != best.period.tolist() and rerouted.hyperperiod <= max_hyperperiod:
                 best = max(best, rerouted, key=first_fit_score)
 
+        # (2) By default, `choose_periods` accepts slightly more waste for a shorter hyperperiod.
+        # With a tolerance of 0, it takes the cheapest periods up to the stretched limit.
         if may_stretch:
             stretched_limit = min(max_hyperperiod, MAX_STRETCH * best.hyperperiod)
             best = _better_of(best, choose_periods(references, stretched_limit, tolerance=0))
 
-        # Two strictly periodic demands on one qubit must both fit into the gcd of their periods.
-        # Periods that divide one another have a large gcd, which can be worth many wasted attempts.
+        # (3) Two strictly periodic demands on one qubit must both fit into the gcd of their
+        # periods. Periods that divide one another have a large gcd, which can be worth many wasted
+        # attempts. They replace the best periods only if they admit more, not on a tie.
         if any(demand.jitter is not None for demand in best.demands):
             harmonic = harmonic_periods(references, max_hyperperiod)[:max_sets]
             views = [compile_view(instance._with_periods(periods)) for periods in harmonic]
@@ -112,11 +118,15 @@ def _better_of(view: View, periods: list[int]) -> View:
 def _rerouted(
     view: View, references: list[ReferenceProtocol | None]
 ) -> list[ReferenceProtocol | None]:
-    """Return references that avoid full pools, since a detour needs more frequent attempts.
+    """Return reference protocols that avoid the pools which other demands have filled.
+
+    A demand that must take a detour needs more frequent attempts, so the period that suits its
+    direct route may not suit it.
 
     Demands with few routes choose first. Each takes the protocol with the most successes per slot
     whose mean use still fits into the pools, or else keeps its reference.
     """
+    # Under a qubit budget, the nodes' qubits are not yet chosen, so assume an even allocation.
     network = view.network.even or view.network
     rules = view.instance.protocols
     candidates = [
@@ -137,7 +147,8 @@ def _rerouted(
             if reference is None:
                 continue
 
-            # Mean busy qubits: qubit-slots per attempt, times attempts per slot.
+            # The mean busy qubits of each pool are the qubit-slots per attempt times the attempts
+            # per slot, which are pairs per second x seconds per slot / pairs per attempt.
             qubit_slots = candidate.shape.busy(len(available))
             use = qubit_slots * demand.requested_rate * view.slot / reference.success
             if (use <= available).all():
@@ -171,6 +182,7 @@ class FirstFit(NamedTuple):
 
 def first_fit_score(view: View, *, per_load: bool = False) -> FirstFit:
     """Insert the demands by falling value, or value per load, and return what is admitted."""
+    # Insertion needs fixed pools, so a qubit budget is spread evenly over the nodes.
     if view.network.even is not None:
         view = view.with_qubits(view.network.even.communication)
     demands = view.demands

@@ -4,9 +4,13 @@ The search narrows the gap between the best known schedule and an upper bound fr
 leaf of its tree fixes some demands as admitted or rejected, and has a Lagrangian bound whose
 multipliers `relaxation` optimises. The highest bound of any leaf holds for all schedules.
 
-Each iteration takes the leaf with that bound. If the beam search has had less than its share of the
-time, it looks for a better schedule with the leaf's multipliers. Otherwise the leaf is split on one
-demand. The certificate lists the decisions and multipliers of all leaves.
+The relaxed constraint says that an admitted demand starts once in each of its windows, which are
+its consecutive periods. Pools of qubits are put into groups, and each group has a multiplier for
+every window, and an automaton of the sequences of starts that do not collide on its pools.
+
+Each iteration takes the weakest leaf, which has the highest bound. If the beam search has had less
+than its share of the time, it looks for a better schedule with the leaf's multipliers. Otherwise
+the leaf is split on one demand. The certificate lists the decisions and multipliers of all leaves.
 """
 
 from collections.abc import Callable
@@ -73,13 +77,16 @@ def lagrangian_search(
     on_schedule
         Called with each better schedule. Without it, or under a jitter limit, none is sought.
     """
-    # The search gets only a trial share of the time, until it improves the bound or the schedule.
+    # At first, `clock` allows only a trial share of the time. Once the search has improved the
+    # bound or the schedule, it is replaced by `run`, which allows all of it.
     clock: Run = run.part(TRIAL_SHARE)
     begun = clock.elapsed()
+
+    # The search needs a group whose automaton is small enough, and a protocol of non-zero value.
     windows = WindowModel(view)
     groups = pool_groups(windows, clock)
-    grid = value_grid(windows.table.value)
-    if not groups or grid is None:
+    value_gcd = value_grid(windows.table.value)
+    if not groups or value_gcd is None:
         return None
 
     relaxation = LagrangianRelaxation(windows, list(groups.values()))
@@ -89,7 +96,7 @@ def lagrangian_search(
         on_schedule = None
 
     # Any improvement is at least the gcd of the values; slightly less allows for rounding.
-    min_gain = max(0.999 * float(grid), 1e-9 * bound)
+    min_gain = max(0.999 * float(value_gcd), 1e-9 * bound)
     root = relaxation.root(clock)
     leaves = [
         relaxation.descend(root, SUBGRADIENT_STEPS, ROOT_STEP_SIZE, best_value + min_gain, clock)
@@ -105,7 +112,8 @@ def lagrangian_search(
         now = clock.elapsed()
         goal = best_value + min_gain
 
-        # The factor allows for the rounding margin that the certificate adds.
+        # Every objective value is a multiple of the gcd, so the bound is rounded down to one. The
+        # factor allows for the margin that the certificate adds against floating-point error.
         tree_bound = round_down(weakest.bound * (1 + 1e-10), windows.table.value)
         if tree_bound < bound:
             bound = tree_bound
@@ -172,9 +180,13 @@ def _branch(
     """Return the children that admit and reject a valuable demand; none if all are fixed.
 
     Each child's multipliers are optimised until its bound is below `goal`, or the steps run out.
-    Even a fully admitted demand is worth branching on, since requiring it forbids starts of others.
+    A demand is worth branching on even if the relaxation admits it fully: once it is required,
+    other demands lose every start that would leave it no room in one of its windows.
     """
     windows = relaxation.windows
+
+    # `allowed` is (protocols of all demands, slots). A demand is undecided if one of its protocols
+    # can still start somewhere, and it is neither mandatory nor fixed as admitted.
     has_starts = windows.allowed(leaf.fixings).any(axis=1)
     possible = np.unique(windows.table.demand[has_starts])
     undecided = possible[~windows.required(leaf.fixings)[possible]]
