@@ -81,15 +81,19 @@ def other_weights(view: View, gpus: int) -> float | None:
     if is_resized or not tensors:
         return None
 
-    # With other numbers of GPUs, attention is data-parallel, so each GPU holds all of it.
+    # Attention is sharded over all GPUs if their number is one of the `TP_SIZES`, which divide the
+    # heads of every supported model. Otherwise it is data-parallel, and each GPU holds all of it.
     tensor_parallel = gpus if gpus in TP_SIZES else 1
     if view.fields.split == "by_rank":  # For vLLM-Ascend, the user gives the degree.
         tensor_parallel = max(tensor_parallel, view.fields.topology.tensor_parallel)
+
+    # These two ways to split tokens among replicas need SGLang's all-to-all backend DeepEP, which
+    # keeps a whole shared expert on each GPU.
     uses_deepep = view.fields.split in ("nearest", "uneven")
     shards_shared_expert = not uses_deepep and shared_expert_divides(model, family, gpus)
 
     # The catalog's 4-bit checkpoints quantise only the routed experts. No checkpoint quantises
-    # the vocabulary.
+    # the vocabulary. A model is 4-bit if both the given and the published precision say so.
     is_4bit = max(model.bytes_per_weight, family.bytes_per_weight) < 1
     total = 0.0
     for tensor in tensors:

@@ -52,6 +52,7 @@ def check_certificate(instance: ExpertPlacement, certificate: Certificate) -> Ch
             return _check_peaks(view, certificate)
         case WindowCertificate() if objective in ("affinity", "max_link"):
             return _check_windows(view, certificate)
+        # This certificate is checked by enumeration, so the instance must be small enough for that.
         case PartitionCertificate() if partitions.work(view) <= partitions.WORK:
             return _check_partitions(view, certificate.bound)
         case FanOutCertificate() if objective == "fan_out":
@@ -116,6 +117,7 @@ def _check_partitions(view: View, claimed: float) -> CheckedBound:
     if math.isinf(optimum):
         return refused("certificate-kind", "no placement meets the load cap")
 
+    # An integer optimum is taken as exact. Any other is lowered by the rounding error of its sums.
     if not optimum.is_integer():
         optimum = lower(optimum, view.layers + view.width**2)
     return _checked_bound(view, claimed, optimum, by_enumeration=True)
@@ -157,6 +159,7 @@ def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
 
 def _check_windows(view: View, certificate: WindowCertificate) -> CheckedBound:
     """Verify a bound on `affinity` or `max_link` from windows of consecutive layers."""
+    # Traffic is bounded at two levels, between GPUs and between nodes, each with its own windows.
     windows_by_level = (certificate.gpus, certificate.nodes)
     if view.fills_slots and any(windows_by_level):
         return refused("certificate-kind", "window bounds are not valid with replicas")

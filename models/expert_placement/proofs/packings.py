@@ -90,6 +90,8 @@ class _PackingSearch:
             if usable_capacity < sum(remaining) * ROUND_DOWN:
                 return False
 
+            # Every remaining expert needs one slot. One expert may take all the spare slots too, so
+            # no replica is lighter than the lightest expert divided among that many replicas.
             spare_slots = sum(free_slots for _, free_slots, _ in open_gpus) - len(remaining)
             max_replicas = spare_slots + 1
             lightest_replica = remaining[-1] / max_replicas * ROUND_DOWN
@@ -136,6 +138,8 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
     """
     # Unless groups stay on nodes, the whole layer is packed as if it were one node.
     nodes = view.nodes if view.groups else 1
+
+    # Under `split: uneven` the plan chooses the replicas' shares, which no search here enumerates.
     has_free_shares = view.fields.split == "uneven" and view.width > view.experts
     if has_free_shares or view.width > MAX_SLOTS * nodes:
         return None
@@ -152,9 +156,13 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
         padding = ((0, 0), (0, len(weights) - view.experts))
         pins, pin_class = distinct_rows(np.pad(view.allowed[layer], padding, constant_values=True))
 
+    # `assignments` [assignments, nodes, experts per node] lists the ways to divide the experts
+    # among the nodes. Without groups there is only one, with all experts on the single node.
     assignments = np.arange(len(weights)).reshape(1, 1, -1)
     if view.groups:
-        groups = group_assignments(view, in_every_order=bool(pin_class.any()))
+        # Pins can make nodes differ, and then it matters which node gets which set of groups.
+        has_several_pin_classes = bool(pin_class.any())
+        groups = group_assignments(view, in_every_order=has_several_pin_classes)
         if groups is None:
             return None
         assignments = experts_of(view, groups)
@@ -168,7 +176,8 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
             search = _PackingSearch(view, weights, max_load, pins=pins)
             return _some_assignment_fits(search, assignments, node_gpus)
 
-        # The relaxation is much faster, and its infeasibility carries over.
+        # First let the replicas' shares fall on any GPUs, not only where the rule puts them. This
+        # relaxation is much faster to search, and if it has no packing, neither has the layer.
         with contextlib.suppress(SpentError):
             relaxation = ReplicaSetSearch(view, weights, max_load, relaxed=True)
             if not _some_assignment_fits(relaxation, assignments, node_gpus):
@@ -199,7 +208,8 @@ def _some_assignment_fits(
 
 def is_lower_bound(view: View, layer: int, peak: float) -> bool:
     """Return whether exhaustive search proves `peak` a lower bound, up to a relative 1e-13."""
-    # If the objective sums the peaks of several steps, search for that sum where possible.
+    # If the objective sums the peaks of several time steps, `peak` stands for that sum. List the
+    # placements with a smaller sum; `None` means that this search does not apply or is too large.
     if view.sums_steps:
         better_placements = placements_below(view, layer, peak)
         if better_placements is not None:

@@ -65,6 +65,7 @@ def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
     replicas = np.array(replica_counts)
     replicas = replicas[replicas.max(axis=1) <= view.slots]
 
+    # The function also serves instances without a replica rule, whose replicas take equal shares.
     if view.rule is None:
         return replicas, replicas / replicas.sum(axis=1, keepdims=True)
 
@@ -92,7 +93,8 @@ def _all_permutations(replicas: IntArray, shares: FloatArray) -> tuple[IntArray,
         if len(seen) > MAX_SETS:
             raise SpentError
 
-    all_counts, all_shares = np.moveaxis(np.array(sorted(seen)), -1, 0)
+    pairs = np.array(sorted(seen))  # [sets, G, 2], with (replica count, share) on the last axis
+    all_counts, all_shares = np.moveaxis(pairs, -1, 0)
     return all_counts.astype(np.int64), all_shares
 
 
@@ -163,7 +165,9 @@ class ReplicaSetSearch:
             spare_slots = slots_after.sum(axis=1) - (len(order) - position - 1)
             is_viable = (spare_slots >= 0) & (slots_after >= 0).all(axis=1)
 
-            # No GPU may be overloaded. Without spare slots, each free slot takes a whole expert.
+            # A GPU must keep enough capacity for the least load that its free slots will bring.
+            # Without spare slots, each of them takes a whole expert, so at least the lightest one.
+            # Otherwise a replica may get no tokens, and the capacity must only stay non-negative.
             min_slot_load = np.where(spare_slots == 0, self.weights[order[-1]] * ROUND_DOWN, 0.0)
             is_viable &= (capacity_after >= slots_after * min_slot_load[:, None]).all(axis=1)
 
@@ -173,20 +177,24 @@ class ReplicaSetSearch:
             is_viable &= usable_capacity.sum(axis=1) >= later_load * ROUND_DOWN
 
             if self.relaxed:
-                # Of two GPUs in the same state, let the first take at least as much load.
+                # The relaxation has every permutation of each set, so symmetry can be broken: of
+                # two adjacent GPUs in the same state, the first takes at least as much load.
                 equals_next_gpu = (np.diff(capacity) == 0) & (np.diff(free_slots) == 0)
-                is_viable &= (np.diff(loads, axis=1)[:, equals_next_gpu] <= 0).all(axis=1)
+                increase_to_next_gpu = np.diff(loads, axis=1)  # [sets, GPUs - 1]
+                is_viable &= (increase_to_next_gpu[:, equals_next_gpu] <= 0).all(axis=1)
 
             for option in np.flatnonzero(is_viable):
                 self.steps += 1
                 if self.steps > MAX_STEPS:
                     raise SpentError
 
-                # Equivalent states should share a cache entry, so a full GPU gets the capacity 0.
-                # Once no spare slot is left, every later expert has one replica and the rule has no
-                # effect. The GPUs are then interchangeable, as in the relaxation, and are sorted.
+                # A GPU without a free slot cannot use its capacity. Setting that to 0 lets states
+                # that differ only there share a cache entry.
                 open_capacity = np.where(slots_after[option] > 0, capacity_after[option], 0.0)
                 next_states = zip(open_capacity.tolist(), slots_after[option].tolist(), strict=True)
+
+                # Once no spare slot is left, every later expert has one replica and the rule has no
+                # effect. The GPUs are then interchangeable, as in the relaxation, and are sorted.
                 order_matters = spare_slots[option] > 0 and not self.relaxed
                 if place(
                     position + 1, tuple(next_states if order_matters else sorted(next_states))

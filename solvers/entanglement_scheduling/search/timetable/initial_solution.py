@@ -1,12 +1,16 @@
 """The initial solution: protocol search and greedy insertion, before the worker process starts.
 
 The main search runs in a worker process, which may have no plan by the time limit. This step runs
-first, so that some plan is always reported:
+before it, so that some plan is always reported. It follows the choice of periods, an earlier search
+that leaves its timetable and the way in which it ended on the instance.
 
 1. Report the warm start, which is the timetable that the choice of periods has found, if any.
 2. Search for each demand's candidate protocols. They are cached for the worker and verification.
 3. Under a time limit, insert the demands greedily. If step 2 was interrupted, insert only the
    demands that it reached, resume it with the time that is left, and insert again.
+
+Without a time limit, steps 1 and 2 run only for a fitted instance, in which the duration of each
+link generation is chosen together with the periods. Only such an instance has a warm start.
 """
 
 from dataclasses import replace
@@ -44,8 +48,11 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
     view = instance.view
     if run.budget.time_limit is None and not view.is_fitted:
         return None
+
+    # Plans are reported to `run`. The work stops by `clock`, which leaves time for verification.
     clock = _search_clock(view, run)
 
+    # Step 1. If Ctrl-C ended the choice of periods, it takes effect once this plan is reported.
     if warm_starts := warm_start(view):
         answer = answer_for(view.with_known_candidates(), warm_starts, NO_BOUND, notes=(NOTE,))
         if answer.plan is not None:
@@ -53,10 +60,12 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
     if instance._is_interrupted:
         raise KeyboardInterrupt  # The runner keeps the reported plan.
 
+    # Step 2. Rigid tasks state their use of qubits directly, and have no protocols to search for.
     has_all_protocols = view.is_rigid or _search_protocols(view, clock.part(SEARCH_SHARE))
     if has_all_protocols and run.budget.time_limit is None:
         return None
 
+    # Step 3. In the view of known candidates, a demand that step 2 did not reach has no protocol.
     insertion_begun = run.elapsed()
     searched = view if has_all_protocols else view.with_known_candidates()
     answer = _insert_greedily(searched, clock, run)
@@ -67,9 +76,14 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
         has_all_protocols = _search_protocols(view, clock.part(seconds=spare))
         searched = view if has_all_protocols else view.with_known_candidates()
         second_answer = _insert_greedily(searched, clock, run)
+
+        # An insertion that was cut short may admit fewer demands than the first one. It is
+        # preferred only if it could choose among the protocols of all demands.
         if not clock.stopping() or has_all_protocols:
             answer = second_answer
 
+    # If time ran out in the protocol search or in the choice of periods, the greedy schedule is
+    # final. Otherwise the worker takes over.
     if not has_all_protocols:
         reached = len(view.known_candidates)
         total = len(view.demands)
@@ -113,7 +127,7 @@ def _insert_greedily(view: View, clock: Run, run: Run) -> Answer:
 
 def _search_protocols(view: View, run: Run) -> bool:
     """Search for the protocols of the demands in turn; return whether there was time for all."""
-    ends = [demand.ends_and_fidelity[:2] for demand in view.demands]
+    ends = [demand.ends_and_fidelity[:2] for demand in view.demands]  # (source, target)
     mandatory = [demand.mandatory for demand in view.demands]
     try:
         with stop_when(lambda: bool(run.stopping())):
