@@ -57,6 +57,7 @@ class _CriticalQueues:
             if start is None:
                 return None
 
+            # `whole_length` is the reservation of all the task's qubits for the full protocol.
             self._calendar.take(job.task.whole_length, start)
             starts[job.task.index].append(start)
             del self._pending[job.task.index]
@@ -114,8 +115,9 @@ class _CriticalQueues:
         if ends_in_time_for_rival or rival_end <= job.earliest:
             return False
 
-        # The job waits for the rival's end. If its earliest end is after its own latest start, that
-        # end also becomes its key in the critical queues, which lowers its priority there.
+        # The job waits for the rival's end, which becomes its release. Its key in the critical
+        # queues is `critical`, at first its latest start. If the job would have ended after that
+        # slot, this end becomes the key, which lowers its priority there.
         earliest_end = job.earliest + job.task.length
         if earliest_end > job.latest:
             job.critical = earliest_end

@@ -39,8 +39,8 @@ def preemptive_scheduler(policy: ReservationPolicy, budget: int) -> Scheduler[Ex
         executions: dict[int, list[Execution]] = {task.index: [] for task in tasks}
         while (job := releases.pop()) is not None:
             tick()
-            index, repetition = job
-            task = tasks[index]
+            position, repetition = job
+            task = tasks[position]
             pieces = pieces_of[task.index]
             release = repetition * task.period
             deadline = release + task.period
@@ -53,6 +53,7 @@ def preemptive_scheduler(policy: ReservationPolicy, budget: int) -> Scheduler[Ex
             if calendar.earliest(spans, earliest, earliest) is not None:
                 calendar.take(spans, earliest)
                 releases.advance([(qubit, earliest + end) for qubit, _, end in spans])
+                # It runs as one part: (begin in the protocol, end in the protocol, start slot).
                 executions[task.index].append(((0, task.length, earliest),))
                 continue
 

@@ -129,6 +129,7 @@ def widen_scope(view: View, starts: Starts, proof: CertifiedBound, run: Run) -> 
     Otherwise, or if the run must stop, return `proof`, which may cover only candidate protocols.
     """
     certificate = proof.certificate
+    # `scope_of_bound` names the class of plans to which a bound is limited, or is `None`.
     covers_all_plans = certificate is not None and scope_of_bound(view, certificate) is None
     if covers_all_plans:
         return proof
@@ -152,6 +153,9 @@ def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
     has_limited_scope = certificate is not None and scope_of_bound(view, certificate) is not None
     if not (rejects_servable and has_limited_scope):
         return answer
+
+    # `operations` must accept the instance. It also has only one generation length per link
+    # setting, whereas a fitted instance chooses these lengths to suit each demand's period.
     if view.is_fitted or refusing_budget(refuses_operations)(instance) is not None:
         return answer
 

@@ -51,7 +51,8 @@ class QubitCalendar:
             if not busy:
                 continue
 
-            # Bit i says that one of `dilated` slots from i on is reserved; double up to `length`.
+            # Bit i of `busy` says that one of the `dilated` slots from i on is reserved. Each shift
+            # doubles that range, until it is the span's length.
             dilated = 1
             while dilated < length:
                 step = min(dilated, length - dilated)

@@ -122,7 +122,11 @@ def _tasks(
 def _admitted_starts(
     view: View, tasks: Sequence[PeriodicTask], cycle: int
 ) -> dict[int, tuple[int, ...]]:
-    """Admit tasks in turn, and repeat the starts of each component over the cycle."""
+    """Admit tasks in turn, and return the starts of the admitted ones over the whole cycle.
+
+    Tasks that are connected by shared qubits form a component. Each component is scheduled over
+    its own hyperperiod, so its starts are repeated to fill the cycle.
+    """
     admitted = admit(tasks, partial(_edf_within_jitter, view))
     if admitted.is_stopped:
         raise StoppedError
