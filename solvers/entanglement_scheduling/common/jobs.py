@@ -121,7 +121,8 @@ def as_decimal(value: float) -> Fraction:
 def integer_scale(values: Sequence[float]) -> int:
     """Return the factor that makes all values integers, or the largest safe power of ten."""
     scale = math.lcm(1, *(as_decimal(coefficient).denominator for coefficient in set(values)))
-    # Floats would overflow beside a scale of hundreds of digits.
+
+    # The test uses fractions, since a scale of hundreds of digits cannot be converted to a float.
     if sum(abs(as_decimal(coefficient)) for coefficient in values) * scale <= MAX_SCALED_TOTAL:
         return scale
 

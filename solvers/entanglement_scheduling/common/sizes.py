@@ -32,7 +32,7 @@ INITIAL_NEIGHBOURHOOD = 12
 MAX_PAIRS = 1_000_000
 """Most pairs of alternatives in the CP-SAT model of `strict`."""
 MAX_EDF_DEMANDS, MAX_EDF_SLOTS = 300, 20_000
-"""Most demands, and longest hyperperiod, for the baseline earliest deadline first (EDF)."""
+"""Most demands for the tuned earliest deadline first (EDF), and longest hyperperiod for any EDF."""
 MAX_PLAIN_TASKS, MAX_PLAIN_DEMANDS, MAX_PLAIN_INTERVALS = 30, 12, 20_000
 """Limits on rigid tasks, other demands and intervals for the plain EDF, as it was published.
 
@@ -64,6 +64,8 @@ def suits_edf(instance: EntanglementScheduling) -> bool:
 
     demands = len(view.demands)
     intervals = estimate_intervals(instance)
+
+    # The baseline is the tuned EDF if rates count delivered pairs, and otherwise the plain one.
     if view.counts_pairs:
         return demands <= MAX_EDF_DEMANDS and intervals <= MAX_INTERVALS
     max_demands = MAX_PLAIN_TASKS if view.is_rigid else MAX_PLAIN_DEMANDS
@@ -157,6 +159,7 @@ def is_quick(instance: EntanglementScheduling) -> bool:
 
 def has_many_demands(instance: EntanglementScheduling) -> bool:
     """Return whether `lns` may improve on a single model: many demands, and no qubit budget."""
+    # `spare` is the number of qubits of a budget that are still to be allocated to the nodes.
     return len(instance.view.demands) > INITIAL_NEIGHBOURHOOD and not instance.view.network.spare
 
 

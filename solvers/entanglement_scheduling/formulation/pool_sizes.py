@@ -83,7 +83,8 @@ def build_model(
     if is_relaxed:
         model.maximize(value)
     else:
-        # No bound is read from this objective, so the fewest qubits may break ties.
+        # No bound is read from this objective, so the fewest qubits may break ties. One unit of the
+        # integer value is weighted as the whole budget, so saving qubits never outweighs it.
         model.maximize(value * budget - sum(communication))
     return ilp
 

@@ -28,9 +28,11 @@ class ScarcePool:
 def scarce_pools(jobs: JobSet, busy: Collection[int] = ()) -> list[ScarcePool]:
     """Return the pools whose capacity constraints are neither trivial nor dominated.
 
-    On a pool of one qubit, a gap in which no other job fits counts as reserved, and the pool is
-    dominated if all its intervals lie within those of another such pool. Pools in `busy` also have
-    fixed reservations, and are kept unchanged.
+    A constraint is trivial if the pool can hold the peak use of all jobs at once. A pool of one
+    qubit is dominated if all its intervals lie within those of another such pool. Before these
+    tests, a job's gaps on a single qubit are closed if no other job fits into them.
+
+    Pools in `busy` have fixed reservations besides these jobs, and are kept unchanged.
     """
     usage: dict[int, PoolUsage] = {}
     for index, job in enumerate(jobs.jobs):

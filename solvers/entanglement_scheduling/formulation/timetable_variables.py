@@ -77,7 +77,9 @@ def new_variables(jobs: JobSet, *, strict: bool) -> IntervalModel:
         if strict or job.jitter == 0:
             count = 1
 
-        # Repetition k starts at most `max_delay` slots after k periods.
+        # Repetition k starts at most `max_delay` slots after k periods, so that it ends within its
+        # window. In cyclic time, the windows may be shifted by up to period - 1 slots. A job with
+        # one start variable needs no offset for that: its start may be any slot of the period.
         offset = 0
         max_delay = slack_of(job)
         if jobs.wraps and count == 1:
@@ -125,7 +127,7 @@ def spans_of(cp: IntervalModel, pool: ScarcePool) -> list[Span]:
                 variable, shift = starts[0], k * job.period
             else:
                 variable, shift = starts[k], 0
-            latest_start = shift + variable.proto.domain[1]
+            latest_start = shift + variable.proto.domain[1]  # The domain is [lower, upper].
 
             for (begin, end), qubits in qubits_by_interval.items():
                 begins = [variable + (shift + begin)]
