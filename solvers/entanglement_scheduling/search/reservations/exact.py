@@ -122,6 +122,7 @@ class _Relaxation:
         if lp.duals is None or lp.values is None:
             return _Leaf(knapsack.bound(fixings, parent_duals), fixings, parent_duals, None)
 
+        # The LP minimises the negated value, so the duals of the nodes' rows change sign.
         duals = np.maximum(0.0, -lp.duals[:nodes])
         taken = lp.values[:columns]
         # The rejections are the first columns, so admissions are decided before routes.
@@ -133,8 +134,9 @@ class _Relaxation:
 def _certify(knapsack: Knapsack, value: float | None, run: Run) -> MemoryCertificate:
     """Branch on the leaf with the highest bound until no bound exceeds `value`, or a limit is hit.
 
-    An infinite `value` asks only for the root. `None` asks for a proof of infeasibility, in which
-    every bound is minus the knapsack's penalty.
+    `value` is the objective of the best plan. No bound exceeds infinity, so that gives the root
+    alone. `None` says that there is no plan, and asks for a proof of infeasibility. The knapsack
+    gives an infeasible leaf the bound `-penalty`, so every leaf must then reach that bound.
     """
     relaxation = _Relaxation(knapsack)
     columns, nodes = knapsack.held.shape

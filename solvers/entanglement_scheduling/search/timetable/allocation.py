@@ -153,17 +153,22 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     if search.incumbent.proof.infeasible:
         return Answer(infeasible=True, certificate=search.incumbent.proof.certificate)
 
+    # Start from the timetable of the earlier choice of periods, unless that is empty.
     search.submit(warm_start(instance.view, strict=method is exact.strict) or None)
+
+    # Step 1. The master has given no bound yet, so only the root certificate can close the gap.
     for_peaks = search.propose(run, is_relaxed=False)
     search.submit(for_peaks.starts)
     if for_peaks.allocation is not None and search.has_gap(math.inf):
         search.schedule(for_peaks.allocation, SCHEDULE.of(run))
 
+    # Step 2. An interrupted search would understate the baseline, which is then left out.
     even = search.schedule(even_network.communication, EVEN.of(run))
     baselines = {}
     if even.objective is not None and not run.stopping():
         baselines["even_allocation"] = even.objective
 
+    # Step 3. `final_answer` expects a result per component; here the instance is one component.
     bound = search.decompose(BENDERS.of(run))
 
     stopped_by = search.stopped_by if search.has_gap(bound) else None

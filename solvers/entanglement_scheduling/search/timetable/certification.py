@@ -96,6 +96,8 @@ def final_answer(
     view, run = instance.view, incumbent.run
     stops = (result.stopped_by for result in results if result.stopped_by is not None)
     stopped_by = run.stopping() or next(stops, None)
+
+    # The Lagrangian search divides its work by elapsed time, even if it is not stopped.
     depends_on_clock = stopped_by == "time" or incumbent.has_run_lagrangian
     fields: dict[str, Any] = {
         "deterministic": run.budget.workers == 1 and not depends_on_clock,
@@ -173,11 +175,14 @@ def _certify_bound(
     if jobs.minimises:
         return None
 
+    # At the default effort, this part of the run also ends after a short time without progress.
     patience = Patience(instance, run)
     tree = branch_and_cut(view, value, incumbent.proof.cliques, patience, seconds)
     if tree is not None:
         return tree
 
+    # The Lagrangian bound lets each repetition start anywhere in its period, and is not tried if
+    # every schedule is strictly periodic.
     if jobs.is_periodic or not supports_sequence_bound(view):
         return None
     incumbent.run_lagrangian(patience.part(PROOF_SHARE, PROOF_SECONDS))

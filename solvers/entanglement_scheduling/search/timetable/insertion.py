@@ -58,6 +58,7 @@ class PartialSchedule:
         """Return whether every interval can keep one physical qubit of its pool.
 
         Enough free qubits in every slot guarantee this, unless repetitions wrap around the cycle.
+        Even then it is enough if all pools have one qubit, as there is no qubit to choose.
         """
         view = self.view
         if not view.wraps or not (view.capacity > 1).any():

@@ -48,7 +48,9 @@ def protocol_of(view: View, route: RouteVariables, values: FloatArray) -> tuple[
     def value(variable: Any) -> int:
         return round(float(values[variable.index]))
 
-    # One generation per link; times count from the earliest one.
+    # There is one generation per link, and times count from the earliest. Exactly one of a link's
+    # settings is chosen, which gives the duration. Each half (end) of the generated pair may be
+    # moved to a storage qubit.
     first = min(value(start) for start in route.start)
     operations: list[Operation] = []
     for index, link in enumerate(route.links):
