@@ -87,7 +87,7 @@ def other_weights(view: View, gpus: int) -> float | None:
     if view.fields.split == "by_rank":  # For vLLM-Ascend, the user gives the degree.
         tensor_parallel = max(tensor_parallel, view.fields.topology.tensor_parallel)
 
-    # These two ways to split tokens among replicas need SGLang's all-to-all backend DeepEP, which
+    # For the splits `nearest` and `uneven`, SGLang runs with the all-to-all backend DeepEP, which
     # keeps a whole shared expert on each GPU.
     uses_deepep = view.fields.split in ("nearest", "uneven")
     shards_shared_expert = not uses_deepep and shared_expert_divides(model, family, gpus)

@@ -4,7 +4,7 @@ A placement holds an expert id, or -1, in each slot of each GPU in each layer. T
 
 1. `malformations` finds plans that cannot serve every token, such as one that lacks an expert.
 2. `constraint_violations` compares a well-formed plan with the instance's limits. It reports the
-   amounts of `excesses`, which also evaluates whole stacks of placements for the array form.
+   amounts of `excesses`, which also evaluates many placements at once for `array_form.py`.
 
 `VIOLATIONS` gives the meaning and an example of each code, for the reference manual.
 """
@@ -149,6 +149,8 @@ def excesses(view: View, placed: IntArray) -> Iterator[Excess]:
 def surplus_groups(view: View, placed: IntArray) -> IntArray:
     """Return [layers, nodes]: how many more expert groups a node holds than its equal share."""
     group_size = view.experts // view.groups
+
+    # A group is a range of consecutive experts. The array is [layers, nodes, slots of a node].
     group_of_slot = placed.reshape(*placed.shape[:-2], view.nodes, -1) // group_size
     groups_held = holdings(group_of_slot, view.groups).sum(axis=-1)
     return np.asarray(groups_held - view.groups // view.nodes)

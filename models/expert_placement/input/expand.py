@@ -63,7 +63,8 @@ def expand(
         expansion.sources["model.bytes_per_weight"] = "job.parameter_bytes"
         expansion.uses.add("job.parameter_bytes")
 
-    # Stored violations name `redundant_experts`, whichever field sets the slots.
+    # Violations name `limits.redundant_experts` as their constraint, whichever field sets the
+    # slots. Messages should name the field that does.
     has_slots = given_at(given, "limits.slots_per_gpu") is not None
     slots_field = "limits.slots_per_gpu" if has_slots else "limits.extra_slots"
     expansion.sources["limits.redundant_experts"] = slots_field
@@ -95,6 +96,7 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
         if all(given_at(given, f"topology.{key}") is None for key in _OTHER_COSTS):
             topology["inter_node_cost"] = max(1.0, round(slowdown, 2))
 
+    # A plan whose weights exceed `gpu_memory` is not exported. Version 1 does not derive it.
     if given.get("schema_version") != 1:
         topology["gpu_memory"] = quantity(min(pool.gpu.memory for pool in links.pools), SIZE)
 
@@ -150,6 +152,7 @@ def _kernel_rates(pools: tuple[Pool, ...], given: Mapping[str, Any]) -> dict[str
         for pool, rate in zip(pools, rates, strict=True):
             # A GPU without units for a precision computes in 16 bits.
             value = getattr(pool.gpu, attribute) or gpu_value(pool, "peak")
+            # The fastest GPU has speed 1, so the value of one that is half as fast is doubled.
             values.append(value * (max(rates) / rate))
         return min(values)
 

@@ -123,7 +123,7 @@ def overload(view: View, layer: int) -> Reason | None:
 
 
 def _peak_lower_bound(view: View, layer: int) -> float:
-    """Return a lower bound on the load of a layer's busiest GPU, which is exact if it is small."""
+    """Return a lower bound on the load of a layer's busiest GPU; it is exact for a small layer."""
     can_enumerate = math.isfinite(partitions.work(view))
     if not can_enumerate:
         # The factor covers the rounding error of the counting bound.

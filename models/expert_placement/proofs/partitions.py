@@ -47,7 +47,8 @@ def labelled_partitions(parts: int, size: int) -> IntArray:
     if parts == 1:
         return np.array([[items]])
 
-    # Choose the first part in every way, and partition the other items recursively.
+    # Choose the first part in every way, and partition the other items recursively. The recursion
+    # gives positions among those items, so its n partitions serve for every first part.
     first_parts = list(itertools.combinations(items, size))
     other_items = np.array([[item for item in items if item not in part] for part in first_parts])
     tail_positions = labelled_partitions(parts - 1, size)  # [n, parts - 1, size]
@@ -106,6 +107,8 @@ def optimal_cost(view: View) -> float:
     """Return the minimum of `affinity`, `max_link` or `fan_out`; infinite if infeasible."""
     assignments = all_assignments(view)
     one_hot = np.eye(view.gpus)[assignments]  # [states, E, G]
+
+    # `canonical` is [orbits, E], and `orbit` gives each state the row of its canonical state.
     canonical, orbit = np.unique(_break_symmetry(view, assignments), axis=0, return_inverse=True)
 
     block_size = max(MIN_BLOCK_STATES, BLOCK_ENTRIES // len(assignments))
@@ -135,6 +138,7 @@ def _break_symmetry(view: View, assignments: IntArray) -> IntArray:
     # these [G, G] tables.
     tables = [view.distance]
     if view.fields.objective == "fan_out":
+        # Each level maps a GPU to the part (GPU or node) that is counted. Only sharing one matters.
         tables = [part[:, None] == part for _, part in view.fan_out_levels]
     tables.append(np.diag(view.speed))
 
