@@ -55,7 +55,7 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     with suppress(StoppedError):
         for start in (by_load, network.even.communication):
             for memories, grants in _ascent(traffic, start, network.minimum, run):
-                # An ascent only improves, so this can hold only for the even allocation itself.
+                # An ascent only improves, so this test can only stop at the even allocation.
                 # If that does not beat the first ascent's result, no second ascent is made.
                 if grants <= best_grants:
                     break

@@ -1,8 +1,8 @@
 """The initial solution: protocol search and greedy insertion, before the worker process starts.
 
 The main search runs in a worker process, which may have no plan by the time limit. This step runs
-before it, so that some plan is always reported. It follows the choice of periods, an earlier search
-that leaves its timetable and the way in which it ended on the instance.
+before it, so that some plan is always reported. An earlier search has chosen the periods. The
+instance records that search's timetable, and whether the time limit or Ctrl-C cut it short.
 
 1. Report the warm start, which is the timetable that the choice of periods has found, if any.
 2. Search for each demand's candidate protocols. They are cached for the worker and verification.

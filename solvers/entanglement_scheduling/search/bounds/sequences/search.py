@@ -112,8 +112,8 @@ def lagrangian_search(
         now = clock.elapsed()
         goal = best_value + min_gain
 
-        # Every objective value is a multiple of the gcd, so the bound is rounded down to one. The
-        # factor allows for the margin that the certificate adds against floating-point error.
+        # Every objective value is a multiple of the gcd, so the bound is rounded down to such a
+        # multiple. The factor allows for the certificate's margin against floating-point error.
         tree_bound = round_down(weakest.bound * (1 + 1e-10), windows.table.value)
         if tree_bound < bound:
             bound = tree_bound
