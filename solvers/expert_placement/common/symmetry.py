@@ -81,7 +81,9 @@ def _are_classes_interchangeable(view: View) -> bool:
         # Of the other objectives, only `distance` depends on where a GPU is in the network.
         return view.fields.objective != "distance"
 
-    # All distances between classes must be equal, and so must those within classes.
+    # All distances between classes must be equal, and so must those within classes. The GPUs of a
+    # class are interchangeable, so its first GPU stands for all of them, and its first and last
+    # stand for every pair within it.
     first_gpus = np.array([gpus[0] for gpus in classes])
     last_gpus = np.array([gpus[-1] for gpus in classes])
     is_other_class = ~np.eye(len(classes), dtype=bool)
@@ -109,7 +111,7 @@ def relabelled(view: View, placed: IntArray) -> IntArray:
     # A serving engine may have a rule (`planning_rule`) for the replica to which each GPU sends its
     # tokens. That choice depends on the order of the GPUs, so relabelling can raise a layer's cost.
     if view.planning_rule is not None:
-        max_costs = layer_costs(view, view.profile, placed) * (1 + 1e-14)
+        max_costs = layer_costs(view, view.profile, placed) * (1 + 1e-14)  # Allows for rounding.
         is_worse = layer_costs(view, view.profile, result) > max_costs
         result[is_worse] = placed[is_worse]
 

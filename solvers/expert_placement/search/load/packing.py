@@ -9,7 +9,9 @@ layers. A placement [L, G, c] holds the expert in each of c slots of G GPUs. The
 3. Each layer whose cost still exceeds its lower bound goes to the integer program of
    `formulation/load_ilp.py`. The solver's bound is reported separately.
 
-A *move* is a replica that a GPU has to fetch, given the current placement.
+Under the objective `step_load`, a layer has one peak for each recorded step, and they are summed.
+A *move* is a replica that a GPU has to fetch, given the current placement. Moves may have a price,
+which is added to the objective, or a limit.
 """
 
 import math
@@ -50,12 +52,15 @@ def solve(view: View, run: Run) -> Answer:
     initial_proof = bounds.certificate()
     placed, heuristic = _solve_heuristically(view, initial_proof, bounds, run)
 
+    # The plan of the answer replaces the placement of the search, since it also accounts for moves.
+    # Without such a plan, every layer costs infinity and is unplaced until a program places it.
     costs = np.full(view.layers, np.inf)
     if isinstance(heuristic.plan, Placement):
         placed = heuristic.plan.by_gpu(view).copy()
         costs = _costs_by_layer(view, placed, heuristic.plan.shares)
     is_placed = np.full(view.layers, heuristic.plan is not None)
 
+    # Step 3. A block is a list of the layers that are solved in one program.
     blocks = _unsolved_blocks(view, has_gap=costs > bounds.lower * (1 + run.budget.gap))
     ilp_run = run.part(seconds=DEFAULT_SECONDS) if run.remaining() is None else run
     solver_bound = float(bounds.lower.sum())
@@ -73,8 +78,11 @@ def solve(view: View, run: Run) -> Answer:
         if outcome.status is Status.INFEASIBLE and heuristic.plan is None:
             return Answer(infeasible=True, solver=outcome.backend, notes=heuristic.notes)
 
+        # In the total bound, the solver's bound replaces those of these layers if it is higher.
+        # Dividing by `scale` converts from the units of the program to those of the objective.
         block_bound = (outcome.bound or 0.0) / program.scale
         solver_bound += max(block_bound - bounds.lower[layers].sum(), 0.0)
+
         objective = math.inf if outcome.objective is None else outcome.objective / program.scale
         if objective < costs[layers].sum() * (1 - 1e-9):
             placed[layers] = load_placement(program, copies, outcome.values)
@@ -84,6 +92,8 @@ def solve(view: View, run: Run) -> Answer:
     if not is_placed.all():
         return heuristic
     answer = balance.with_shares(view, relabelled(view, placed), bounds.certificate(), run)
+
+    # The run may already hold a better plan. `better` takes the one that is closer to the bound.
     best_answer = run.better(answer, initial_proof.bound)
     if not outcomes:
         return best_answer
@@ -130,6 +140,7 @@ def _solve_heuristically(
     answer = balance.finish_answer(view, placed, proof, run)
     run.report("search", answer=answer, bound=proof.bound)
 
+    # This search minimises the sum of the steps' peaks, and knows no price or limit on moves.
     if view.sums_steps and not view.counts_moves:
         placed = bounds.branch_and_bound(placed.copy())
         answer = balance.finish_answer(view, placed, proof, run)
@@ -177,6 +188,8 @@ class _LayerBounds:
 
     def try_to_prove(self, placed: IntArray, layers: list[int]) -> None:
         """Try to prove by exhaustive search that these layers of a placement are optimal."""
+        # These are the peaks [L] of the loads summed over all steps, without the price of moves.
+        # A layer's bound rises to its peak if the search finds that no placement is below it.
         peaks = split_peaks(self.view, self.view.profile.weights, placed)
         for layer in layers:
             begun = time.monotonic()

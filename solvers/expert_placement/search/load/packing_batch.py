@@ -80,6 +80,8 @@ class PackingBatch:
 
         The heaviest replica goes first, each to the least loaded GPU.
         """
+        # Under this rule a GPU prefers a replica on its own node, so the shares depend on how the
+        # replicas are spread over the nodes.
         if isinstance(self.rule, Nearest):
             return self.repair(pack_by_node(self.rule, self.weights, replica_experts, self.speed))
 
@@ -116,11 +118,12 @@ class PackingBatch:
             gpu, slot = np.divmod(is_duplicate[has_duplicate].argmax(axis=1), self.slots)
             expert = before[index, gpu, slot]
 
-            # The swap must not create a duplicate on either GPU.
+            # The swap must not create a duplicate on either GPU. That rules out all slots of the
+            # GPUs that hold `expert`, and all slots whose expert is also on the duplicate's GPU.
             loads = slot_loads(self.weights[rows], before)
             load_difference = np.abs(loads - loads[index, gpu, slot, None, None])
             gpu_has_expert = (before == expert[:, None, None]).any(axis=2)
-            is_on_same_gpu = holdings(before[index, gpu], experts)
+            is_on_same_gpu = holdings(before[index, gpu], experts)  # [rows, E]
             load_difference[gpu_has_expert] = np.inf
             load_difference[is_on_same_gpu[index[:, None, None], before]] = np.inf
 

@@ -8,6 +8,9 @@ The descent of `solvers.rebalancing` minimises a bound on the expected peak unde
 forecast of the loads. This module runs it from several starts, under an instance's constraints.
 Since that bound is only a surrogate, every result is a candidate, and each layer takes the
 candidate with the lowest `step_load` on the recording.
+
+A model with group-limited routing divides its experts into *groups*. If each group must stay on one
+node, `view.groups` is their number, and otherwise it is 0.
 """
 
 from collections.abc import Sequence
@@ -50,9 +53,11 @@ def constraints(
 ) -> Constraints:
     """Return the constraints on a descent from `placed`, whose groups stay on their nodes.
 
-    `current` [L, G, E] says whether a GPU already has an expert, so that receiving it is no move.
-    Without it, no moves are counted. `caps` [L] limit each layer's `load`.
+    A move is an expert that a GPU has to fetch. `current` [L, G, E] says which experts each GPU has
+    already; without it, no moves are counted. `caps` [L] limit each layer's `load`.
     """
+    # `allowed` [L, G, E] admits an expert to the nodes that hold its group. If groups need not stay
+    # on nodes, the cluster counts as one node with one group, which admits every expert everywhere.
     nodes = view.nodes if view.groups else 1
     allowed = group_mask(placed, nodes, view.groups or 1)
     return Constraints(
@@ -83,14 +88,15 @@ def minimise_step_load(
     view
         The instance as arrays.
     starts
-        Feasible placements. The first also gets new replica counts, and the last a new assignment
-        of expert groups to nodes, unless there are `caps`.
+        Feasible placements to descend from. Without `caps`, two of them are prepared beforehand:
+        the groups of the last start may change nodes, and the first start gets new replica counts.
     run
         Tells the search when to stop, and seeds it.
     restarts
         Number of times that the search leaves its local optimum, by a descent on perturbed loads.
     depth
-        Effort of the descents from the starts and of the restarts. `QUICK` skips the former.
+        Effort of the descents from the starts and of the restarts. With `QUICK`, the starts are
+        only prepared, and get no further descent.
     caps
         [L] limit on each layer's `load`, if any.
     """
@@ -98,11 +104,14 @@ def minimise_step_load(
 
     def descend_from(start: IntArray, loads: Forecast, effort: Effort) -> IntArray:
         state = Neighbourhood(loads, constraints(view, start, caps=caps), start)
-        if not view.planning_rule:  # Teams need equal shares among an expert's replicas.
+        # Swaps within small, disjoint teams of GPUs remove most of the imbalance cheaply. They need
+        # equal shares among an expert's replicas, which an engine's replica rule does not ensure.
+        if not view.planning_rule:
             swap_in_teams(state, should_stop=run.stopping)
         return descend(state, effort, should_stop=run.stopping)
 
-    # Balance the groups between the nodes. That step can respect neither pins nor caps.
+    # Balance the groups between the nodes. That step can respect neither pins (`view.allowed`) nor
+    # caps.
     starts = list(starts)
     has_several_groups_per_node = view.groups > view.nodes > 1
     if has_several_groups_per_node and view.allowed is None and caps is None:
@@ -110,8 +119,9 @@ def minimise_step_load(
         starts[-1] = reassign_groups(forecast, starts[-1], node_speed, view.groups, None)
     candidates = list(starts)
 
-    # Apportion the replicas for the forecast, then descend without and with changes to their
-    # counts. The surrogate can misjudge replica counts, so both stages are candidates.
+    # Choose the number of replicas of each expert for the forecast. A first descent keeps these
+    # counts (`replaces=False`), and a second may change them. The surrogate can misjudge replica
+    # counts, so the results of both are candidates.
     if caps is None and not run.stopping():
         apportioned = apportion(forecast, starts[0], constraints(view, starts[0]).allowed)
         swapped = descend_from(apportioned, forecast, QUICK._replace(replaces=False))
@@ -124,6 +134,7 @@ def minimise_step_load(
                 break
             candidates.append(descend_from(start, forecast, depth))
 
+    # A restart takes the latest candidate, descends on noisy mean loads, and then on the forecast.
     rng = run.rng("steps")
     for _ in range(restarts):
         if run.stopping():
@@ -132,6 +143,7 @@ def minimise_step_load(
         perturbed = descend_from(candidates[-1], Forecast.exact(forecast.mean * noise), depth)
         candidates += [perturbed, descend_from(perturbed, forecast, depth)]
 
+    # `costs` is [candidates, L], and each layer chooses its candidate independently.
     costs = [step_loads(view, view.profile, plan, shares_of(view, plan)) for plan in candidates]
     best_candidate = np.argmin(costs, axis=0)
     return np.asarray(np.array(candidates)[best_candidate, np.arange(view.layers)])
@@ -143,12 +155,14 @@ def reduce_step_peaks(view: View, best: IntArray, greedy: IntArray, run: Run) ->
     A layer's `load` rises by at most `STEADY_SLACK`, and not beyond that of DeepSeek's heuristic
     EPLB. `greedy`, the placement before the local search, is a second start.
     """
+    # The cap [L] is EPLB's peak, limited to the range from the peak of `best` to the slack above.
     weights = view.profile.weights
     eplb_peaks = peaks(weights, eplb_placement(view, weights), view.speed)
     best_peaks = split_peaks(view, weights, best)
     caps = np.clip(eplb_peaks, best_peaks, best_peaks * (1 + STEADY_SLACK))
 
-    # Greedy replication splits the busiest experts, which also vary most.
+    # Greedy replication splits the busiest experts, which also vary most. That makes `greedy` a
+    # good start, in those layers in which it is within the cap.
     is_within_cap = split_peaks(view, weights, greedy) <= caps
     second_start = np.where(is_within_cap[:, None, None], greedy, best)
     return minimise_step_load(view, [best, second_start], run, caps=caps)

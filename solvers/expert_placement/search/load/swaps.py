@@ -111,6 +111,7 @@ class _SwapState:
         if self.ranges is not None:
             outgoing[out_of_range(self.ranges[heavy], light % self.batch.gpus)] = np.inf
             incoming[out_of_range(self.ranges[light], heavy % self.batch.gpus)] = -np.inf
+        # Under a replica rule, joining another replica of the same expert can change shares too.
         if self.batch.distinct or self.ranges is not None:
             outgoing[self.has_expert[light[:, None], self.placed[heavy]]] = np.inf
             incoming[self.has_expert[heavy[:, None], self.placed[light]]] = -np.inf
