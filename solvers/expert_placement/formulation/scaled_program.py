@@ -114,12 +114,15 @@ class ScaledProgram:
 
 def has_integer_loads(view: View, layers: list[int]) -> bool:
     """Return whether the program of some layers has integer coefficients, as CP-SAT requires."""
+    # The scale covers neither the arbitrary shares of `split: uneven` nor the speeds of the GPUs.
     if view.fields.split == "uneven" or (view.speed != 1).any():
         return False
 
-    loads = step_weights(view, view.profile.step_count)[:, layers]
+    loads = step_weights(view, view.profile.step_count)[:, layers]  # [steps, layers, experts]
     if (loads != np.rint(loads)).any():
         return False
+
+    # The total load plus the price of a move must stay below the limit after scaling.
     return _integer_scale(view) < MAX_SCALED_LOAD / max(float(loads.sum()) + view.price, 1.0)
 
 

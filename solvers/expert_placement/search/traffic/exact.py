@@ -43,6 +43,7 @@ MIN_BLOCK_ROWS = 16
 @method
 def assignment(view: View, run: Run) -> Answer:
     """Match each layer's experts to the next layer's so that the most tokens stay on their GPU."""
+    # `transitions` [L - 1, G, G] counts the tokens from each expert to each one of the next layer.
     gpu_level, _ = levels(view)
     transitions = gpu_level.padded(view.profile.transitions)  # Dummy experts fill empty GPUs.
     gpu_of = np.tile(np.arange(view.gpus), (view.layers, 1))
@@ -92,6 +93,8 @@ def viterbi(view: View, run: Run) -> Answer:
     for layer in reversed(range(transitions)):
         (block,) = states.transition_costs(layer, targets=path[[layer + 1]])
         path[layer] = (block[0] + path_cost[layer, states.orbit]).argmin()
+
+    # A placement marks an empty slot with -1.
     placed = np.where(states.experts[path] < view.experts, states.experts[path], -1)
 
     optimum = path_cost[-1].min() if is_chain else path_cost.min(axis=1).sum()
@@ -114,6 +117,7 @@ class PartitionStates:
     @functools.cached_property
     def holds(self) -> FloatArray:
         """[states, G, E]: 1 where a GPU holds an expert, else 0."""
+        # The numbers of experts and of empty slots together run up to `width`, which is G c.
         holds = np.zeros((*self.experts.shape[:2], self.view.width))
         np.put_along_axis(holds, self.experts, 1.0, axis=2)
         return np.ascontiguousarray(holds[:, :, : self.view.experts])

@@ -116,13 +116,16 @@ def _improve_layer(chain: LayerChain, gpu_of: IntArray, layer: int, squarings: i
     has_gained = False
     has_failed = np.zeros(gpus, dtype=bool)
     for _ in range(SWAP_ATTEMPTS):
+        # Each side's link costs are [GPU of this layer, GPU of the adjacent layer].
+        side_links = [one_hot[layer_gpus].T @ side.tokens * side.distance for side in sides]
+
         # Choose the GPU whose costliest link comes closest to the maximum of its side. That ratio
         # is at most 1, so adding 2 puts first the GPUs that have not failed yet.
-        side_links = [one_hot[layer_gpus].T @ side.tokens * side.distance for side in sides]
         ratios = np.max([links.max(axis=1) / (links.max() or 1) for links in side_links], axis=0)
         gpu = int(np.where(has_failed, ratios, ratios + 2).argmax())
 
-        # Score the swaps [its experts, n]. Those that are pointless or infeasible score zero.
+        # Score the swaps [its experts, n] by their change in the norm. A swap scores zero, and so
+        # is never taken, if it stays within the GPU or violates the load cap or a pin.
         residents = np.flatnonzero(layer_gpus == gpu)
         change = np.zeros((len(residents), len(layer_gpus)))
         for side, links in zip(sides, side_links, strict=True):
@@ -160,6 +163,7 @@ def _norm_changes(
     """
     tokens, distance = side
     # Costs are measured relative to the costliest link, so that their powers stay within range.
+    # If no link costs anything yet, the unit bounds the cost that one expert can put on a link.
     unit = links.max() or float(tokens.max() * distance.max()) or 1.0
     old_rows = _power_sums(links / unit, squarings)
 

@@ -159,6 +159,9 @@ def _capacity_duals(
     changed_layers = np.arange(view.layers)
     for _ in range(potential.size + view.gpus):
         before = potential.copy()
+
+        # An expert on GPU g does not prefer GPU h if potential[h] >= its saving on h +
+        # potential[g]. `required` [changed layers, G] is the largest such value over the experts.
         present_potential = potential[changed_layers[:, None], gpu_of[changed_layers], None]
         required = (saving[changed_layers] + present_potential).max(axis=1)
         potential[changed_layers] = np.maximum(potential[changed_layers], required)

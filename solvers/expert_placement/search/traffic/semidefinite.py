@@ -81,6 +81,8 @@ class SdpRelaxation:
             primal = _project_entries(self.iterate)
             dual = primal - self.iterate
 
+        # A step projects onto the spectral set, extrapolates from Y beyond that point, and projects
+        # onto the entry constraints. The correction made by this last projection is the new `dual`.
         for _ in range(iterations):
             if run.stopping():
                 break
@@ -89,7 +91,8 @@ class SdpRelaxation:
             primal = _project_entries(self.iterate)
             dual = primal - self.iterate
 
-        # With two parts, Y >= 0 follows from the other constraints, so only the diagonal counts.
+        # With two parts, Y - J / 2 is semidefinite with the diagonal 1/2, so no entry is below
+        # -1/2. Then Y >= 0 is redundant, and only the multipliers of the diagonal are stored.
         stored = dual.diagonal() if parts == 2 else dual[np.triu_indices(order)]
         unit = float(np.abs(stored).max()) / MAX_STORED_MULTIPLIER or 1.0
         multipliers = np.rint(stored / unit).astype(np.int64)
