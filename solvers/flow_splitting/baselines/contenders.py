@@ -77,12 +77,15 @@ def contender(instance: FlowSplitting, scheme: Contender, options: Mapping[str, 
     if scheme.method == "ecmp":
         return _ecmp(instance, scheme, options)
 
+    # Ethereal splits flows and chooses their paths, which routes per target cannot express.
     if scheme.name == "ethereal" and instance.workload.routes != "per_flow":
         return replace(scheme, changes=_unrestricted(instance))
 
+    # A scheme is a relaxation if it allows every compared plan, so that it bounds them all. Only
+    # spraying is listed as one. If the user has set `pin`, it stays as listed and keeps those pins.
     if scheme.is_relaxation and not instance.pin:
         # Spraying keeps NCCL's equal stripes over the planes. A plan that chooses ports can relieve
-        # a weak plane and so beat it. Spraying is then no lower bound (relaxation) for our plans.
+        # a weak plane and so beat it. In that case, spraying is not a relaxation.
         is_relaxation = _keeps_nccl_ports(instance)
         return replace(scheme, changes=_unrestricted(instance), is_relaxation=is_relaxation)
 
@@ -95,6 +98,7 @@ def contender(instance: FlowSplitting, scheme: Contender, options: Mapping[str, 
             scheme, changes=changes, meaning=f"{scheme.meaning}; {PINNING_NEEDS[routes]}"
         )
 
+    # With `may_hash`, the instance already lets a plan leave targets to ECMP, and needs no change.
     if scheme.name == "pinned_or_ecmp" and not instance.view.may_hash:
         if reason := instance.why_not_hashed(instance.view):
             raise CapabilityError(f"`{scheme.name}` does not apply: {reason}. Use `pinned`.")
@@ -111,6 +115,8 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
     """
     workload = instance.workload
 
+    # InfiniBand forwards by destination, so it has no hash that queue pairs or hosts could steer.
+    # Tuning also returns `None` if the flows are not hashed, or are too many to sample.
     hashing = ["ecmp"]
     if not instance.is_infiniband and tune_queue_pairs(instance) is not None:
         hashing.append("ecmp_tuned")
@@ -147,19 +153,22 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
 def _ecmp(instance: FlowSplitting, scheme: Contender, user_options: Mapping[str, Any]) -> Contender:
     """Return the scheme `ecmp` or `ecmp_tuned` for an instance.
 
-    The method `ecmp` has two forms of result. Where `ecmp.as_plan` allows, it is a plan that only
-    says that all flows are hashed, which is valid for the instance as it is. Otherwise it is the
-    explicit paths of one random hash. These may violate the instance's restrictions on splitting
-    and routes, so the scheme lifts them.
+    The method `ecmp` has two forms of result. Under `per_target_or_ecmp`, it can usually return a
+    plan that only says that all flows are hashed (`ecmp.as_plan`), which is valid for the instance
+    as it is. Otherwise it returns the explicit paths of one random hash. These may violate the
+    instance's restrictions on splitting and routes, so the scheme lifts them.
     """
     routes = instance.workload.routes
     options: dict[str, Any] = {}
     meaning = scheme.meaning
     if scheme.name == "ecmp_tuned" and not is_infeasible(instance):
+        # An infeasible instance has no times to tune by, so it is treated as under plain ECMP.
         options, meaning = _tuned_options(instance, user_options)
     elif routes == "per_flow" and _keeps_nccl_ports(instance):
+        # The instance already allows a path per flow, and uses the ports as ECMP does.
         return scheme
     elif routes == "per_target_or_ecmp":
+        # Unless the user says otherwise, a connection has one queue pair, as is NCCL's default.
         options = {"queue_pairs": user_options.get("queue_pairs", 1)}
         meaning = "each of NCCL's connections is hashed onto a shortest path"
 
@@ -198,6 +207,7 @@ def _tuned_options(
 
 def _keeps_nccl_ports(instance: FlowSplitting) -> bool:
     """Return whether our plans use the ports of a NIC as stock NCCL does, without choosing."""
+    # `under_nccl` removes the choice of ports, and returns the same object if none is removed.
     return instance.under_nccl is instance
 
 
@@ -209,5 +219,6 @@ def _can_list_flows(instance: FlowSplitting) -> bool:
 def _unrestricted(instance: FlowSplitting) -> dict[str, Any]:
     """Return the changes that allow any split over paths, but keep NCCL's stripes over planes."""
     if instance.planes and instance.planes.striped:
+        # These are the two further changes by which `under_nccl` removes the choice of ports.
         return FREE | {"workload.chooses_ports": False, "pin": {}}
     return FREE

@@ -71,12 +71,13 @@ def certificate_for(
     repeats = [step.repeat for step in view.steps]
     bound = math.fsum(repeat * proof.value for repeat, proof in zip(repeats, proofs, strict=True))
 
-    # Only a plan that violates the limits can beat the bound. Its subflows are not bounded.
+    # Only a plan that violates the limits can beat the bound. Verification rejects a `parts_at`
+    # below the bound, so the certificate then makes no claim about subflows.
     if at is not None and at < bound and not agrees(at, bound):
         at = None
 
     return BoundsCertificate(
-        value=lower(bound, 2),
+        value=lower(bound, 2),  # Rounded down by the error of two operations: product and sum.
         steps=tuple(proofs),
         parts=None if at is None else subflow_bound(view, at),
         parts_at=at,

@@ -48,15 +48,16 @@ class SpineChoices:
 def group_flows(flows: Flows, limit: int | None = None) -> FlowClasses:
     """Group the flows that leave their leaf, or only the first `limit` of them."""
     crossing = flows.crosses[:limit]
-    order = order_by(flows.size[crossing], flows.target[crossing], flows.source[crossing])
 
-    # The flows are now sorted by source, then by target, then by size.
+    # Sort by source, then by target, then by size. As in `np.lexsort`, the main key comes last.
+    order = order_by(flows.size[crossing], flows.target[crossing], flows.source[crossing])
     flow = crossing[order]
     source, target, size = flows.source[flow], flows.target[flow], flows.size[flow]
     if not len(flow):
         return FlowClasses(source, target, size, count=source, flow=source)  # All are empty.
 
-    # A class begins wherever a flow differs from the one before. A pinned flow is a class alone.
+    # A class begins wherever a flow differs from the one before. A pinned flow is a class alone;
+    # `pins.key` is a mapping whose keys are the numbers of the pinned flows.
     is_pinned = np.isin(flow, [] if flows.pins is None else list(flows.pins.key))
     begins_class = (np.diff(source) != 0) | (np.diff(target) != 0) | (np.diff(size) != 0)
     begins_class |= is_pinned[1:] | is_pinned[:-1]

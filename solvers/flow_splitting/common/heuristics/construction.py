@@ -1,11 +1,13 @@
 """Initial routes on a multi-tier fabric, by hierarchical edge colouring or by random hashing.
 
-A route chooses a lane (a parallel link, or a plane), a spine and a core switch. `colour_routes`
-balances all three choices but ignores failures; `rehash_broken` then moves subflows off the links
-that are down. `random_routes` places subflows as ECMP does.
+A route chooses a lane, a spine and a core switch. A lane is one of the parallel links between a
+leaf and a spine, or one plane of a multi-plane fabric, in which each NIC has a port in every plane.
+`colour_routes` balances all three choices but ignores failures; `rehash_broken` then moves subflows
+off the links that are down. `random_routes` places subflows as ECMP does.
 
-A tier is one direction of one layer of links. `routes.ends[tier][flow]` is the host, leaf or pod
-at which a flow uses that tier, or -1 if the flow skips it.
+A tier is one direction of one layer of links, such as all uplinks from leaves to spines. The lower
+end of a link is a host, a leaf or a pod. `routes.ends[tier][flow]` is that end for a flow, or -1 if
+the flow can skip the tier. `routes.routed` lists the flows that use at least one tier.
 """
 
 import numpy as np
@@ -47,23 +49,25 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     one prime factor of n at a time: for 6 spines, first among 2 halves, then among 3 spines of the
     half. Each of these decisions is one edge colouring (see `_colour_subflows`).
     """
-    # Colouring spreads small blocks of consecutive subflows evenly over the options. Sorting by
-    # size makes the subflows of a block similar in size.
+    # Colouring balances numbers of subflows, not bytes: it spreads small blocks of consecutive
+    # subflows over the options. Sorting by size makes the subflows of a block similar in size.
     flow = np.repeat(routes.routed, pieces[routes.routed])
     size = routes.flows.size[flow] / pieces[flow]
     largest_first = np.argsort(-size, kind="stable")
     flow = flow[largest_first]
     size = size[largest_first]
 
-    # The upward tiers whose links depend on each choice, from the hosts towards the core. The ports
-    # of the NICs, if there are any, are the last two tiers of `routes.ends`.
+    # For each choice, list the upward tiers whose links depend on it, from the hosts to the core.
+    # The core switch affects only the links above the pod, the spine also those above the leaf, and
+    # the lane also the NIC's port. Any ports are the last two tiers of `routes.ends`.
     core_tiers = [] if routes.fabric.core is None else [_POD_TIER]
     spine_tiers = [_LEAF_TIER, *core_tiers]
     port_tiers = [] if routes.fabric.port is None else [len(routes.ends) - 2]
     lane_tiers = [*port_tiers, *spine_tiers]
     lanes, spines, cores, _ = routes.shape
 
-    # Subflows are in the same group while all their decisions agree.
+    # Subflows are in the same group while all their decisions agree, and each decision is balanced
+    # within every group. The decisions are the digits of `choice` and `group`, in a mixed radix.
     group = np.zeros_like(flow)
     choices = []
     for tiers, options in (lane_tiers, lanes), (spine_tiers, spines), (core_tiers, cores):
@@ -83,18 +87,25 @@ def _colour_subflows(
 ) -> IntArray:
     """Return a colour for each subflow, such that the links of `tiers` carry all colours evenly.
 
-    On the sending side, the subflows of each group are put into blocks of `colours`: first those of
-    one flow, then the leftovers of one host, of one leaf and of one pod. The receiving side does
-    the same. Each subflow is then an edge between two blocks, and an equitable edge colouring gives
-    the subflows of a block different colours. As the blocks nest, this balances all tiers at once.
+    A colour is one option of the decision, and `flow` and `group` have an entry for each subflow.
+
+    1. Within each group, form sender blocks of `colours` subflows: first from the subflows of one
+       flow, then from those left over at one sending host, at one leaf, and at one pod.
+    2. Form receiver blocks in the same way, from the receiving hosts, leaves and pods.
+    3. Take each subflow as an edge from its sender block to its receiver block. No vertex of this
+       bipartite graph has more than `colours` edges, so they can all get different colours.
+
+    A full block then has each colour once. The subflows of a host, leaf or pod are full blocks plus
+    fewer than `colours` leftovers, so all these tiers are balanced at once.
     """
-    # Subflows that skip the lowest tier have no choice to make, and keep colour 0.
+    # Only the subflows that use the lowest tier, up or down, are coloured. The rest keep colour 0.
     lowest = tiers[0]
     uses_tier = np.maximum(routes.ends[lowest], routes.ends[lowest + 1]) >= 0
     active = np.flatnonzero(uses_tier[flow])
     active_flow = flow[active]
 
-    # A key is the flow, or the node in one tier. Adding 1 gives the key 0 where a tier is skipped.
+    # Blocks are formed by one key after another: the flow, unless each has a single subflow, and
+    # then the host, leaf or pod of each tier. Adding 1 gives the key 0 where a tier is skipped.
     has_split_flows = len(flow) > len(routes.routed)
     flow_keys = [active_flow] if has_split_flows else []
     sender_keys = [routes.ends[tier][active_flow] + 1 for tier in tiers]
@@ -119,8 +130,10 @@ def _prime_factors(number: int) -> list[int]:
 def _blocks(group: IntArray, keys: list[IntArray], size: int) -> IntArray:
     """Return block[subflow], where a block has up to `size` subflows with equal group and key.
 
-    Subflows that fill no block under one key are grouped again under the next. A switch's key is 0
-    if the subflow skips its tier. A block is numbered by its first subflow.
+    Each of the `keys` has a value for every subflow. In the key of a tier, 0 means that the subflow
+    skips that tier. Subflows that fill no block under one key are grouped again under the next, and
+    those left after the last key stay in incomplete blocks. A block is numbered by its first
+    subflow.
 
     Say `size` is 2, the keys are host and then leaf, and two hosts of a leaf send 3 subflows each.
     Each host fills one block, and the two subflows that are left over form a block of the leaf.
@@ -129,13 +142,15 @@ def _blocks(group: IntArray, keys: list[IntArray], size: int) -> IntArray:
     leftover = np.arange(len(group))
     for level, key in enumerate(keys):
         # Sort into buckets of equal group and key. Subflows that also use the next tier come last
-        # in their bucket, so that they are the ones that are left over.
+        # in their bucket, so that they are the ones that are left over. The last key has no next
+        # one, and using it again leaves the order within a bucket as it is.
         bucket = group[leftover] * (key.max(initial=0) + 1) + key[leftover]
         next_key = keys[min(level + 1, len(keys) - 1)]
         uses_next_tier = next_key[leftover] > 0
         order = np.argsort(2 * bucket + uses_next_tier, kind="stable")
         leftover = leftover[order]
 
+        # Cut each bucket into consecutive blocks of `size`.
         bucket_start = np.flatnonzero(np.diff(bucket[order], prepend=-1))
         bucket_size = np.diff(bucket_start, append=len(leftover))
         position = np.arange(len(leftover))
@@ -159,6 +174,7 @@ def _colour_edges(left: IntArray, right: IntArray, colours: int) -> IntArray:
     _, first, count = np.unique(ends, return_index=True, return_counts=True)
     colouring = colour(Multigraph(left[first], right[first], count), colours)
 
+    # The result counts the edges of each colour, entry by entry. Hand these colours to the edges.
     edge_colour = np.empty_like(ends)
     edge_colour[np.argsort(ends, kind="stable")] = np.repeat(colouring.colour, colouring.count)
     return edge_colour
@@ -193,7 +209,9 @@ def _draw_route(routes: Routes, flow: IntArray, rng: np.random.Generator) -> Int
         stays_in_pod = routes.ends[_POD_TIER][flow] < 0
         core[stays_in_pod] = 0
 
-    # A flow within one leaf uses a spine only to get around a port that is down.
+    # A flow within one leaf goes directly from port to port of one plane, skipping the spine. If
+    # one of these ports is down (the path's width, or slowest rate, is 0), it keeps the drawn
+    # route, which may change planes at a spine.
     stays_in_leaf = routes.ends[_LEAF_TIER][flow] < 0
     direct_route = routes.number(up, np.zeros_like(spine), core, up)
     is_direct = stays_in_leaf & (routes.width(flow, direct_route) > 0)

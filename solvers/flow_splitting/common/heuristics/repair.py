@@ -9,6 +9,9 @@ load, and is negative if the link is overloaded. Each round has two steps:
 
 A subflow that fits nowhere overflows: it takes the path that ends up least overloaded. Later
 rounds evict its flow last, so that it displaces other flows.
+
+A path has one link in each tier, which is one direction of one layer of links. For a tier that it
+skips, it has a placeholder link of infinite rate, which is never overloaded.
 """
 
 import numpy as np
@@ -25,9 +28,11 @@ PATIENCE = 8
 PROGRESS_FACTOR = 0.9
 """A round makes progress if it lowers the total overload by this factor."""
 SPLIT_BONUS = 1e-3
+"""Relative preference for evicting a subflow of a flow that is split already."""
 SIZE_PENALTY = 1e-6
+"""Weight of a subflow's size, so that the smaller of two equally useful subflows is evicted."""
 NOISE = 1e-8
-"""Ties in eviction go to flows that are split already, then to small subflows, then by chance."""
+"""Relative size of the random term that breaks the remaining ties in eviction."""
 
 _SIZE_TOLERANCE = 1e-10
 """Share of a flow's size that is rounding error."""
@@ -60,12 +65,14 @@ def repair_overloads(
     best_overload = np.inf
     stalled_rounds = 0
     while stalled_rounds < PATIENCE:
+        # Evict the subflows on failed paths, whose slowest link (`routes.width`) has the rate 0.
+        # A failed link then counts as exactly full, even if `fixed_load` has traffic on it.
         is_evicted = routes.width(subflows.flow, subflows.route) == 0
         residual = capacity - fixed_load - routes.loads(subflows.take(np.flatnonzero(~is_evicted)))
         residual[capacity == 0] = 0.0
         overloaded = np.flatnonzero(residual < min_residual)
 
-        # Only a routing without failed links is a candidate for the result.
+        # Only a routing that uses no failed link is a candidate for the result.
         if not is_evicted.any():
             overload = -residual[overloaded].sum()
             stalled_rounds += 1
@@ -110,6 +117,7 @@ def _evict(
         if run.stopping() is not None:
             return
 
+        # Links are numbered tier by tier, and `routes.first` holds the first link of each tier.
         tier = np.searchsorted(routes.first, link, side="right") - 1
         on_link = np.flatnonzero(links[tier] == link)
         while residual[link] < min_residual[link]:
@@ -118,6 +126,7 @@ def _evict(
                 break
 
             # The relief of a subflow is the overload that its eviction removes from all its links.
+            # The score is the negative relief, with three small terms that break ties.
             flow = subflows.flow[on_link]
             size = subflows.size[on_link]
             relief = np.clip(-residual[links[:, on_link]], 0.0, size).sum(axis=0)
@@ -136,9 +145,10 @@ def _reinsert(
 ) -> Routed:
     """Return new subflows for the evicted traffic; update residual[link] and overflows[flow].
 
-    The width of a path is the smallest residual of its links. The first pass puts each subflow that
-    fits unsplit on its widest path. In the second pass, the others fill their widest paths, and
-    finish on the narrowest one that holds the remainder.
+    Here, the width of a path is the smallest residual of its links. The first pass puts each
+    subflow on its widest path if it fits there unsplit, and postpones it otherwise. The second pass
+    splits the postponed ones: each fills one widest path after another until the remainder fits on
+    some path, and puts that remainder on the narrowest such path.
     """
     placed = []
     waiting = list(range(len(evicted.flow)))
@@ -164,12 +174,12 @@ def _reinsert(
                 if width[widest] <= tolerance:  # All paths are full.
                     route = _least_overloaded_route(routes, links, residual, remaining)
                     overflows[flow] += 1
-                elif not fits[widest]:
+                elif not fits[widest]:  # Second pass: split off as much as the widest path holds.
                     route = widest
                     size = float(width[widest])
-                elif may_split:
+                elif may_split:  # Second pass: the remainder fits.
                     route = int(np.where(fits, width, np.inf).argmin())
-                else:
+                else:  # First pass: the subflow fits unsplit.
                     route = widest
 
                 placed.append((flow, route, size))
