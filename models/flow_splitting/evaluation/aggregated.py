@@ -130,6 +130,7 @@ def _service_violations(
     # The tolerance is a share of the pair's smallest flow, so that large flows cannot hide the loss
     # of a small one. The rounding errors of summing the flows and the entries are added to it, but
     # the total never exceeds the same share of the whole demand.
+    # `terms` counts the numbers in both sums, by pair.
     terms, smallest_flow = _flows_by_pair(context.steps[step].traffic, leaves)
     terms += np.bincount(entries.pair, minlength=pairs)
     allowed = np.minimum(
@@ -209,7 +210,7 @@ def _split_violations(
         flow = flows_by_pair[pair_start + cuts.flow[first_cut]]
         return context.split_violations(step, flow, flow[uneven])
 
-    # The flows of an all-to-all are not listed, so they are named by that position.
+    # The flows of an all-to-all are not listed, so they are named by their position in the pair.
     def where(cut: int) -> str:
         pair = context.labels.pair(step, *divmod(int(cuts.pair[cut]), leaves))
         return f"{pair}, flow {cuts.flow[cut]} of the pair"

@@ -24,8 +24,8 @@ TERM_ERROR = 2 * math.ulp(1.0)
 def rounding_error(total: FloatArray, terms: IntArray) -> FloatArray:
     """Return a bound on the rounding error of sums of `terms` positive floats.
 
-    The bound of `planner.models.base.rounding.lower`, with a few terms more for how the sizes in
-    the plan were computed.
+    As in `planner.models.base.rounding.lower`, the error grows in proportion to the number of
+    terms. Four more terms allow for how the sizes in the plan were computed.
     """
     return TERM_ERROR * (terms + 4) * total
 
@@ -39,7 +39,7 @@ class StepOutcome:
     """The counts of its subflows."""
     violations: tuple[Violation, ...] = ()
     mean_time: float | None = None
-    """With hashed flows, the mean of the larger of link time and NIC time."""
+    """If flows are left to ECMP: the larger of link and NIC time, averaged over random hashes."""
 
 
 class EvaluationContext:
@@ -48,6 +48,7 @@ class EvaluationContext:
     def __init__(self, instance: FlowSplitting) -> None:
         self.view = instance.view
         self.steps = self.view.steps
+        # With one next hop per target (`per_target`), a plan cannot split a flow over paths.
         self.splitting = "whole" if self.view.per_target else self.view.splitting
         self.labels = Labels(instance)
 

@@ -45,7 +45,7 @@ def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
     """Return the start-up time, or `None` if unknown; `transfer` is the time that the NICs need."""
     workload = instance.workload
     if workload.startup and workload.collective and not instance.is_normalised:
-        # NCCL's costs include the latency of a usual fabric.
+        # NCCL's costs include the latency of a usual fabric, so the estimates are not added.
         return max(nccl_startup(instance, workload.startup, transfer), latency_time(instance) or 0)
     return latency_time(instance)
 
@@ -80,6 +80,7 @@ def stated_startup(instance: FlowSplitting, metrics: Mapping[str, Any]) -> float
     It is 0 if the start-up time is negligible. An answer that gives a bus bandwidth always includes
     it, so that nccl-tests' formula converts the time into that bandwidth.
     """
+    # `completion_time` is the transfer time, and `alpha_beta_time` is that plus the start-up time.
     time: float = metrics.get("completion_time") or 0.0
     startup: float = (metrics.get("alpha_beta_time") or time) - time
     is_notable = startup > STATED_STARTUP * (metrics.get("nic_time") or time)
@@ -93,6 +94,7 @@ def bus_bytes(instance: FlowSplitting) -> float | None:
     """
     workload = instance.workload
     collective = workload.collective
+    # A collective with `step` is only that one step of its algorithm.
     if collective is None or collective.step is not None or instance.is_normalised:
         return None
 

@@ -56,7 +56,7 @@ NOTABLE_STARTUP = 0.1
 
 
 class Overload(NamedTuple):
-    """A link whose rate is too low; both directions share that rate, so the busier one counts."""
+    """A link whose rate is too low. Each direction has that rate, so the busier one counts."""
 
     field: str
     """The field that sets the rate."""
@@ -87,6 +87,7 @@ def overloads(instance: FlowSplitting, load: FloatArray) -> list[Overload]:
 
 def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator[PlanWarning]:
     """Yield a warning if steady demands exceed the rate of an arc; `busiest` holds all loads."""
+    # `theta` is the busiest link's load over its rate, or `None` if a failed link carries traffic.
     load = busiest.all_loads
     if not instance.workload.is_steady or (busiest.theta or 0.0) <= FULL_UTILISATION:
         return

@@ -83,6 +83,7 @@ def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Co
     if collective.per_nic is not None:
         return collective
 
+    # If each server uses a single NIC, there is one channel and no traffic within a server.
     servers = rank_ports(collective, topology)
     if max(map(len, servers)) == 1:
         return collective
@@ -93,8 +94,9 @@ def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Co
     if topology.rails is not None and (len(servers) == 1 or not has_channels):
         return collective
 
-    # A user who writes `stride` asks for a single ring or tree. A written `stride: 1` would be lost
-    # when the instance is stored, because it is the default. It is kept as `per_nic: false`.
+    # A user who writes `stride` asks for a single ring or tree, so `per_nic` is not switched on.
+    # A stored instance cannot tell a written `stride: 1` from the default, so in that case the
+    # request is recorded as `per_nic: false`.
     if has_channels and "stride" in collective.model_fields_set:
         if collective.stride == 1:
             return collective.model_copy(update={"per_nic": False})

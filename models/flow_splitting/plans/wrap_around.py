@@ -147,6 +147,8 @@ def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
         index = locate(intervals, pair, position)
         first_of_pair = np.searchsorted(intervals.pair, pair)
         flow = index - first_of_pair
+
+        # The tolerance is a share of the flow, which covers length / AXIS_LENGTH of the axis.
         length = np.maximum(intervals.end[index] - intervals.start[index], 1).astype(np.float64)
         share = (position - intervals.start[index]) / length
         tolerance = np.maximum(FLOW_TOLERANCE, AXIS_TOLERANCE * AXIS_LENGTH / length)

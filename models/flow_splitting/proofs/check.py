@@ -3,7 +3,10 @@
 A certificate of bounds has one proof for each step of the workload. A proof names its argument and
 supplies what that argument needs, such as link lengths (dual variables) for a metric bound. The
 bound is recomputed and compared with the claimed value. A certificate of infeasibility names a flow
-without a path. In stored keys, subflows are called `parts`.
+without a path.
+
+A certificate of bounds may also claim that every plan whose objective is at most `parts_at` has at
+least `parts` subflows.
 """
 
 import math
@@ -189,6 +192,8 @@ def _check_classes(field: str, class_of: IntArray, switches: int, classes: int, 
 
 def _recompute_arc_metric(view: View, step: Step, proof: ArcMetricProof, where: str) -> float:
     """Return the metric bound of one length per arc, after checking their form."""
+    # A fabric takes one length per link only with core switches, planes or pins
+    # (`has_route_lengths`). Otherwise similar links share a length, as in `MetricProof`.
     if view.fabric is not None and not view.has_route_lengths:
         raise ProofError("certificate-kind", f"{where}: a fabric has lengths by leaf and spine")
     if view.network is not None and len(proof.length) != len(view.network.rate):

@@ -32,6 +32,7 @@ class _Capacity(NamedTuple):
 
 def pair_cuts(fabric: Fabric) -> FloatArray:
     """Return rate[source leaf, target leaf]: the sum over spines of the slower of the two links."""
+    # `first` is one leaf of each kind, and `of_leaf` is the kind of each leaf.
     sources, targets = fabric.up_kinds, fabric.down_kinds
     cut_by_kind = _sum_of_smaller(fabric.up_total[sources.first], fabric.down_total[targets.first])
     cut_to_leaf = cut_by_kind.take(targets.of_leaf, axis=1)  # [source kind, target leaf]
@@ -79,6 +80,7 @@ def _equal_time(fabric: Fabric, traffic: Traffic, size: float, time: float) -> f
             break
 
         # Every overloaded pair must at least wait until one of its links takes one more flow.
+        # `lower` rounds that time down by the error of four floating-point operations.
         next_time = np.minimum(up.next_time[source], down.next_time[target])
         time = max(time, lower(float(next_time.max()), 4))
 
@@ -129,6 +131,9 @@ def _unequal_time(fabric: Fabric, traffic: Flows, time: float) -> float:
     for pair in np.argsort(-times, kind="stable")[:MAX_PAIRS]:
         if times[pair] == 0:
             break
+
+        # Each flow of the pair crosses one link of its minimum cut. `group_time` bounds the time
+        # that this takes, and never returns less than `time`.
         sizes = np.sort(traffic.size[pair_of_flow == pair])[::-1]
         rates = _min_cut_rates(fabric, *divmod(int(pair), fabric.leaves))
         time = group_time(group_of(sizes, rates), time)

@@ -5,15 +5,17 @@ subflows are the edges of a bipartite graph between its flows and its links. A c
 with f flows and l links has at least f + l - 1 edges. So n flows on s links need at least n + s - K
 subflows if the graph has at most K components, where an unused link counts as a component.
 
-A component carries its flows entirely. For flows of size w and links of rates c, the sum over the
-components of floor(T sum(c) / w) must therefore be at least n. Dynamic programming finds the
-largest K that allows this; for perfectly balanced equal links it is gcd(n, s). If the sizes differ,
-a weaker argument is used: each flow that cannot fit unsplit adds one subflow.
+It remains to find K. All subflows of a flow lie in one component. If every flow has the size w, a
+component whose links have the total rate C therefore carries at most floor(T C / w) flows. K is the
+largest number of components into which the links can be divided so that these counts sum to at
+least n. Dynamic programming finds it. If the links are equal and all exactly full, K = gcd(n, s).
 
 For example, take three flows of size 2, two links of rate 1, and T = 3. As two components, the
 links carry only one flow each. So K = 1, and 3 + 2 - 1 = 4 subflows are needed.
 
-Subflows beyond one per flow are called extra subflows. A step is a set of concurrent flows.
+Subflows beyond one per flow are called extra subflows. If the flow sizes differ, or the dynamic
+program is too large, the weaker *counting bound* is used: it limits how many flows fit unsplit, and
+each of the others has at least one extra subflow.
 """
 
 import itertools
@@ -47,10 +49,12 @@ MAX_EXACT_GROUPS = 64
 def subflow_bound(view: View, at: float) -> int:
     """Return a lower bound on the subflows of any plan whose objective is at most `at`.
 
-    The objective is the sum of repeat * time over the steps. No step is faster than its degree
-    bound (traffic / total link rate at the busiest node), so a step can take at most its own bound
-    plus the spare time that all bounds leave. Every flow of every distinct step counts once,
-    including those within a leaf.
+    A step is a set of concurrent flows, and the objective sums repeat * time over the steps. No
+    step is faster than its degree bound, the traffic over the total link rate at the busiest node.
+    The spare time is what remains of `at` if every step meets that bound. One step can use at most
+    all of the spare time, divided among its repeats, which gives it a time limit T.
+
+    Every flow of every distinct step counts once, including those within a leaf.
     """
     flows = sum(len(step.traffic) for step in view.steps)
     if view.splitting == "whole":  # No flow may be split.
@@ -79,7 +83,7 @@ def _step_extra_subflows(view: View, step: Step, time: float) -> int:
     extras = []
     for groups in groups_by_tier(view, step):
         extra = 0
-        for group, multiplicity in groups:
+        for group, multiplicity in groups:  # `multiplicity` counts identical groups.
             key = group.key
             if key not in cache:
                 cache[key] = extra_subflows(group, time, exact=len(cache) < MAX_EXACT_GROUPS)
@@ -93,9 +97,11 @@ def extra_subflows(group: FlowGroup, time: float, *, exact: bool = True) -> int:
 
     `exact` allows the dynamic program. Without it, only the flows that must be split are counted.
     """
+    # `may_fit` tests a necessary condition for all flows to fit unsplit. If it holds, or if the
+    # group has no working link, no split can be proven.
     if not len(group.rates) or may_fit(group, time):
         return 0
-    if not group.is_equal:
+    if not group.is_equal:  # The flows differ in size.
         return group.count - _max_unsplit(group, time)
 
     rates, links = np.unique(group.rates, return_counts=True)
@@ -112,6 +118,8 @@ def extra_subflows(group: FlowGroup, time: float, *, exact: bool = True) -> int:
 
 def _max_unsplit(group: FlowGroup, time: float) -> int:
     """Return an upper bound on the unsplit flows, by bisection on how many of the smallest fit."""
+    # If any k flows fit, so do the k smallest, which are the last of `group.sizes`. The caller has
+    # found that not all flows fit.
     low, high = 0, group.count - 1
     while low < high:
         middle = (low + high + 1) // 2

@@ -3,6 +3,9 @@
 Each public generator yields the name of a scenario and its overrides. These map a field such as
 `topology.failed_links` to its new list, which includes the failures already in the instance. An
 entry with `links: n` fails n of the parallel links between two switches; one without fails all.
+
+A multi-plane fabric consists of parallel copies (planes) of the network, and each NIC has one port
+in every plane. These ports can fail too.
 """
 
 import logging
@@ -38,7 +41,8 @@ class _Link(NamedTuple):
 
 def single_link_failures(instance: FlowSplitting) -> Variants:
     """Each link or port fails in turn: one of parallel links, but all on a graph without hosts."""
-    # Parallel links have the same ends, and give one scenario.
+    # Parallel links have the same ends, and give one scenario. It fails only one of them, except on
+    # a graph without hosts, where it fails all links between the two nodes.
     link_by_ends = {link.ends: link for link in _working_links(instance)}
     for ends, link in link_by_ends.items():
         yield " - ".join(ends), _failure_overrides(instance, [link])
@@ -50,7 +54,8 @@ def single_spine_failures(instance: FlowSplitting) -> Variants:
     if fabric is None:
         raise ValueError("a graph has no spines")
 
-    # On a plain two-tier fabric, every spine gets a scenario, even one without working links.
+    # `links_of` lists the working links that lead up to each switch. Without core switches
+    # (`is_tiered`) and planes, every spine gets a scenario, even one without working links.
     links_of: dict[str, list[_Link]] = {}
     if not (fabric.is_tiered or instance.planes):
         links_of = {spine: [] for spine in Labels(instance).spines}
@@ -86,6 +91,7 @@ def _working_links(instance: FlowSplitting) -> Iterator[_Link]:
     elif topology.hosts:
         yield from _switch_cables(topology)
     else:
+        # On a graph without hosts, all links between two nodes fail together.
         nodes = Labels(instance).ends
         unordered_pairs = np.unique(np.sort(instance.view.arc_ends()), axis=0)
         for pair in unordered_pairs.tolist():
@@ -95,7 +101,9 @@ def _working_links(instance: FlowSplitting) -> Iterator[_Link]:
 
 def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Link]:
     """Yield the working links of a Clos fabric, and the NIC ports of its planes."""
-    # A striped view has a copy of each leaf per plane, but failures name a leaf and a plane.
+    # If flows are striped, or divided equally among the planes, the view treats each plane's copy
+    # of a leaf as a leaf of its own. A failure names the original leaf and a plane, so it needs the
+    # view without striping.
     if instance.view.is_striped:
         instance = instance._with_striping(striped=False)
     fabric = instance.view.fabric
@@ -103,15 +111,18 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
     labels = Labels(instance)
     routes = Routes(fabric)
 
-    # With planes, `fabric` merges parallel links. Count them as links[plane][leaf, spine].
+    # The rates in `fabric` are indexed by [leaf, spine, lane]. Without planes, each lane is one
+    # cable. With planes, each lane is a plane, and has the total rate of its parallel cables (its
+    # bundle). Only then must the working cables be counted, as parallel_links[plane][leaf, spine].
     parallel_links = []
     if topology.planes and has_bundles(topology):
         for plane in range(topology.planes.count):
             up_rate, _ = link_rates(topology, plane)
             parallel_links.append(np.count_nonzero(up_rate, axis=2))
 
-    # `routes` numbers the links in tiers: up and down for the leaves, then for any core links and
-    # NIC ports. The upward tiers are the even ones, and list each cable once.
+    # `routes.tiers` holds one array of rates for each layer of links and each direction: leaf up,
+    # leaf down, and then likewise for any core links and NIC ports. Every second array therefore
+    # lists each cable once. The links are numbered in this order.
     upward_tiers = routes.tiers[::2]
     first_links = routes.first[:-1:2]  # The number of the first link of each of these tiers.
     for first, rates in zip(first_links, upward_tiers, strict=True):
@@ -138,8 +149,8 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
                 if topology.planes:
                     entry["plane"] = lane
 
-                # `links: 1` fails a single one of the parallel cables, and each cable is yielded on
-                # its own. The count is left out only on planes that have no parallel cables.
+                # Each cable is yielded separately, with `links: 1` so that it alone fails. On planes
+                # without bundles, the leaf, spine and plane already name a single cable.
                 if parallel_links or not topology.planes:
                     entry["links"] = 1
                 cables = parallel_links[lane][leaf, spine] if parallel_links else 1
@@ -154,7 +165,8 @@ def _switch_cables(graph: Graph) -> Iterator[_Link]:
     )
     hosts = set(graph.hosts)
 
-    # Failures add up only if they name a pair in the same order, so the first order seen is kept.
+    # `_add_failure` would take (a, b) and (b, a) for different places. So each pair of switches is
+    # always named in one order: that of its existing failure, or else that of its first link.
     ordered = {frozenset((edge.a, edge.b)): (edge.a, edge.b) for edge in graph.failed_links}
     for index in graph.working_links():
         link = graph.links[index]
