@@ -3,6 +3,9 @@
 Leaf-spine fabrics have the kinds `explicit`, `aggregated` and `rule`; fat-trees and planes have
 `tiered`. Graphs have `explicit_paths` and `aggregated_arcs`, or `paths_by_step` for several steps.
 Flows are numbered as in `View.steps`. Traffic within one leaf takes no path and is omitted.
+
+A lane is one of the parallel links between a leaf and a spine. A multi-plane fabric consists of
+parallel copies (planes) of the network, each with a port of every NIC. Its lanes are the planes.
 """
 
 from typing import Literal, TypeGuard

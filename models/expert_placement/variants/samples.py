@@ -37,6 +37,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         off_diagonal = 1 - np.eye(gpus)
         topology["distance"] = (rng.integers(1, 5, (gpus, gpus)) * off_diagonal).tolist()
 
+    # Each objective gets only limits that it supports.
     limits: dict[str, Any] = {}
     if is_load:
         limits["slots_per_gpu"] = math.ceil(experts / gpus) + int(rng.integers(2))
@@ -44,6 +45,8 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     elif objective != "distance" and rng.random() < OPTION_PROBABILITY:
         limits["peak_to_average"] = 1.3
 
+    # `split` is how an expert's tokens are divided among its replicas. `by_rank` is supported only
+    # if the replicas are on distinct GPUs.
     splits = ["even", "nearest"]
     if limits.get("distinct_gpus"):
         splits.append("by_rank")

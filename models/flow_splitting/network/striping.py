@@ -39,7 +39,7 @@ class Striping:
         self.fabric = unfold_planes(topology)
         self._leaf_copy = leaf_copies(topology)  # The unfolded leaf[plane, leaf].
         self._nics, self._planes = folded.port.shape
-        self._is_joined = not folded.keeps_lane
+        self._is_joined = not folded.keeps_lane  # Whether a path can change planes at a spine.
         # Whether the port of each unfolded host works. An end without a NIC has the host -1, and
         # so reads the appended `True`.
         self._port_works = np.append(folded.port.T.ravel() > 0, True)
@@ -109,6 +109,7 @@ class Striping:
         def port(nic: IntArray, plane: IntArray) -> IntArray:
             return np.where(nic[flow] < 0, -1, plane * self._nics + nic[flow])
 
+        # A relay is a host of the sending server that takes the flow over and sends it on its NIC.
         return Flows(
             source=self._leaf_copy[source_plane, flows.source[flow]],
             target=self._leaf_copy[target_plane, flows.target[flow]],
@@ -121,6 +122,7 @@ class Striping:
 
 def _pins_of_stripes(pins: Pins, flow_of_stripe: IntArray) -> Pins:
     """Return pins that keep every stripe on the spine of its flow, in the stripe's own plane."""
+    # `key` maps each pinned flow to the entry of the instance's `pin` that selects it.
     key = {
         stripe: pins.key[flow]
         for stripe, flow in enumerate(flow_of_stripe.tolist())

@@ -33,6 +33,8 @@ def why_inapplicable(rule: Rule, fabric: Fabric, traffic: Traffic) -> str | None
         return f"the rule needs {rule.spines} spines and the fabric has {fabric.spines}"
     if rule.rule == "rotation":
         return None if _flows_per_pair(fabric, traffic) else "the pairs of leaves differ in flows"
+
+    # A flow that starts or ends at a leaf itself has the host -1 there, and so has no host index.
     if isinstance(traffic, Flows) and (_deciding_hosts(rule, traffic) < 0).any():
         verb = "start" if rule.rule == "source_index" else "end"
         return f"some flows {verb} at a leaf as a whole"

@@ -44,6 +44,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "workload": {"splitting": splitting, **workload},
     }
 
+    # Validation rejects pins on a graph if subflows must be equal.
     supports_pins = not (on_graph and splitting == "equal")
     pin = _pin(rng, topology, workload) if supports_pins else {}
     if pin:
@@ -55,6 +56,7 @@ def _pin(
     rng: np.random.Generator, topology: dict[str, Any], workload: dict[str, Any]
 ) -> dict[str, Any]:
     """Sometimes pin the first flow: to the last spine, which never fails, or along the ring."""
+    # Only listed flows between switches are pinned, and none on a graph with hosts.
     if "flows" not in workload or "hosts" in topology:
         return {}
     first = workload["flows"][0]
@@ -63,6 +65,7 @@ def _pin(
 
     if topology["kind"] == "graph":
         source, target = (int(first[end].removeprefix("node")) for end in ("from", "to"))
+        # The path goes round the ring in ascending order, and may wrap past the last node.
         last = target + topology["nodes"] if target < source else target
         ring = range(source, last + 1)
         return {"flow0": [f"node{node % topology['nodes']}" for node in ring]}
