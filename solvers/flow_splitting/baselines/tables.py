@@ -73,7 +73,8 @@ def _trace_flows(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
         raise CapabilityError("it needs sizes, and these demands are rates")
 
     # Find the switch of the cabling for each leaf or node. On a fabric, the leaves are the first
-    # switches. On a graph, the arcs are the links of the cabling, in the same order.
+    # switches. On a graph, the arcs are the links of the cabling, in the same order, so the tail of
+    # each arc pairs a node with its switch.
     cabling = compile_cabling(instance.topology)
     switch = np.arange(len(cabling.switches))
     if view.network is not None:
