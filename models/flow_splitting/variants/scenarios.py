@@ -149,8 +149,8 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
                 if topology.planes:
                     entry["plane"] = lane
 
-                # Each cable is yielded separately, with `links: 1` so that it alone fails. On planes
-                # without bundles, the leaf, spine and plane already name a single cable.
+                # Each cable is yielded separately, with `links: 1` so that it alone fails. On
+                # planes without bundles, the leaf, spine and plane already name a single cable.
                 if parallel_links or not topology.planes:
                     entry["links"] = 1
                 cables = parallel_links[lane][leaf, spine] if parallel_links else 1
