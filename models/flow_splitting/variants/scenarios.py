@@ -101,9 +101,9 @@ def _working_links(instance: FlowSplitting) -> Iterator[_Link]:
 
 def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Link]:
     """Yield the working links of a Clos fabric, and the NIC ports of its planes."""
-    # If flows are striped, or divided equally among the planes, the view treats each plane's copy
-    # of a leaf as a leaf of its own. A failure names the original leaf and a plane, so it needs the
-    # view without striping.
+    # A striped view divides each flow equally among the planes, and treats each plane's copy of a
+    # leaf as a leaf of its own. A failure names the original leaf and a plane, so it needs the view
+    # without striping.
     if instance.view.is_striped:
         instance = instance._with_striping(striped=False)
     fabric = instance.view.fabric
@@ -113,7 +113,7 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
 
     # The rates in `fabric` are indexed by [leaf, spine, lane]. Without planes, each lane is one
     # cable. With planes, each lane is a plane, and has the total rate of its parallel cables (its
-    # bundle). Only then must the working cables be counted, as parallel_links[plane][leaf, spine].
+    # bundle). The working cables of bundles are counted as parallel_links[plane][leaf, spine].
     parallel_links = []
     if topology.planes and has_bundles(topology):
         for plane in range(topology.planes.count):

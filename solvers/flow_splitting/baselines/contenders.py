@@ -82,7 +82,7 @@ def contender(instance: FlowSplitting, scheme: Contender, options: Mapping[str, 
         return replace(scheme, changes=_unrestricted(instance))
 
     # A scheme is a relaxation if it allows every compared plan, so that it bounds them all. Only
-    # spraying is listed as one. If the user has set `pin`, it stays as listed and keeps those pins.
+    # spraying is listed as one. If the user has set `pin`, that entry of `SCHEMES` is kept.
     if scheme.is_relaxation and not instance.pin:
         # Spraying keeps NCCL's equal stripes over the planes. A plan that chooses ports can relieve
         # a weak plane and so beat it. In that case, spraying is not a relaxation.
@@ -161,8 +161,9 @@ def _ecmp(instance: FlowSplitting, scheme: Contender, user_options: Mapping[str,
     routes = instance.workload.routes
     options: dict[str, Any] = {}
     meaning = scheme.meaning
+
+    # An infeasible instance has no times to tune by, so `ecmp_tuned` is then plain ECMP.
     if scheme.name == "ecmp_tuned" and not is_infeasible(instance):
-        # An infeasible instance has no times to tune by, so it is treated as under plain ECMP.
         options, meaning = _tuned_options(instance, user_options)
     elif routes == "per_flow" and _keeps_nccl_ports(instance):
         # The instance already allows a path per flow, and uses the ports as ECMP does.

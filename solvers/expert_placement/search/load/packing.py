@@ -52,8 +52,8 @@ def solve(view: View, run: Run) -> Answer:
     initial_proof = bounds.certificate()
     placed, heuristic = _solve_heuristically(view, initial_proof, bounds, run)
 
-    # The plan of the answer replaces the placement of the search, since it also accounts for moves.
-    # Without such a plan, every layer costs infinity and is unplaced until a program places it.
+    # The local search ignores moves, whereas `heuristic.plan` accounts for them, so continue from
+    # that plan. Without one, each layer costs infinity and is unplaced until a program places it.
     costs = np.full(view.layers, np.inf)
     if isinstance(heuristic.plan, Placement):
         placed = heuristic.plan.by_gpu(view).copy()
@@ -78,7 +78,7 @@ def solve(view: View, run: Run) -> Answer:
         if outcome.status is Status.INFEASIBLE and heuristic.plan is None:
             return Answer(infeasible=True, solver=outcome.backend, notes=heuristic.notes)
 
-        # In the total bound, the solver's bound replaces those of these layers if it is higher.
+        # Raise the total bound by as much as the solver's bound exceeds that of these layers.
         # Dividing by `scale` converts from the units of the program to those of the objective.
         block_bound = (outcome.bound or 0.0) / program.scale
         solver_bound += max(block_bound - bounds.lower[layers].sum(), 0.0)

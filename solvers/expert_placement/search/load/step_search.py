@@ -110,8 +110,7 @@ def minimise_step_load(
             swap_in_teams(state, should_stop=run.stopping)
         return descend(state, effort, should_stop=run.stopping)
 
-    # Balance the groups between the nodes. That step can respect neither pins (`view.allowed`) nor
-    # caps.
+    # Balance the groups between the nodes. This can respect neither pins (`allowed`) nor caps.
     starts = list(starts)
     has_several_groups_per_node = view.groups > view.nodes > 1
     if has_several_groups_per_node and view.allowed is None and caps is None:
@@ -155,7 +154,7 @@ def reduce_step_peaks(view: View, best: IntArray, greedy: IntArray, run: Run) ->
     A layer's `load` rises by at most `STEADY_SLACK`, and not beyond that of DeepSeek's heuristic
     EPLB. `greedy`, the placement before the local search, is a second start.
     """
-    # The cap [L] is EPLB's peak, limited to the range from the peak of `best` to the slack above.
+    # The cap [L] is EPLB's peak, clipped to between 1 and 1 + STEADY_SLACK times that of `best`.
     weights = view.profile.weights
     eplb_peaks = peaks(weights, eplb_placement(view, weights), view.speed)
     best_peaks = split_peaks(view, weights, best)
