@@ -2,7 +2,11 @@
 
 The graph has n nodes and m edges with incidence vectors b_e (the columns of B) and costs c_e. L is
 its Laplacian weighted by the rates, and lambda_2 the algebraic connectivity. Fields named `*_price`
-are dual variables. `proofs.check` recomputes the bounds.
+are dual variables. `proofs.check` recomputes the bounds, and `proofs.bounds` derives them.
+
+L^+ is the pseudo-inverse of L, and b_e^T L^+ b_e the effective resistance of edge e. With R_max the
+largest of these, accelerated gossip (with momentum) has two objectives: `gradient_rate` maximises
+sqrt(lambda_2 / R_max), and `fewest_messages` minimises the total cost divided by that root.
 
 | certificate            | proves                                                            |
 |------------------------|-------------------------------------------------------------------|
@@ -68,6 +72,17 @@ class EmbeddingCertificate(DualCertificate):
     """Shape (n, r)."""
 
 
+# The bound has three steps. Scale X to trace 1, let theta sum to 1, and take G = B^T L^+ B at the
+# reference rates, so that rho = sum_e theta_e G_ee is a weighted mean of their resistances.
+#
+# 1. Any rates w have lambda_2 <= sum_k w_k h_k, where h_k = b_k^T X b_k (Rayleigh quotient).
+# 2. They also have rho^2 / R_max <= sum_k w_k s_k, where s_k = sum_e theta_e G_ek^2 is the fall of
+#    rho per unit of rate k (Dirichlet's principle and Jensen's inequality).
+# 3. Adding beta^2 times the second to the first, and using the AM-GM inequality, gives
+#    2 beta rho sqrt(lambda_2 / R_max) <= sum_k w_k (h_k + beta^2 s_k).
+#
+# The last sum is linear in the rates. It is at most the total cost times the largest
+# (h_k + beta^2 s_k) / c_k, and the duals of the budgets also bound it.
 class MessagesCertificate(DualCertificate):
     """Multipliers of the eigenvalue and of the resistances, for plans that keep every edge.
 
@@ -97,6 +112,9 @@ class SubgraphCertificate(MessagesCertificate):
     _is_transferable = False
 
 
+# The total resistance is convex in the rates, and halves if they are all doubled. If it has the
+# value T and the gradient -g at the `reference` rates, (m,), it is therefore at least T^2 / (g^T w)
+# at any rates w. The duals of the budgets bound the linear function g^T w from above.
 class ReferenceCertificate(DualCertificate):
     """Rates whose gradient bounds a convex function of degree -1 (total resistance)."""
 
@@ -114,6 +132,11 @@ class LeastCertificate(Certificate):
     """An odd set of nodes whose minimum rates do not fit into matchings; may be empty."""
 
 
+# Synchronous averaging multiplies the error by I - L(w) - J in each round, where w holds the edge
+# weights and J = 11^T / n. The spectral radius of this matrix is at least its inner product with
+# any Z of trace norm 1. That product is a constant minus sum_e w_e b_e^T Z b_e. If weights may have
+# any sign, an optimal Z makes every b_e^T Z b_e zero. A Markov chain has w >= 0 and L_ii <= 1, and
+# `node_price` holds the duals of the latter limits, with which the sum is bounded instead.
 class RadiusCertificate(Certificate):
     """A matrix Z = P P^T - N N^T of trace norm 1 bounds the radius of I - L - 11^T / n from below.
 
@@ -166,6 +189,7 @@ class TreesCertificate(Certificate):
     value: float
 
 
+# `SubgraphCertificate` is covered by its base class.
 GossipCertificate = (
     EmbeddingCertificate
     | MessagesCertificate

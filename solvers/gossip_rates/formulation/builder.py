@@ -8,9 +8,14 @@ The model counts rates in multiples of `program.unit`, and has variables only fo
 `program.used`. If workers have clocks, it also has "calls": how often each end of an edge starts an
 exchange, listed for all first ends and then for all second ends.
 
-Two objectives depend on the largest effective resistance of any edge, even an unused one. For
-`gradient_rate`, the model leaves out the slow links that the default search drops.
-`fewest_messages` does not depend on the scale of the rates, so its variables are relative rates.
+The objectives `gradient_rate` and `fewest_messages` need special care:
+
+- Both depend on the largest effective resistance of any edge that a plan keeps, even at a rate of
+  zero. The model's optimum is thus a bound only for plans that keep the same edges.
+- Dropping slow links can raise `gradient_rate`, so its model leaves out the links that the default
+  search drops.
+- `fewest_messages` does not change if all rates are multiplied by one factor. Its model therefore
+  has no budgets, and its variables are relative rates, which the decoder scales to the limits.
 """
 
 from collections.abc import Callable
@@ -69,7 +74,8 @@ def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -
     """Return the model of an instance; with `every_edge`, it keeps the slow links too."""
     dropped = NO_EDGES
     if not every_edge and slow_sets(instance.view):
-        # The choice of edges is not convex, so the model takes it from the search.
+        # Some links are slow enough to be worth dropping. The choice of edges is not convex, so
+        # the model takes it from the search.
         dropped = cast("RatesPlan", search(instance, Run()).plan).dropped
     view = subgraph(instance.view, dropped)
     program = sdp.build(view)
@@ -83,20 +89,23 @@ def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -
     variables = _variables(program, quantity, edges, dropped_edges)
     constraints, limits = _budgets(program, names, edges)
 
-    kept_edges = edge_scope(instance, view.usable)
+    kept_edges = edge_scope(instance, view.usable)  # A text such as "every edge but a - b".
     scope = f"every choice of {quantity}s within the limits"
     if len(dropped):
         scope += f", on {kept_edges}; the option `every_edge` keeps slow links"
 
     def decode(_: object) -> RatesPlan:
-        # The method `sdp` also removes larger rates, but that could violate an added constraint.
+        # Only the solver's noise is set to zero. The method `sdp` goes further and removes rates
+        # that hardly matter, but here a constraint that the user added might require them.
         _remove_noise(program.rate)
         if view.clock is not None:
             _remove_noise(program.calls)
         plan = decoding.plan(program) if is_relative else _plan(program)
         return plan.model_copy(update={"dropped": dropped})
 
-    # Factors from the program's objective to that of the instance.
+    # These factors convert the program's objective to that of the instance. The first two
+    # objectives are proportional to the rates. The total resistance is inversely proportional, and
+    # the program omits its factor n. For the messages, the program divides the costs by their mean.
     objective_scales = {
         "fastest_mixing": program.unit,
         "gradient_rate": program.unit,
@@ -169,7 +178,9 @@ def _budgets(
     if max_rates := program.named("max_rate"):
         constraints["max_rate"] = EdgeMapping({edges[edge]: row for edge, row in max_rates.items()})
 
-    # Each budget's row is divided by its limit, so its dual must be divided by the limit too.
+    # The function of a `Limit` returns the slack that a row gains if the user raises its limit by
+    # one unit. A budget's row is divided by its limit, so it gains 1 / limit. A NIC's limit is a
+    # utilisation of 1, and a maximum rate is counted in multiples of `program.unit`.
     rate_unit = "exchange/s" if view.unit == "1/s" else "unit of rate"
     limits = {
         "total": Limit("unit of `budget.total`", lambda _: 1 / view.total),
@@ -184,11 +195,12 @@ def _budgets(
 def _plan(program: sdp.GossipSdp) -> RatesPlan:
     """Return the solver's rates as a plan, scaled down if rounding exceeds a limit.
 
-    `decoding.plan` may also scale them up, which could violate a constraint that the user added.
+    `decoding.plan` scales the rates up or down until a limit is tight. Scaling up could violate a
+    constraint that the user added, so in that case the solver's own rates are returned.
     """
     view = program.view
     scaled_plan = decoding.plan(program)
-    if view.objective in SYNCHRONOUS:
+    if view.objective in SYNCHRONOUS:  # The weights of a mixing matrix are never scaled up.
         return scaled_plan
 
     rate = np.clip(decoding.rates(program), view.min_rate, view.max_rate)
@@ -198,6 +210,8 @@ def _plan(program: sdp.GossipSdp) -> RatesPlan:
 
     if view.clock is None:
         return RatesPlan(rate=rate)
+
+    # A plan stores only the calls of each edge's first end; the second end makes the rest.
     directed_calls = np.maximum(program.calls.value, 0.0) * program.unit
     calls = first_end_calls(view, np.tile(program.used, 2), directed_calls)
     return RatesPlan(rate=rate, calls=np.minimum(calls, rate))

@@ -6,7 +6,12 @@ solver. Those returned here have a `value` of 0, which the caller replaces with 
 
 The program has variables only for the usable edges (`sdp.used`), in multiples of `sdp.unit`. Its
 matrices are written in `sdp.basis`, a basis of the vectors with sum zero. L is the Laplacian of the
-rates, L^+ its pseudo-inverse, and b_e the incidence vector of edge e.
+rates, lambda_2 its second smallest eigenvalue, L^+ its pseudo-inverse, and b_e the incidence vector
+of edge e.
+
+A certificate for rates bounds the objective through a linear function of the rates, and bounds that
+function by the duals of the budgets. The duals must therefore have the scale of its coefficients,
+which `proofs.bounds` defines for each objective.
 """
 
 from typing import Any
@@ -79,11 +84,12 @@ def certificate(sdp: GossipSdp) -> Proof | None:
     if view.objective in SYNCHRONOUS:
         return _radius_certificate(sdp)
 
-    # Bounds on resistances linearise them at reference rates.
+    # Resistances are linearised at reference rates, for which the solver's own rates are taken.
     reference = np.zeros(view.edges)
     reference[sdp.used] = np.maximum(rates(sdp)[sdp.used], MIN_REFERENCE_RATE * sdp.unit)
     if view.objective == "total_resistance":
-        # The certificate's duals refer to the relative change of tr L^+, hence the division.
+        # The program's duals measure the fall of tr L^+. The certificate's coefficients are that
+        # fall as a fraction of tr L^+, so the duals are divided by the trace.
         trace = float(np.trace(np.linalg.inv(sdp.laplacian.value)))
         return ReferenceCertificate(value=0.0, reference=reference, **_budget_duals(sdp, 1 / trace))
 
@@ -91,6 +97,8 @@ def certificate(sdp: GossipSdp) -> Proof | None:
     gram = sdp.basis @ _dual(sdp, "connectivity") @ sdp.basis.T
     points = gram_factor((gram + gram.T) / 2)
     if view.objective == "fastest_mixing":
+        # The coefficients are the squared lengths of the edges among these points. The program's
+        # objective is lambda_2 / unit, so its duals are multiplied by the unit.
         return EmbeddingCertificate(value=0.0, points=points, **_budget_duals(sdp, sdp.unit))
     return _messages_certificate(sdp, points, float(np.trace(gram)), reference)
 
@@ -101,8 +109,14 @@ def _messages_certificate(
     """Return the certificate of an objective that limits the effective resistances R_e.
 
     The certificate has a weight theta_e for each edge's resistance, and a factor beta that balances
-    the resistances against lambda_2. At the optimum, the multiplier of edge e is the matrix
-    Y_e = theta_e beta^2 L^+ b_e b_e^T L^+, so theta_e is proportional to b_e^T Y_e b_e / R_e^2.
+    the resistances against lambda_2. `gram_trace` is the trace of the Gram matrix of `points`.
+
+    The program limits R_e to 1 / a by the matrix inequality L >= a b_e b_e^T, whose multiplier is a
+    matrix Y_e. The weight is recovered from it in three steps:
+
+    1. If the inequality is tight, L - a b_e b_e^T has the null vector v = L^+ b_e.
+    2. By complementary slackness, Y_e is then a multiple theta_e v v^T.
+    3. Since b_e^T v = R_e, it follows that theta_e = b_e^T Y_e b_e / R_e^2.
     """
     view, used = sdp.view, sdp.used
     inverse = np.linalg.inv(sdp.laplacian.value * sdp.unit)
@@ -116,14 +130,16 @@ def _messages_certificate(
     theta[used] = np.array(quadratic_forms) / resistance**2
 
     if view.objective == "gradient_rate":
-        # `theta` still includes the factor beta^2. The certificate scales theta to sum 1 and the
-        # Gram matrix to trace 1, so beta^2 is the ratio of these two normalisations.
+        # Verification divides the Gram matrix by its trace, and theta by its sum. Multiplying the
+        # latter by beta^2 = sum / trace restores their ratio. All multipliers have then been
+        # divided by the trace, so the duals of the budgets are divided by it too.
         beta = float(np.sqrt(theta.sum() / gram_trace))
         duals = _budget_duals(sdp, sdp.unit / gram_trace)
     else:
-        # `fewest_messages` has no budgets. An edge's stretch is its squared length among the
-        # points, and its sensitivity the fall of sum_e theta_e R_e per unit of its rate. The bound
-        # is tightest for the beta that minimises max_e (stretch / beta + beta sensitivity) / cost.
+        # `fewest_messages` has no budgets, and any beta > 0 gives a valid bound. An edge's stretch
+        # is its squared length among the points, and its sensitivity is the fall of
+        # sum_e theta_e R_e per unit of its rate. The bound is inversely proportional to the largest
+        # (stretch / beta + beta sensitivity) / cost of any edge, which `minimax_scale` minimises.
         terms = unscaled_terms(view, points, theta, reference)
         if terms is None:
             return None
@@ -149,6 +165,7 @@ def _radius_certificate(sdp: GossipSdp) -> RadiusCertificate:
     Let Z be the multiplier of the upper limit on the eigenvalues, minus those of the lower limits.
     The certificate stores Z = positive positive^T - negative negative^T.
     """
+    # Only the upper limit is written in `sdp.basis`; the lower limits already have a row per node.
     lower = [_dual(sdp, name) for name in ("radius_lower", "min_eigenvalue") if sdp.named(name)]
     combined = sdp.basis @ _dual(sdp, "radius_upper") @ sdp.basis.T - sum(lower)
     values, vectors = np.linalg.eigh((combined + combined.T) / 2)

@@ -1,25 +1,26 @@
 """Recovery of edge rates and dual certificates from an iterate of the interior-point method.
 
-The iterate z holds the rates times a scale tau, which is its last entry. For a synchronous mixing
-matrix, it holds the unscaled weights and the spectral radius instead. The multipliers are read from
-the constraints of the `RateModel`.
+The program (`RateModel`) fixes the objective at 1, and minimises the factor tau by which the
+budgets must grow to allow that. Its iterate z holds the rates times tau, and tau as its last entry.
+For a synchronous mixing matrix, z holds the unscaled weights and the spectral radius instead.
 
 A certificate is a dual solution from which a bound is recomputed without a solver. It bounds the
-objective by a linear function of the rates, and that function by the duals of the budgets. Its kind
-depends on the objective:
+objective through a linear function of the rates, which has one coefficient per edge. The duals of
+the budgets bound that function in turn, provided that they cover the coefficients: the dual cost of
+an edge, which is its use of the budgets weighted by their duals, must reach its coefficient.
 
-- `EmbeddingCertificate`, for the algebraic connectivity lambda_2: one point per node, from a
-  factorisation of the dual matrix of the eigenvalue constraint.
-- `ReferenceCertificate`, for the total resistance: reference rates at which it is linearised.
-- `MessagesCertificate`, for lambda_2 over the largest edge resistance: points, reference rates, a
-  weight theta for each edge's resistance, and a factor beta that balances these against lambda_2.
-- `RadiusCertificate`, for the spectral radius: the dual matrices of both ends of the spectrum.
+The kind of certificate depends on the objective:
 
-An edge's "stretch" is its squared length among the points. Its "sensitivity" is the fall of the
-theta-weighted mean resistance per unit of its rate. The linear function has these coefficients:
-the stretch for lambda_2, stretch + beta^2 sensitivity for lambda_2 over the resistance, and the
-relative fall of the total resistance per unit of rate for that objective. The duals must give each
-edge a "dual cost" of at least its coefficient.
+- For the algebraic connectivity lambda_2, an `EmbeddingCertificate` has one point per node, from a
+  factorisation of the dual matrix of the eigenvalue constraint. An edge's coefficient is its
+  squared length among the points, called its stretch.
+- For the total resistance, a `ReferenceCertificate` has reference rates at which the objective is
+  linearised. An edge's coefficient is the relative fall of the objective per unit of its rate.
+- For lambda_2 over the largest edge resistance, a `MessagesCertificate` has both points and
+  reference rates, and weights theta that define a mean of the edge resistances. The fall of this
+  mean per unit of an edge's rate is called its sensitivity. An edge's coefficient is
+  stretch + beta^2 sensitivity, where the factor beta balances the two terms.
+- For the spectral radius, a `RadiusCertificate` has the dual matrices of both ends of the spectrum.
 
 `sets` are the node sets of odd size whose constraints the model has, for rounds of matchings.
 """
@@ -61,6 +62,7 @@ P = TypeVar("P", bound=DualCertificate)
 def rates(view: NetworkView, model: RateModel, z: FloatArray) -> FloatArray:
     """Return the rates or mixing weights of an iterate, shape (m,), within each edge's limits."""
     by_edge = _on_edges(view, model, z[: len(model.used)])
+    # Only the model of a synchronous mixing matrix limits the smallest eigenvalue.
     is_mixing_matrix = model.min_eigenvalue is not None
     if is_mixing_matrix:
         return by_edge
@@ -70,7 +72,10 @@ def rates(view: NetworkView, model: RateModel, z: FloatArray) -> FloatArray:
 
 
 def _on_edges(view: NetworkView, model: RateModel, by_variable: FloatArray) -> FloatArray:
-    """Return per-variable values summed by edge; forbidden edges get zero."""
+    """Return per-variable values summed by edge; forbidden edges get zero.
+
+    An edge has one variable, or two if workers have clocks: one for the calls of each end.
+    """
     return np.asarray(np.bincount(model.used, by_variable, view.edges), dtype=np.float64)
 
 
@@ -98,8 +103,10 @@ def _dual_solution(
     reference[view.usable] = np.maximum(reference[view.usable], min_reference)
 
     if model.trace is not None:  # The objective is the total resistance.
-        # The certificate's linear function has no multiplier and refers to the unscaled rates, so
-        # the duals are divided by the resistance constraint's multiplier, and multiplied by tau.
+        # At the optimum, an edge's dual cost is y times the relative fall of the resistance per
+        # unit of z, where y is the multiplier of the resistance constraint. The certificate wants
+        # the fall per unit of rate, and a unit of rate is tau units of z. The duals are therefore
+        # multiplied by tau / y.
         tau = float(z[-1])
         duals = _budget_duals(view, model, sets, tau / float(model.trace.dual[0]))
         return ReferenceCertificate(value=0.0, reference=reference / tau, **duals)
@@ -110,7 +117,9 @@ def _dual_solution(
         duals = _budget_duals(view, model, sets, 1.0)
         return EmbeddingCertificate(value=0.0, points=points, **duals)
 
-    # A certificate scales the dual matrix to trace 1, so the budgets' duals are scaled alike.
+    # The program bounds lambda_2 from below and the resistances from above by the same variable,
+    # so at the optimum the trace of the dual matrix equals the sum of theta. Verification scales
+    # both to 1, which keeps their ratio. Hence beta is 1, and the budgets' duals are scaled alike.
     theta = _on_edges(view, model, model.resistance.dual)
     gram_trace = float(np.trace(model.eigenvalue.dual))
     beta = 1.0

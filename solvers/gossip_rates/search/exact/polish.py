@@ -1,14 +1,19 @@
 """Tightens a dual bound by multiplicative updates of the certificate's reference rates.
 
 A certificate for an objective with effective resistances linearises the objective at reference
-rates, which gives each edge a gradient coefficient. The duals of the budgets give each edge a dual
-cost. At the optimum the two agree, and the bound is weakened by the edge with the largest ratio of
-coefficient to dual cost. The interior-point method leaves this ratio inaccurate on edges that
-barely affect the optimum, such as very cheap ones.
+rates. This gives each edge a coefficient, which says how much a unit of its rate improves the
+objective. The duals of the budgets give each edge a dual cost, which says what that unit costs.
 
-Reference rates need not be feasible, and raising an edge's rate lowers its coefficient. Each rate
-is therefore multiplied by the square root of its ratio (Silvey, Titterington and Torsney 1978),
-which converges in one step if the edges are independent.
+At the optimum, no coefficient exceeds its dual cost. Otherwise, verification must raise the duals
+until they cover the coefficients, so a single edge with a large ratio of coefficient to dual cost
+weakens the whole bound. The interior-point method leaves this ratio inaccurate on edges that barely
+affect the optimum, such as very cheap ones.
+
+Reference rates need not be feasible, so they can be changed to correct the ratios. On a tree, an
+edge has the resistance 1 / rate, whose slope is proportional to 1 / rate^2. Doubling the rate thus
+brings a ratio of 4 down to 1. Accordingly, each step multiplies every rate by the square root of
+its ratio (Silvey, Titterington and Torsney 1978). Edges on cycles affect each other, so the step is
+repeated.
 """
 
 from collections.abc import Callable
@@ -58,7 +63,8 @@ def polished(view: NetworkView, proof: Referenced, stop: Callable[[], bool]) -> 
         is_fixed = ~view.usable
     else:
         dual_cost, _ = dual_terms(view, duals)
-        # `dual_cost` omits the dual of an edge's own maximum rate, so such edges are left alone.
+        # An edge with a maximum rate may rightly have a ratio above 1, because `dual_cost` omits
+        # the dual of that limit. Such edges are left alone.
         is_fixed = ~view.usable | (view.max_rate < NO_LIMIT)
     is_adjustable = (proof.reference > 0) & (dual_cost > 0) & ~is_fixed
 
@@ -105,9 +111,10 @@ def _linearise(view: NetworkView, proof: Referenced, rate: FloatArray) -> _Linea
         coefficient[usable] = squared_lengths(inverse, ends) / float(np.trace(inverse))
         return _Linearisation(proof.model_copy(update={"reference": rate}), coefficient)
 
-    # Otherwise the coefficient is stretch + beta^2 sensitivity. The stretch is the effect of an
-    # edge's rate on the algebraic connectivity, and the sensitivity its effect on the mean of the
-    # edge resistances, weighted by theta. Any factor beta > 0 gives a valid bound.
+    # The other objectives combine the algebraic connectivity with the edge resistances, whose mean
+    # is taken with the weights `proof.theta`. An edge's stretch is the effect of its rate on the
+    # connectivity, and its sensitivity is the effect on that mean. Its coefficient is
+    # stretch + beta^2 sensitivity, and any factor beta > 0 gives a valid bound.
     terms = unscaled_terms(view, proof.points, proof.theta, rate)
     if terms is None:
         return None
@@ -116,11 +123,13 @@ def _linearise(view: NetworkView, proof: Referenced, rate: FloatArray) -> _Linea
         moved = proof.model_copy(update={"reference": rate})
         return _Linearisation(moved, stretch + proof.beta**2 * sensitivity)
 
-    # The bound of `fewest_messages` is proportional to beta / max_e (coefficient_e / cost_e), which
-    # this beta maximises. The caller compares the coefficients with the plain costs, so they are
-    # scaled such that coefficient @ rate equals cost @ rate.
+    # The bound of `fewest_messages` is proportional to beta / max_e (coefficient_e / cost_e), and
+    # `minimax_scale` finds the beta that maximises it.
     beta = minimax_scale((stretch / view.cost)[usable], (sensitivity / view.cost)[usable])
     coefficient = stretch + beta * beta * sensitivity
+
+    # Without budgets, the optimal coefficients equal the costs only up to a common factor. It is
+    # removed here, so that the ratios have a mean of 1 when weighted by cost times rate.
     scale = float(view.cost @ rate) / float(coefficient @ rate)
     moved = proof.model_copy(update={"reference": rate, "beta": beta})
     return _Linearisation(moved, coefficient * scale)
