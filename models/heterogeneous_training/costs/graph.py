@@ -20,7 +20,8 @@ from planner.models.heterogeneous_training.plan import GraphPlan
 def layer_seconds(graph: LayerGraph, name: str, variant: Variant, stage: Collection[str]) -> float:
     """Return the time of a micro-batch in the layer `name`, whose stage has the layers `stage`.
 
-    An edge to another stage counts twice, for the forward and the backward pass.
+    An edge to another stage carries its own bytes, and makes the layer's tensor-parallel group
+    exchange the bytes in `variant.sync`. Both count twice, for the forward and the backward pass.
     """
     sent_bytes = sum(
         edge_bytes + variant.sync.get(neighbour, 0.0)
@@ -33,8 +34,9 @@ def layer_seconds(graph: LayerGraph, name: str, variant: Variant, stage: Collect
 def sync_seconds(graph: LayerGraph, data: int) -> float:
     """Return the seconds that a byte of weights adds to each micro-batch, with `data` replicas.
 
-    The synchronisation takes 4 (data - 1) / data / bandwidth per byte and optimizer step. That is
-    divided among the micro_batches / data micro-batches of a replica.
+    Per byte of weights and optimizer step, the model charges 4 (data - 1) / data bytes. That is
+    what a replica sends plus what it receives in a ring all-reduce. A replica runs
+    micro_batches / data micro-batches per step, and dividing by this number cancels `data`.
     """
     return 4 * (data - 1) / graph.micro_batches / graph.bandwidth
 
@@ -65,7 +67,9 @@ def stage_loads(graph: LayerGraph, plan: GraphPlan) -> tuple[list[float], list[f
         sync_time = sync_seconds(graph, stage.data) * weight_bytes
         seconds.append((layer_time + sync_time) / stage.data)
 
-        # The stage holds a micro-batch for each replica of itself and of the later stages.
+        # In a full pipeline, every replica of this stage and of the later ones works on its own
+        # micro-batch. This stage keeps the activations of all of these until their backward pass,
+        # divided among its replicas.
         in_flight = math.ceil(remaining_replicas / stage.data)
         memory.append(
             sum(variant.memory + in_flight * variant.activations for variant in variants.values())
@@ -91,6 +95,7 @@ def _structure_errors(graph: LayerGraph, plan: GraphPlan) -> Iterator[str]:
 
     if any(graph.micro_batches % stage.data for stage in plan.stages):
         yield "a DP degree does not divide the micro-batches"
+    # A full pipeline has one micro-batch in flight for each replica of each stage.
     if sum(stage.data for stage in plan.stages) > graph.micro_batches:
         yield "there are more replicas than micro-batches"
 
@@ -100,7 +105,7 @@ def _capacity_violations(
 ) -> Iterator[Violation]:
     """Yield the stages whose `memory` exceeds a device, and any excess of devices."""
     for index, stage_bytes in enumerate(memory):
-        if stage_bytes > graph.memory_limit:
+        if stage_bytes > graph.memory_limit:  # That is `graph.memory` with a rounding tolerance.
             yield Violation(
                 code="memory-over-limit",
                 constraint="graph.memory",

@@ -71,7 +71,9 @@ def model_flops(model: Model) -> float:
     """
     shape = shape_of(model)
     flop = layer_flop(shape, model.sequence)
-    layer = flop.products + 2 * flop.core  # MFU also counts the masked half of the scores.
+    # `products` counts the multiplications by weights, and `core` the half of attention that the
+    # causal mask leaves. MFU also counts the masked half.
+    layer = flop.products + 2 * flop.core
     output_layer = 2 * shape.embedding_parameters
     return float(3 * model.sequence * (model.layers * layer + output_layer))
 
@@ -87,7 +89,7 @@ def predicted_costs(
     sequence = model.sequence
     output = output_bytes(shape, layout, sequence)
 
-    # An all-reduce of a layer's output is two passes round the ring.
+    # An all-reduce of a layer's output takes a fitted start-up time and two passes round the ring.
     latency, per_byte = ring
     all_reduce = 0.0
     if layout.tensor > 1:
@@ -162,6 +164,7 @@ def measured_costs(profile: Profile, recompute: Recompute) -> LayerCosts:
         kept=kept_activations,
         logits=zeros,
         output=output,
+        # The layer that is being recomputed holds the activations that it did not keep.
         workspace=float((activations - kept_activations).max()),
         tied=0.0,
     )

@@ -24,6 +24,9 @@ class ConcaveCone(ScalarCone):
     The slacks are independent variables: a step moves them along the linearisation, and the next
     step corrects the residual, which is the true `function_value` minus the stored `slack`.
     Recomputing the slacks instead would push small ones far off the central path.
+
+    The direction of a slack is thus ds = J dz + residual. The direction of its multiplier contains
+    the term -(y / s) ds, so the right-hand side of the Newton system gains -J^T (y / s) residual.
     """
 
     edges: int
@@ -85,24 +88,30 @@ class ResistanceCone(ConcaveCone):
 
     def adjoint_times(self, weight: FloatArray) -> FloatArray:
         """Return the transposed Jacobian times the weights."""
-        product = np.zeros(self.size + 2)
+        product = np.zeros(self.size + 2)  # The rates and the two auxiliary variables.
         product[: self.size] = weight @ self.jacobian
         product[self.limit_index] += weight.sum()
         return product
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add the curvature 2 (G diag(y) G) o G, and J^T diag(y / s) J."""
+        """Add the curvature 2 (G diag(y) G) o G, and J^T diag(y / s) J.
+
+        The derivative of G_ek by the rate l is -G_el G_lk. The second derivative of R_e by the
+        rates k and l is thus 2 G_ke G_el G_kl. Summing it with the weights y_e gives the curvature.
+        """
         m = self.size
         gram = edge_gram(self.inverse, self.ends)
         self.jacobian = gram * gram  # For the rates; the column of the limit is all ones.
 
-        # Both terms have the form F F^T, which costs half as much as a general product.
+        # G diag(y) G and J^T diag(y / s) J are both computed as F F^T, which costs half as much as
+        # a general product. The Jacobian's block for the rates is symmetric, like G.
         factor = gram * np.sqrt(self.dual)
         hessian[:m, :m] += 2 * gram * (factor @ factor.T)
         ratio = self.dual / self.slack
         factor = self.jacobian * np.sqrt(ratio)
         hessian[:m, :m] += factor @ factor.T
 
+        # The row and column of the limit in J^T diag(y / s) J.
         limit_column = ratio @ self.jacobian
         hessian[:m, self.limit_index] += limit_column
         hessian[self.limit_index, :m] += limit_column
@@ -113,7 +122,8 @@ class TotalResistanceCone(ConcaveCone):
     """The total resistance f = n tr L^+ is below 1, written as 1 / f - 1 > 0.
 
     1 / f is concave and homogeneous of degree 1 in the rates, and thus closer to linear than f. Its
-    derivative by the rate k is n |L^+ b_k|^2 / f^2.
+    derivative by the rate k is n |L^+ b_k|^2 / f^2. z has one auxiliary variable, which does not
+    occur here.
     """
 
     size = 1
@@ -138,11 +148,19 @@ class TotalResistanceCone(ConcaveCone):
         return np.append(self.gradient * weight[0], 0.0)
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add (y / s - 2 f y) g g^T + (2 n y / f^2) G o H, where g is the gradient of 1 / f."""
+        """Add (y / s - 2 f y) g g^T + (2 n y / f^2) G o H, where g is the gradient of 1 / f.
+
+        With H = B^T L^+ L^+ B, f has the gradient -n diag(H) and the Hessian 2 n G o H. By the
+        chain rule, 1 / f has the gradient g = n diag(H) / f^2, and the Hessian
+
+            2 f g g^T - (2 n / f^2) G o H.
+
+        The curvature is -y times this, and J^T diag(y / s) J is (y / s) g g^T.
+        """
         m = self.edges
         f = self.total_resistance
         y = float(self.dual[0])
-        squared_gram = edge_gram(self.inverse @ self.inverse, self.ends)  # H = B^T L^+ L^+ B
+        squared_gram = edge_gram(self.inverse @ self.inverse, self.ends)  # H
         self.gradient = self.nodes * squared_gram.diagonal() / f**2
 
         gradient_weight = y / float(self.slack[0]) - 2 * f * y

@@ -1,14 +1,21 @@
 """Symmetry-reduced constraints of the interior-point method: one rate per class of edges.
 
 The m edges form K classes. Class o has the rate u_o, the total cost c_o, the unweighted Laplacian
-L_o and a representative edge e_o, so the network's Laplacian is L(u) = sum_o u_o L_o. With
-P = I - 11^T / n and R_e the effective resistance of an edge, the programs are:
+L_o and a representative edge e_o, so the network's Laplacian on its n nodes is
+L(u) = sum_o u_o L_o. With P = I - 11^T / n, the matrix inequality L(u) >= s P says that the
+algebraic connectivity lambda_2 is at least s. R_e is the effective resistance of an edge.
+
+Fastest mixing maximises lambda_2 per unit of cost. Fewest messages does the same for
+sqrt(lambda_2 / max_e R_e), which is at least 1 exactly if some level s lies above every resistance
+and below lambda_2. Both quantities are proportional to the rates, so the programs fix them at 1,
+and minimise the cost tau:
 
     fewest messages    minimise tau    L(u) >= s P,   R_{e_o}(u) <= s,   c^T u <= tau,   u >= 0
     fastest mixing     minimise tau    L(u) >= P,                        c^T u <= tau,   u >= 0
 
 The iterate z holds u, followed by the auxiliary variables ("extras"): s if there is one, and tau.
 The constraints are those of `exact/`, with derivatives by the class rates instead of edge rates.
+Each adds its term to the matrix of the Newton system in `add_hessian`.
 """
 
 from typing import Any
@@ -73,12 +80,13 @@ class EdgeClasses:
 class ClassLmi(LaplacianLmi):
     """S = L(u) + (constant + slope^T extras) P is positive definite on the vectors with sum zero.
 
-    The base class keeps the multiplier matrix X as `dual`, and S^-1 as `inverse`.
+    The derivative of S is L_o by the rate of class o, and slope_k P by the extra variable k. The
+    base class keeps the multiplier matrix X as `dual`, and S^-1 as `inverse`.
     """
 
     def __init__(self, classes: EdgeClasses, slope: FloatArray, constant: float = 0.0) -> None:
         view = classes.view
-        super().__init__(view.nodes, view.ends, slope, 1.0, constant)
+        super().__init__(view.nodes, view.ends, slope, sign=1.0, constant=constant)
         self.classes = classes
 
     def add_hessian(self, hessian: FloatArray) -> None:
@@ -87,14 +95,16 @@ class ClassLmi(LaplacianLmi):
         count = self.classes.count
         laplacians = self.classes.laplacians
 
-        # Pairs of classes: each trace is the dot product of two flattened matrices.
+        # Two classes o and p give tr(L_o X L_p S^-1), which is the dot product of the flattened
+        # matrices L_o X and (L_p S^-1)^T. Both arrays have the shape (K, n^2).
         dual_products = np.array([(matrix @ self.dual).ravel() for matrix in laplacians])
         inverse_products = np.array([(matrix @ self.inverse).T.ravel() for matrix in laplacians])
         hessian[:count, :count] += dual_products @ inverse_products.T
         if not self.slope.any():
             return
 
-        # A class and an extra: tr(L_o X S^-1). Two extras: tr(X S^-1).
+        # Multiplying by P changes neither X nor S^-1. Apart from the slopes, a class and an extra
+        # thus give tr(L_o X S^-1), and two extras give tr(X S^-1).
         product = self.dual @ self.inverse
         class_terms = np.array([(matrix * product.T).sum() for matrix in laplacians])
         cross_block = np.outer(class_terms, self.slope)
@@ -110,6 +120,7 @@ class ClassLmi(LaplacianLmi):
         return np.concatenate([by_class, unreduced[m:]])
 
     def _matrix(self, z: FloatArray, constant: float) -> FloatArray:
+        """Return S at z, by passing the rate of every edge to the base class."""
         count = self.classes.count
         unreduced = np.concatenate([self.classes.per_edge(z[:count]), z[count:]])
         return super()._matrix(unreduced, constant)
@@ -146,8 +157,9 @@ class ClassResistances(ConcaveCone):
         """Add the Hessians of the resistances times their duals, and J^T diag(dual / slack) J."""
         count = self.size
 
-        # With v the potentials of edge e_o, the first derivatives of its resistance are -v^T L_p v,
-        # and the second ones are 2 (L_p v)^T L^+ (L_q v).
+        # Let v be the potentials of edge e_o. Row p of `currents`, shape (K, n), is L_p v. The
+        # derivative of the resistance by u_p is -v^T L_p v, so that of the slack is +v^T L_p v. The
+        # second derivative of the resistance by u_p and u_q is 2 (L_p v)^T L^+ (L_q v).
         self.jacobian = np.empty((count, count))
         for o, potential in enumerate(self.potential):
             currents = np.array([matrix @ potential for matrix in self.classes.laplacians])

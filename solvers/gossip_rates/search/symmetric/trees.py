@@ -80,8 +80,9 @@ def tree_mixing(view: NetworkView) -> tuple[FloatArray, FloatArray]:
     branch_moment = np.bincount(branch, distance).astype(np.float64)
     points = distance[:, None] * _directions(branch_moment)[branch]
 
-    # Summing the eigenvalue equation L X = lambda_2 X over the subtree below an edge shows that the
-    # edge's rate times its length is proportional to the subtree's moment.
+    # Sum the rows of the eigenvalue equation L X = lambda_2 X over the subtree below an edge. On
+    # the left, the edges within the subtree cancel, which leaves the edge's rate times its length.
+    # On the right, all points lie on one ray, so they add up to lambda_2 times the moment.
     rate: FloatArray = tree.subtree_sums(distance)[tree.lower_end] / length
     return rate, points
 
@@ -89,8 +90,9 @@ def tree_mixing(view: NetworkView) -> tuple[FloatArray, FloatArray]:
 def _centre_of_gravity(view: NetworkView, tree: RootedTree, length: FloatArray) -> _Centre:
     """Return the centre of gravity, by walking down from the root of `tree`.
 
-    The walk enters a child's subtree while that has more than half of the sum of all distances from
-    the current node.
+    A small move towards a child brings the nodes of its subtree closer, and all others farther. The
+    sum of squared distances falls if the subtree's moment exceeds that of the others, that is, half
+    of the total moment. The walk goes on while some child has such a subtree.
     """
     parent_length = np.where(tree.parent_edge >= 0, length[tree.parent_edge], 0.0)
     subtree_size = tree.subtree_sums(np.ones(view.nodes))
@@ -162,8 +164,9 @@ def _directions(moment: FloatArray) -> FloatArray:
     if len(moment) <= 2:
         return opposite_directions[: len(moment)]
 
-    # Pack the branches into three groups, largest first. No group exceeds half of the total moment,
-    # so the groups' moments are the side lengths of a triangle, whose sides sum to zero as vectors.
+    # No branch at the centre of gravity has more than half of the total moment. Adding each branch,
+    # largest first, to the lightest of three groups keeps that true of the groups. Their moments
+    # are thus the side lengths of a triangle, whose sides sum to zero as vectors.
     group = np.zeros(len(moment), dtype=np.int64)
     sides = np.zeros(3)
     for branch in np.argsort(-moment).tolist():
