@@ -5,7 +5,7 @@ its two workers, given in `ends` (m, 2), average their states. `simulate_poisson
 the error decays, and `simulate_blocking` how many exchanges happen if each takes time.
 
 Replicas are independent runs. They are vectorised, one per row, and the random numbers depend only
-on the seed.
+on the seed. The two simulations append different numbers to it, to get independent streams.
 """
 
 import math
@@ -82,6 +82,7 @@ def simulate_poisson(
     event_counts = rng.poisson(total_rate * end_time, replicas)
     uniform = rng.random((int(event_counts.max()), replicas))
     fired_edges = np.searchsorted(np.cumsum(rate) / total_rate, uniform)
+    # Rounding may leave the last cumulative probability just below 1.
     fired_edges = np.minimum(fired_edges, len(rate) - 1)
 
     # `fired_edges` has the shape (events, replicas). A replica is active while it has events left.

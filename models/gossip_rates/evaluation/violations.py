@@ -106,6 +106,7 @@ def shape_violations(view: NetworkView, plan: GossipPlan) -> Iterator[Violation]
         where = "a dropped edge has a rate"
         yield Violation(code="dropped-used", constraint="plan.dropped", where=where)
 
+    # Synchronous averaging has weights in place of rates, and those of `fdla` may be negative.
     if view.objective not in SYNCHRONOUS and (plan.rate < 0).any():
         worst = int(plan.rate.argmin())
         yield Violation(
@@ -133,6 +134,7 @@ def listed_violations(view: NetworkView, constraints: Iterable[Constraint]) -> I
     """Yield the first violated rows of each constraint of one plan."""
     for constraint in constraints:
         for row in np.flatnonzero(constraint.is_violated)[:MAX_LISTED].tolist():
+            # `constraint.where` is a template, or the marker `EDGE` if the rows are edges.
             where = constraint.where.format(row=row, load=constraint.load[row])
             yield Violation(
                 code=constraint.code,

@@ -117,6 +117,7 @@ def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
     # A round must be long enough for links that connect the network, and for all mandatory links.
     slowest_mandatory = seconds[view.min_rate > 0].max(initial=0)
     shortest_round = max(connecting_time(view, seconds), slowest_mandatory)
+    # `SLOWDOWNS` lists the factors from which a link counts as slow; the mildest applies here.
     is_slow = view.usable & (seconds > min(SLOWDOWNS) * shortest_round)
     if not is_slow.any():
         return
@@ -133,6 +134,8 @@ def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
 
 def overload_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanWarning]:
     """Yield a warning if rates (m,) exceed the bandwidth of a link or a NIC."""
+    # There is nothing to check if the traffic is unknown, if the plan has weights in place of
+    # rates, or if the bandwidths of the physical links are already constraints of the instance.
     is_enforced = instance.budget.bandwidth and instance.overlay == "given"
     if instance.message_size is None or instance.objective in SYNCHRONOUS or is_enforced:
         return
@@ -190,6 +193,7 @@ def _nic_usages(instance: GossipRates, traffic: FloatArray) -> Iterator[_Usage]:
 def suggested_fix(instance: GossipRates) -> tuple[str, str]:
     """Return the input field that can remove an overload, and a sentence on how to change it."""
     if instance.objective == "edge_selection":
+        # A selected edge always runs at its maximum rate.
         is_listed = isinstance(instance.topology, EdgeList) and instance.topology.edges
         if is_listed:
             return "topology.edges[*].max_rate", "Lower `topology.edges[*].max_rate`."
@@ -197,6 +201,7 @@ def suggested_fix(instance: GossipRates) -> tuple[str, str]:
 
     objective_advice = ""
     if instance.objective == "fewest_messages":
+        # This objective does not depend on the scale of the rates, so slowing down costs nothing.
         if instance.budget.total is not None or instance.overlay != "given":
             return "budget.total", "Lower `budget.total`; the number of messages stays the same."
         # A bandwidth limit needs the objective `gradient_rate`. The switch is automatic only if

@@ -92,7 +92,7 @@ def _lattice(sides: tuple[int, ...], *, wrap: bool) -> IntArray:
     edges = []
     for axis, side in enumerate(sides):
         edges.append(_pairs(node.take(range(side - 1), axis), node.take(range(1, side), axis)))
-        if wrap and side > 2:
+        if wrap and side > 2:  # On a shorter side, the faces are already neighbours or coincide.
             edges.append(_pairs(node.take([0], axis), node.take([side - 1], axis)))
     return np.vstack(edges)
 

@@ -130,6 +130,7 @@ def _break_ties(sources: IntArray, arcs: _Arcs, path_latency: FloatArray) -> _Pa
     distances = []
     for weight in (arcs.cost, np.ones(len(arcs.ends))):
         distance = _shortest(copies * nodes, tight_ends, weight[arc], roots)
+        # All copies together count as one graph here, with a single row of distances.
         is_tight = _is_tight(distance[None], tight_ends, weight[arc])[0]
         tight_ends, arc = tight_ends[is_tight], arc[is_tight]
         distances.append(distance)
@@ -163,7 +164,8 @@ def _widest_paths(
     bottleneck = np.zeros(len(hops))
     bottleneck[roots] = np.inf
 
-    # A layer consists of the arcs whose heads have the same hop count.
+    # A layer consists of the arcs whose heads have the same hop count, from 1 to the largest.
+    # `layer_start` has one more entry, which marks the end of the last layer.
     head_hops = hops[arcs[:, 1]]
     by_hops = np.argsort(head_hops, kind="stable")
     layer_start = np.searchsorted(head_hops[by_hops], np.arange(1, head_hops.max(initial=0) + 2))
