@@ -108,8 +108,9 @@ def laplacian_solver(nodes: int, ends: IntArray, rate: FloatArray) -> Any:
 def grounded_solver(factors: Any) -> Any:
     """Return a function that applies L^+, given the factors of L with its last node grounded.
 
-    The grounded solution differs from L^+ rhs by a constant, so its mean is subtracted. Of a
-    solution with complex factors, the real part is returned.
+    The grounded solution differs from L^+ rhs by a constant, so its mean is subtracted. The
+    factors may have a tiny imaginary part, from complex-step differentiation; only the real part of
+    the solution is returned.
     """
 
     def apply(rhs: FloatArray) -> FloatArray:

@@ -87,7 +87,7 @@ def component_count(nodes: int, ends: IntArray) -> int:
 
 def edge_contributions(view: NetworkView, points: FloatArray) -> FloatArray | None:
     """Return each edge's term of the Rayleigh quotient, (m,); `None` for a degenerate embedding."""
-    stretch = bounds.stretches(view, points)
+    stretch = bounds.stretches(view, points)  # |x_i - x_j|^2 / sum_i |x_i|^2, after centring.
     if stretch is None:
         return None
     result: FloatArray = stretch * np.where(view.usable, view.max_rate, 0.0)
@@ -109,6 +109,7 @@ def subproblem_bound(subproblem: Subproblem, contribution: FloatArray, size: int
         optional = np.partition(optional, left_out)[left_out:]
 
     bound = float(contribution[subproblem.included].sum() + optional.sum())
+    # Round up by the error of one operation per edge and coordinate, and of a few more.
     return upper(bound, len(contribution) + size + 16)
 
 

@@ -138,7 +138,8 @@ def _dual_objective(view: NetworkView, reduced_cost: FloatArray, dual_value: flo
     max_rate = np.where(view.max_rate == NO_LIMIT, 0.0, view.max_rate)
     edge_terms = np.where(reduced_cost > 0, reduced_cost * max_rate, reduced_cost * view.min_rate)
 
-    # Terms may cancel, so the rounding margin is relative to the sum of their magnitudes.
+    # Terms may cancel, so the rounding margin is relative to the sum of their magnitudes. `upper`
+    # adds one rounding error per operation; the count allows eight per edge, and a fixed reserve.
     magnitude = dual_value + float(np.abs(edge_terms).sum())
     operations = 8 * view.edges + 64
     return dual_value + float(edge_terms.sum()) + upper(magnitude, operations) - magnitude

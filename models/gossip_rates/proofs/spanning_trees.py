@@ -184,6 +184,8 @@ def check_trees(view: NetworkView, proof: TreesCertificate) -> CheckedBound:
     if not (math.isfinite(proof.value) and proof.value > 0):
         return refused("certificate-value", f"value: claimed {proof.value!r}")
 
+    # The search looks for trees above cutoff * (1 + MIN_IMPROVEMENT). The division makes that the
+    # claimed value, and the margin keeps rounding from hiding a tree that exceeds it.
     search = tree_search(view, proof.value / (1 + MIN_IMPROVEMENT))
     search.margin = search.rounding
     search.run(view)
@@ -192,7 +194,7 @@ def check_trees(view: NetworkView, proof: TreesCertificate) -> CheckedBound:
 
     if len(search.best):
         # The claim is false. The completed search has found the best tree, which gives a bound.
-        bound = upper(search.cutoff * (1 + MIN_IMPROVEMENT) + search.rounding, 4)
+        bound = upper(search.cutoff * (1 + MIN_IMPROVEMENT) + search.rounding, operations=4)
         where = f"value: claimed {proof.value!r}, and a tree has {search.cutoff!r}"
         violation = Violation(code="certificate-value", constraint="certificate", where=where)
         return CheckedBound(

@@ -44,6 +44,7 @@ class Degrees(NamedTuple):
     @classmethod
     def of(cls, plan: PipelinePlan) -> "Degrees":
         """Return the configuration of a plan; a shard group of all replicas becomes `None`."""
+        # The state is replicated over the DP and the CP ranks, so both count as replicas.
         is_hybrid = plan.shard_group != plan.data * plan.context
         return cls(
             tensors=tuple(sorted({stage.tensor for stage in plan.stages})),
@@ -134,7 +135,7 @@ class Kind(NamedTuple):
         }
         if self.tensor is not None:
             fields["tensor"] = (self.tensor,)
-        if training.framework == "torchtitan":  # Its kinds do not differ in FSDP.
+        if training.framework == "torchtitan":  # It always uses FSDP, so a kind has no choice.
             return fields
 
         shardings = tuple(sharding for sharding in offered if (sharding in FSDP) == self.is_fsdp)
