@@ -87,7 +87,8 @@ def uniform(instance: GossipRates, run: Run) -> Answer:
     view = instance.view
     plan = equal_plan(view)
 
-    # This method is the fallback of `auto`, so it needs a bound at any size.
+    # This method is the fallback of `auto`, so it needs a bound at any size. The first certificate
+    # is only computed for small graphs; the second needs just shortest paths.
     proof = mixing_certificate(instance, run) or distance_certificate(view)
     return Answer(plan=plan, certificate=proof, notes=unevaluated_note(view))
 
@@ -118,11 +119,13 @@ def metropolis_plan(view: NetworkView) -> RatesPlan:
     """
     has_budget = view.total is not None or view.concurrency is not None
     if not has_budget and view.nic_time is None:
+        # The edges share no limit, so each can run at its maximum rate.
         return _scaled_plan(view, view.max_rate)
 
     # Scale to the budgets alone, and then cap each edge by itself.
     rate = view.max_rate
     if has_budget:
+        # A share of a worker's time becomes a rate when it is divided by the exchange's duration.
         duration = 1.0 if view.concurrency is None else view.duration
         uncapped = replace(view, max_rate=np.where(view.usable, NO_LIMIT, 0.0), nic_time=None)
         rate = np.minimum(rate, scale_to_limits(uncapped, metropolis_weights(view) / duration))
@@ -172,6 +175,7 @@ def refuses_fastest_mixing(instance: GossipRates) -> str | None:
         return refusal
     if _mixing_method(instance) is not None:
         return None
+    # `newton` is the last resort, even above `NEWTON_EDGES`.
     return newton.refuses(instance)
 
 

@@ -96,6 +96,8 @@ def _shortest_path_tree(view: NetworkView, root: int) -> IntArray:
 def _uniform_messages(view: NetworkView, tree_edges: IntArray) -> float:
     """Return the messages for equal rates on a tree, by which trees are compared."""
     tree = _subgraph(view, tree_edges)
+    # The messages depend on the resistances, which are only computed here if that is cheap.
+    # Without them, a tree ranks last.
     spectral = spectral_values(
         tree, np.ones(tree.edges), np.full(tree.edges, True), needs_resistances=False
     )
@@ -164,7 +166,8 @@ def _all_reduce_note(view: NetworkView, rate: FloatArray) -> str:
     if spectral.connectivity <= 0:
         return f"A reduce and a broadcast along the tree take {exact:,} one-way messages."
 
-    # The squared error falls at least as exp(-lambda_2 t / 2), and an exchange is two messages.
+    # The squared error falls at least as exp(-lambda_2 t / 2), and so by a factor of 1e6 within
+    # the time ln(1e6) / (lambda_2 / 2). An exchange is two messages.
     gossip = 2 * float(rate.sum()) * math.log(1e6) / (spectral.connectivity / 2)
     better = "fewer" if exact < gossip else "more"
     advice = "; gossip is the wrong tool unless workers must not wait" if exact < gossip else ""

@@ -62,7 +62,8 @@ def initial_answer(instance: GossipRates, run: Run) -> Answer | None:
         answer = replace(answer, plan=plan, notes=notes)
     run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
 
-    # Finding a better plan takes at least one more evaluation.
+    # Finding a better plan takes at least one more evaluation, besides the final verification. The
+    # search is skipped unless there is time for both.
     deadline = run.part(recheck=2 * verification_seconds(view))
     if deadline.stopping() is None:
         return None
@@ -82,7 +83,9 @@ def _rule_based_plan(view: NetworkView) -> GossipPlan | None:
 
     if view.is_matching:
         if view.min_rate.any():
-            return first_rounds(view, quick_rounds(view, view.min_rate, Run()))
+            # Schedule the minimum rates greedily, and fill the remaining time with equal rounds.
+            minimum_schedule = quick_rounds(view, view.min_rate, Run())
+            return first_rounds(view, minimum_schedule)
         return equal_rounds(view)
 
     if view.clock is not None:
@@ -97,6 +100,7 @@ def equal_rates(view: NetworkView) -> FloatArray:
         return rate
 
     # Raising some edges to their minimum rates takes budget from the others, so bisect on r.
+    # Rates fit the limits if `max_scale`, the largest factor that they allow, is at least 1.
     low, high = 0.0, 1.0
     for _ in range(BISECTION_STEPS):
         share = (low + high) / 2
@@ -109,6 +113,8 @@ def equal_rates(view: NetworkView) -> FloatArray:
 
 def distance_certificate(view: NetworkView) -> EmbeddingCertificate | None:
     """Return the distance embedding as a certificate; `None` if it cannot bound the objective."""
+    # The dual of the total cost is 1, since no squared length exceeds its edge's cost.
+    # `with_bound` computes the bound, and stores it as `value`.
     proof = EmbeddingCertificate(value=0.0, points=distance_embedding(view), total_price=1.0)
     return with_bound(view, proof)
 

@@ -55,7 +55,7 @@ def decompose_rates(
     # The first columns are the single edges, which make the LP feasible for every demand.
     support = np.flatnonzero(demand > 0)
     rng = run.rng("rounds")
-    greedy = peel(view, demand, rng, None)
+    greedy = peel(view, demand, rng, run=None)  # Without a run, its matchings are greedy.
     matchings = [*(np.array([edge]) for edge in support.tolist()), *greedy.matchings]
     share = np.append(np.zeros(len(support)), greedy.shares)
 
@@ -87,6 +87,7 @@ def decompose_rates(
     # Matchings that were added after the last LP have no share yet.
     share = np.pad(share, (0, len(matchings) - len(share)))
     min_demand = (view.min_rate * view.duration)[support]
+    # Polishing forces the total share to at most 1, which suits only a schedule that nearly fits.
     if share.sum() <= 1 + POLISH_TOLERANCE:
         share = _polished(matchings, share, support, demand[support], min_demand)
     share[share < NEGLIGIBLE_SHARE] = 0.0
@@ -159,6 +160,7 @@ def _solve_master(
     count = len(matchings)
     matrix = _membership(matchings, support)
     share_bounds = (np.zeros(count), np.full(count, np.inf))
+    # The demand is both the lower and the upper bound of each row, which makes it an equation.
     solution = solve_lp(np.ones(count), matrix, demand, demand, *share_bounds, run=run.part())
     if solution.values is None or solution.duals is None:
         return None

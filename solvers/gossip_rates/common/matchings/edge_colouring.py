@@ -125,6 +125,7 @@ class _MisraGries:
         """Return the end of a prefix that is still a fan, and at whose last node d is free."""
         colour_of = {other: colour for colour, other in self.neighbour[centre].items()}
         for index, node in enumerate(fan):
+            # The inversion may have recoloured an edge, so that the fan ends before this node.
             if index > 0 and colour_of[node] in self.neighbour[fan[index - 1]]:
                 break
             if d not in self.neighbour[node]:
@@ -165,7 +166,7 @@ def matching_plan(view: NetworkView, colour: IntArray, share: FloatArray) -> Mat
     edges_by_colour = coloured[np.argsort(colour[coloured], kind="stable")]
     start = np.append(0, np.cumsum(np.bincount(colour[coloured], minlength=len(share))))
 
-    round_duration = float(view.duration.max())
+    round_duration = float(view.duration.max())  # A round waits for its slowest exchange.
     rate = np.where(colour >= 0, share[colour], 0.0) / round_duration
     factor = min(1.0, max_scale(view, rate))
     return MatchingPlan(share=share * factor, start=start, edge=edges_by_colour)
