@@ -140,7 +140,8 @@ def peel_coarsely(
         preference = rng.uniform(0, 0.1, view.edges)
         weight = urgency[view.ends].sum(axis=1) + preference * residual / residual.max()
 
-        # The last steps are too short to be worth a maximum-weight matching.
+        # Once no node needs more than 1 / levels of the rounds, the steps are too short to be worth
+        # a maximum-weight matching.
         has_time = exact_run is not None and exact_run.stopping() is None
         is_exact = has_time and load.max() > 1 / levels
         find_matching = max_weight_matching if is_exact else greedy_matching

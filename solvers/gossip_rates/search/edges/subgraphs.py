@@ -73,10 +73,11 @@ def best_subgraph(solve: Solve, instance: GossipRates, run: Run) -> Answer:
     candidates = [_Candidate(NO_EDGES), *(_Candidate(np.flatnonzero(mask)) for mask in slow_masks)]
     search = _Search(instance, run, candidates)
 
-    # Screen all candidates. Reweighting reaches a rough gap much sooner than an interior-point
-    # method, except on tiny graphs.
+    # Screen all candidates. Where it applies, `unfolding` reaches a rough gap much sooner than an
+    # interior-point method, except on tiny graphs (`is_quick`).
     screen = solve if is_quick(instance) or unfolding.refuses(instance) else unfolding.solve
     for candidate in candidates:
+        # After the run has been stopped, screening goes on only until there is a plan to return.
         if search.best.answer.plan is None or run.stopping() is None:
             search.improve(candidate, screen, SCREENING_GAP, time_share=1 / len(candidates))
 

@@ -66,7 +66,7 @@ class Embedding:
         inverse = self._inverse(rate)
         for _ in range(WARM_UP_STEPS):
             self.iterate(rate, inverse)
-            self._state = self.points
+            self._state = self.points  # The points have had L^+ applied once more than the iterate.
 
     def iterate(self, rate: FloatArray, inverse: Inverse | None = None) -> FloatArray:
         """Take a step at these rates, and return the squared length of each edge, shape (m,).
@@ -114,6 +114,7 @@ class Embedding:
         if not self._uses_cg:
             # Without its last row and column, the Laplacian is invertible.
             factors = sparse_lu(laplacian(view.nodes, view.ends, rate).tocsc()[:-1, :-1])
+            # These factors are used once in any case. If they are large, later calls avoid them.
             has_large_factors = factors.nnz > MAX_FILL_PER_EDGE * view.edges
             self._uses_cg = view.nodes > DENSE_SOLVE_NODES and has_large_factors
             inverse: Inverse = grounded_solver(factors)

@@ -59,6 +59,8 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     if view.edges > MAX_EDGES or view.nodes > MAX_NODES:
         return relaxed.solve(instance, run)
 
+    # On a small graph, or without a time limit, the exact method runs at once. Equal rounds are
+    # reported as a first plan, unless there are minimum rates, which they might violate.
     if is_quick(instance) or run.remaining() is None:
         if not run.has_plan and not view.min_rate.any():
             run.report("first plan", answer=Answer(plan=equal_rounds(view)))
@@ -79,6 +81,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         for answer in (exact, heuristic)
         if isinstance(answer.certificate, DualCertificate)
     ]
+    # sign * objective is minimised, so its largest lower bound is the tightest.
     sign = newton.minimising_sign(view)
     proof = max(proofs, key=lambda candidate: sign * candidate.value, default=None)
     notes = exact.notes if best.plan is exact.plan else ()
@@ -124,6 +127,8 @@ def _demand_per_round(view: NetworkView, rate: FloatArray) -> FloatArray:
     coarse_mask = (demand >= COARSE_THRESHOLD * demand.max()) | is_mandatory
     fine_mask = (demand >= FINE_THRESHOLD * demand.max()) | is_mandatory
 
+    # Every edge that is kept needs a place in some matching. The coarse threshold keeps fewer, and
+    # is preferred unless the connectivity depends on the edges that it removes.
     if (coarse_mask != fine_mask).any():
         fine_connectivity = _connectivity(view, rate * fine_mask)
         coarse_connectivity = _connectivity(view, rate * coarse_mask)

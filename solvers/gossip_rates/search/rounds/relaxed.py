@@ -57,6 +57,7 @@ def solve(instance: GossipRates, run: Run, *, is_final: bool = True) -> Answer:
     If an exact method follows, `is_final=False` skips the slowest decomposition.
     """
     view = instance.view
+    # The search leaves time for two evaluations of a plan before the time limit.
     deadline = run.part(recheck=2 * verification_seconds(view))
     best = Answer(certificate=distance_certificate(view), notes=unevaluated_note(view))
     best = keep_better(view, best, equal_rounds(view), run)
@@ -76,10 +77,12 @@ def solve(instance: GossipRates, run: Run, *, is_final: bool = True) -> Answer:
         plan = quick_rounds(view, rate, deadline)
         if deadline.stopping() is not None and isinstance(best.plan, MatchingPlan):
             # An interrupted peeling may have omitted low-rate edges that connectivity needs.
+            # Filling its spare capacity with the best schedule so far brings them back.
             best = keep_better(view, best, topped_up(view, plan, best.plan), run)
         best = keep_better(view, best, repair_rounds(view, plan, minimum), run)
 
-        # Peel more finely: with greedy matchings, and then with maximum-weight ones.
+        # Peel again in shorter steps than `quick_rounds` takes. The first pass uses greedy
+        # matchings. The second uses maximum-weight ones for as long as `exact_run` has time left.
         demand = rate * view.duration
         if deadline.stopping() is None:
             plan = peel_coarsely(view, demand, FINE_LEVELS, deadline).plan()
@@ -108,6 +111,7 @@ def _minimum_schedule(view: NetworkView, run: Run) -> MatchingPlan:
 def _solve_relaxation(instance: GossipRates, run: Run) -> Answer:
     """Return rates within all limits but the odd sets; an empty answer if no method applies."""
     relaxed = with_view(instance, replace(instance.view, is_matching=False))
+    # A run without a time limit may still be stopped after `cutoff` seconds, so share those too.
     cutoff = run.budget.cutoff
     max_seconds = None if cutoff is None else RATES_SHARE * cutoff
     rates_run = run.part(RATES_SHARE, max_seconds)
