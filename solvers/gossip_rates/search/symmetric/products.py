@@ -4,9 +4,11 @@ Fastest mixing maximises the algebraic connectivity lambda_2 over edge rates wit
 dual embeds the nodes as points of maximum variance, such that no edge is longer than 1.
 
 Grids, tori and hypercubes are such products. Concatenating the optimal embeddings of the factors
-preserves edge lengths and adds the variances. Factors with n_1 and n_2 nodes and optimal
-connectivities l_1 and l_2 thus give 1 / lambda_2 = n_2 / l_1 + n_1 / l_2. Every copy of a factor
-gets that factor's optimal rates, scaled so that all factors have the same connectivity.
+preserves edge lengths and adds the variances. The optimal 1 / lambda_2 of a graph is the sum of the
+squared norms of its points, and the product repeats each point of one factor for every node of the
+other. Factors with n_1 and n_2 nodes and optimal connectivities l_1 and l_2 thus give
+1 / lambda_2 = n_2 / l_1 + n_1 / l_2. Every copy of a factor gets that factor's optimal rates,
+scaled so that all factors have the same connectivity.
 """
 
 import math
