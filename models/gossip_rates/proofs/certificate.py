@@ -72,8 +72,9 @@ class EmbeddingCertificate(DualCertificate):
     """Shape (n, r)."""
 
 
-# The bound has three steps. Scale X to trace 1, let theta sum to 1, and take G = B^T L^+ B at the
-# reference rates, so that rho = sum_e theta_e G_ee is a weighted mean of their resistances.
+# Let X be the Gram matrix of `points`, scaled to trace 1, and let theta sum to 1. Take
+# G = B^T L^+ B at the reference rates, so that rho = sum_e theta_e G_ee is a weighted mean of their
+# resistances. The bound then has three steps:
 #
 # 1. Any rates w have lambda_2 <= sum_k w_k h_k, where h_k = b_k^T X b_k (Rayleigh quotient).
 # 2. They also have rho^2 / R_max <= sum_k w_k s_k, where s_k = sum_e theta_e G_ek^2 is the fall of

@@ -130,9 +130,10 @@ def _messages_certificate(
     theta[used] = np.array(quadratic_forms) / resistance**2
 
     if view.objective == "gradient_rate":
-        # Verification divides the Gram matrix by its trace, and theta by its sum. Multiplying the
-        # latter by beta^2 = sum / trace restores their ratio. All multipliers have then been
-        # divided by the trace, so the duals of the budgets are divided by it too.
+        # Verification divides the Gram matrix by its trace, and theta by its sum. It then weights
+        # theta by beta^2, so beta^2 = sum / trace keeps their ratio. In effect both are divided by
+        # the trace, and so the duals of the budgets must be too, besides the factor `unit` that
+        # converts the program's objective.
         beta = float(np.sqrt(theta.sum() / gram_trace))
         duals = _budget_duals(sdp, sdp.unit / gram_trace)
     else:

@@ -4,16 +4,16 @@ A certificate for an objective with effective resistances linearises the objecti
 rates. This gives each edge a coefficient, which says how much a unit of its rate improves the
 objective. The duals of the budgets give each edge a dual cost, which says what that unit costs.
 
-At the optimum, no coefficient exceeds its dual cost. Otherwise, verification must raise the duals
-until they cover the coefficients, so a single edge with a large ratio of coefficient to dual cost
-weakens the whole bound. The interior-point method leaves this ratio inaccurate on edges that barely
-affect the optimum, such as very cheap ones.
+At the optimum, no coefficient exceeds its dual cost, unless the edge is at its maximum rate. Near
+the optimum some do, and verification must raise the duals until they cover the coefficients. A
+single edge with a large ratio of coefficient to dual cost thus weakens the whole bound. The
+interior-point method leaves this ratio inaccurate on edges that barely affect the optimum, such as
+very cheap ones.
 
 Reference rates need not be feasible, so they can be changed to correct the ratios. On a tree, an
-edge has the resistance 1 / rate, whose slope is proportional to 1 / rate^2. Doubling the rate thus
-brings a ratio of 4 down to 1. Accordingly, each step multiplies every rate by the square root of
-its ratio (Silvey, Titterington and Torsney 1978). Edges on cycles affect each other, so the step is
-repeated.
+edge has the resistance 1 / rate, whose slope is proportional to 1 / rate^2, so doubling the rate
+divides the slope by 4. Accordingly, each step multiplies every rate by the square root of its ratio
+(Silvey, Titterington and Torsney 1978). That is exact only in such simple cases, so it is repeated.
 """
 
 from collections.abc import Callable

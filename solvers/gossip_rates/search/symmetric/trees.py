@@ -90,9 +90,9 @@ def tree_mixing(view: NetworkView) -> tuple[FloatArray, FloatArray]:
 def _centre_of_gravity(view: NetworkView, tree: RootedTree, length: FloatArray) -> _Centre:
     """Return the centre of gravity, by walking down from the root of `tree`.
 
-    A small move towards a child brings the nodes of its subtree closer, and all others farther. The
-    sum of squared distances falls if the subtree's moment exceeds that of the others, that is, half
-    of the total moment. The walk goes on while some child has such a subtree.
+    During the walk, moments are measured from the current node. A small move towards a child brings
+    the nodes of its subtree closer, and all others farther. The sum of squared distances falls if
+    the subtree has more than half of the total moment, so the walk goes on while some child's does.
     """
     parent_length = np.where(tree.parent_edge >= 0, length[tree.parent_edge], 0.0)
     subtree_size = tree.subtree_sums(np.ones(view.nodes))
