@@ -122,6 +122,8 @@ def _serve(streams: tuple[int, ...], lifeline: int, environment: Mapping[str, st
         os.dup2(stream, standard_descriptor)
 
     # Close the inherited copies of the parent's pipe ends, so that the pipes end with the parent.
+    # A new descriptor gets the lowest free number, and the worker's stderr was opened last, so
+    # those ends lie below it. Only the standard streams 0, 1 and 2 and the lifeline are spared.
     os.closerange(3, lifeline)
     os.closerange(lifeline + 1, max(streams) + 1)
     os.write(1, b".")  # `Forked.__init__` waits for this byte.

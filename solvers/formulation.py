@@ -4,6 +4,11 @@ A `Formulation` wraps a PuLP, CVXPY or CP-SAT model of an instance. Users may ad
 to it, solve it, and decode the solution into a plan. Its variables and constraints come in
 *families*: dicts with one member per link, stage or other entity, keyed by the instance's names.
 
+Some models cover only a part of their problem. A model that is *built around a plan* copies some
+decisions from that plan, such as its parallelism degrees, and optimises only the rest. The copied
+decisions are the plan's *outer choices*. Other models cover one named class of plans, their
+`bound_scope`, and their bounds are valid only for that class.
+
 Each problem declares a `Builder` for each of its models, and `formulation_method` offers them as a
 solution method. Nothing here imports a solver.
 """
@@ -25,7 +30,7 @@ from planner.solvers.method import Method
 Library = Literal["pulp", "cvxpy", "cpsat"]
 Accuracy = Literal["exact", "restriction", "relaxation", "approximation"]
 Change = Literal["constraints", "objective"] | None
-"""What a user has changed in a model; another objective may come with other constraints."""
+"""What a user has changed in a model. `objective` includes the case that both were changed."""
 
 MOST_VARIABLES = 200_000
 """The largest number of variables for which a PuLP model is built; a tuning value."""
@@ -35,7 +40,10 @@ FORMULATION = "formulation"
 EXTENDED = "extended"
 """The key in `provenance.options` that marks the result of a changed model."""
 ADDED = "the added constraints"
-"""The scope of a changed model's bound. It follows any other scope, after ` and `."""
+"""Names the plans for which a changed model's bound is valid: those that satisfy the user's rows.
+
+If the model has a `bound_scope` as well, a result says "<bound_scope> and the added constraints".
+"""
 BACKENDS = {"pulp": ("highs", "cbc"), "cvxpy": ("clarabel", "scs"), "cpsat": ("cpsat",)}
 """The solvers of each library's models, the default first."""
 
@@ -51,7 +59,9 @@ class Agreement(NamedTuple):
     weights: list[tuple[Any, int]]
     """Each variable that decides the plan, with its coefficient in this objective."""
     cost_rows: Set[str]
-    """The names of the rows that exclude no plan, and only compute its objective."""
+    """The names of the rows that serve only to compute the model's own objective.
+
+    They exclude no plan, so they are dropped while the agreement is maximised."""
 
 
 class Limit(NamedTuple):
@@ -62,11 +72,13 @@ class Limit(NamedTuple):
     slack: Callable[[Any], float]
     """Maps a row's key to the slack that one more `unit` gives it, at the current solution."""
     markers: Mapping[Any, tuple[Any, Any]] = MappingProxyType({})
-    """A pair (marker, derivative) by key, where users get an expression that depends on the limit.
+    """A pair (marker, derivative) by key, for limits that may also enter the user's own rows.
 
-    The marker is a PuLP variable that is fixed at zero and added to the expression, and the
-    derivative is that of the expression by the limit. The marker's reduced cost times the
-    derivative is the part of the price that comes from the user's own rows and objective."""
+    For example, users may constrain a link's time, load / rate, which depends on the limit `rate`.
+    The expression that they get for it includes the marker, a PuLP variable that is fixed at zero.
+    The marker's reduced cost is thus the change of the objective per unit of that expression.
+    Multiplied by `derivative`, the change of the expression per unit of the limit, it gives the
+    part of the price that comes from the user's rows and objective."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)  # Not frozen, for PuLP's `model += constraint`.
@@ -106,7 +118,9 @@ class Formulation:
     warnings: Callable[[float | None], tuple[PlanWarning, ...]] = lambda value: ()
     """Returns which plans outside the model may be better than an objective value."""
     _fixed_choices: Callable[[Any], PlanWarning | None] = lambda plan: None
-    """Given a changed model's plan or `None`, warns of choices that were made before the change."""
+    """Warns if choices made in building the model, such as routes, may not suit the added rows.
+
+    Its argument is the plan of the changed model, or `None` if there is none."""
 
     def __post_init__(self) -> None:
         """Let a wrong name or key raise an error that shows the right ones."""
@@ -171,9 +185,11 @@ class Builder:
     takes_plan: Literal["start", "mode"] | None = None
     """The use of an optional plan: as a warm `start`, or to choose among the models (`mode`)."""
     unpruned: Callable[[Any], Any] = lambda instance: instance
-    """Restores a prepared instance's pruned candidates, which an added constraint may need."""
+    """Returns the instance with candidates that the search leaves out, such as detours.
+
+    An added constraint may make them necessary."""
     certificate: Callable[[Any], Certificate | None] = lambda instance: None
-    """Returns a bound on all plans of an instance, of which the model is a restriction."""
+    """Returns a bound on all plans of an instance, for a model that covers only some of them."""
 
 
 def formulation_method(builders: Mapping[str, str]) -> Method:

@@ -47,7 +47,11 @@ def named_shares(
 def named_times(
     view: View, models: list[StepModel], lower_bounds: list[float], link_times: dict[Any, Any]
 ) -> dict[str, Any]:
-    """Return expressions for the times of steps and links, or for rates their utilisations."""
+    """Return expressions for the times of steps and links, or for rates their utilisations.
+
+    `model.time` is in multiples of the step's lower bound, so users get its product with that
+    bound. The variable itself is renamed in place, which shows only in solver files.
+    """
     times = [
         lower_bound * model.time for lower_bound, model in zip(lower_bounds, models, strict=True)
     ]
@@ -73,7 +77,8 @@ def named_link_rows(
     link_times
         An expression for load / rate, under the same keys.
     limit
-        The data that turn dual values into shadow prices per Gbit/s, or per normalised unit.
+        The data that turn dual values into shadow prices. The shadow price of a link is the change
+        of the objective if its rate grows by 1 Gbit/s, or by 1 in a normalised instance.
     """
     view = instance.view
     labels = Labels(instance)
@@ -81,7 +86,7 @@ def named_link_rows(
     if instance.is_normalised:
         unit, unit_rate = "unit of rate", 1.0
     else:
-        unit, unit_rate = "Gbit/s", 1e9 / 8
+        unit, unit_rate = "Gbit/s", 1e9 / 8  # Rates are stored in bytes per second.
 
     rows: dict[Any, Any] = {}
     link_times: dict[Any, Any] = {}
@@ -94,23 +99,28 @@ def named_link_rows(
                 key = (number, *key)
             rows[key] = row
 
-            # The row is: scaled load - time_coefficient * model.time <= 0. Solving it for
-            # `model.time` gives the link's time in multiples of the step's lower bound.
+            # A capacity row has the form scaled_load - time_coefficient * model.time <= 0, where
+            # scaled_load is proportional to load / rate. PuLP gives its left side as `row.expr`,
+            # and a variable's coefficient as `row[variable]`. The quotient
+            # scaled_load / time_coefficient is the link's time in the unit of `model.time`.
             time_coefficient = -row[model.time]
             scaled_load = row.expr + time_coefficient * model.time
             link_time = scaled_load * (lower_bounds[number] / time_coefficient)
 
-            # Users may put the link's time into their own rows, which then depend on its rate too.
-            # A marker variable, fixed at zero, is added to that time and so enters the same rows.
-            # Its reduced cost is the change of the objective per unit of link time in those rows.
-            # As time = load / rate, more rate changes the time by -time / rate per unit.
+            # The rate affects the objective in two ways. First, it is in every row that a user
+            # writes with the link's time. To find those rows, users get that time plus a marker: a
+            # variable that is fixed at zero. The marker's reduced cost is then the change of the
+            # objective per unit of link time in those rows. The derivative of time = load / rate
+            # by the rate is -time / rate.
             marker = model.problem.add_variable(f"link_marker_{len(markers)}", 0, 0)
             marker.varValue = 0.0
             link_times[key] = link_time + marker
             derivative_by_rate = link_time * float(-unit_rate / rate)
             markers[key] = marker, derivative_by_rate
 
-            # A binding row is load / rate = time, so a unit of rate adds time / rate to its slack.
+            # Second, the rate is in the capacity row, whose slack grows by scaled_load / rate per
+            # unit of rate. Only a binding row has a price, and there scaled_load equals
+            # time_coefficient * model.time.
             slack_per_unit[key] = float(time_coefficient * unit_rate / rate) * model.time
 
     name_variables({"capacity": rows})
@@ -126,7 +136,7 @@ def _link_name_and_rate(
         (arc,) = link
         return arc_names[arc], view.network.rate[arc]
 
-    # If the key has no lane, the row stands for all parallel links together.
+    # A lane is one of several parallel links. A key without one stands for all of them together.
     is_down, leaf, spine, *lane = link
     rates = view.fabric.down if is_down else view.fabric.up
     rate = rates[(leaf, spine, *lane)].sum()

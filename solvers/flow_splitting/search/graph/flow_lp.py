@@ -39,7 +39,9 @@ from planner.solvers.flow_splitting.search.graph.state import GraphState, StepPl
 MIN_DEVIATION_DEMANDS_PER_ARC = 10
 """Demands per arc from which flow deviation runs before column generation."""
 MAX_PLAIN_START_ARCS = 200
-"""Up to this many arcs plain shortest paths are as good a start, and fewer pairs are split."""
+"""Arcs up to which the first paths are plain shortest paths, which ignore the load.
+
+On so small a graph, balancing them first gains nothing, and leads to more split demands."""
 REPORT_SECONDS = 0.5
 """Least time between two intermediate plans, which are costly to build."""
 
@@ -56,7 +58,8 @@ def route_by_column_generation(state: GraphState) -> None:
     initial_solution = state.solution
     initial_objective = state.objective
 
-    # Half of a requested gap is left for rounding errors.
+    # With the default gap, which is `CONTINUOUS`, the LP is solved to optimality (`CLOSED_GAP`). If
+    # the user allows a larger gap, half of it is left for rounding errors.
     gap = run.budget.gap / 2 if run.budget.gap > CONTINUOUS else CLOSED_GAP
 
     next_report = 0.0
@@ -67,7 +70,8 @@ def route_by_column_generation(state: GraphState) -> None:
             next_report = run.elapsed() + REPORT_SECONDS
 
     # Which intermediate plans were built depends on the clock. To keep the result reproducible,
-    # only the last iteration's plan competes with the initial solution.
+    # they are discarded, and only the last iteration's plan competes with the initial solution.
+    # The loop has run at least once, so `build_plan` builds that plan.
     state.solution = initial_solution
     state.objective = initial_objective
     state.submit_plan(build_plan())
@@ -86,6 +90,8 @@ def _solve_stepwise(
     build_master_plan = functools.partial(master_plan, master)
     yield build_master_plan, generation.length
 
+    # Flow deviation starts from the trees of first paths, which a Clos network does not have. It
+    # passes its bound on to column generation, but not its flow.
     deviation = None
     if trees is not None and generation.gap > gap and _suits_deviation(state.view, master.demand):
         deviation = FlowDeviation(master.demand, trees, generation.bound, generation.length)
@@ -96,7 +102,8 @@ def _solve_stepwise(
         generation.update_bound(deviation.bound, deviation.length)
 
     def best_plan_builder() -> Callable[[], StepPlan]:
-        # The plan of flow deviation lists no paths, so it serves only while the master lags behind.
+        # The plan of flow deviation has only amounts on arcs, whereas the master's lists paths. The
+        # former is therefore used only while it is better, and the master is not yet within `gap`.
         if deviation is not None and deviation.value < master.value and generation.gap > gap:
             return deviation.plan
         return build_master_plan
@@ -115,7 +122,8 @@ def _solve_stepwise(
 def _start(state: GraphState) -> tuple[PathGeneration, Trees | None]:
     """Set up column generation, and return it with the tree of first paths of each source.
 
-    A Clos network starts from its greedy routing instead, and has no trees.
+    If an earlier stage has routed the graph as a Clos network (tiers of switches), that routing
+    gives the first paths instead, and there are no trees.
     """
     length = 1 / state.network.rate
     if state.clos_routing is not None:
@@ -127,6 +135,9 @@ def _start(state: GraphState) -> tuple[PathGeneration, Trees | None]:
     demand = demand_of(state.network, state.flows)
     distance, trees = demand.trees(length)
     bound = max(state.bound, demand.bound(distance, length))
+
+    # On a large graph, the trees are rebuilt to avoid busy arcs. That would not keep the paths
+    # which a user has fixed (pins).
     if len(length) > MAX_PLAIN_START_ARCS and state.view.pins is None:
         trees = best_response_trees(demand, trees)
 
@@ -135,7 +146,7 @@ def _start(state: GraphState) -> tuple[PathGeneration, Trees | None]:
 
 
 def _suits_deviation(view: View, demand: Demand) -> bool:
-    # Flow deviation gives amounts on arcs, not paths.
+    # Flow deviation gives amounts on arcs, so it can neither list paths nor keep pinned ones.
     if view.plan_form == "paths" or view.pins is not None:
         return False
 

@@ -3,13 +3,18 @@
     minimise    sum over arcs of unit cost * load + EXCESS_COST * excess
     subject to  load <= capacity + excess,   0 <= excess <= max_excess        (each arc)
 
-An arc may have excess only if the utilisation is above 1; its capacity is then its rate.
+The unit cost of an arc is its latency, or 1 if the network has no latencies. Capacity and
+max_excess add up to utilisation * rate. Normally all of that is capacity. In an overloaded WAN,
+whose utilisation is above 1, the capacity is only the rate, and traffic beyond it is excess.
 
-A commodity is a group of flows with the same ends. As in `PathMaster`, it has a first path, and the
-variables are the shares that move to its other paths. Here nearly every commodity leaves its
-initial path, so a master LP with all known paths would have a row for each, and take minutes at 150
-nodes. Each round therefore builds a small master (sifting): a commodity's first path is the one
-that carries most of it, and only the most promising other paths are columns.
+A commodity is a group of flows with the same ends. As in `PathMaster`, one of its paths is called
+its first path, and the variables are the shares that move from there to its other paths. Only a
+commodity with other paths needs a row, which keeps the sum of these shares at most 1.
+
+Here nearly every commodity changes its path at some point. A master LP that kept all known paths
+would thus have a row for each, and take minutes at 150 nodes. Each round therefore builds a new,
+small master (sifting). A commodity's first path is then the one that carries most of it, and only
+the most promising other paths are columns.
 """
 
 from collections.abc import Iterator
@@ -65,6 +70,9 @@ class MinCostMaster(PathMaster):
 
         other_paths = order[~is_largest]
         self.add(known.commodity[other_paths], known.paths.take(other_paths))
+
+        # `PathMaster` keeps the highest utilisation in `value`, and divides the row of each arc by
+        # `_reference` * rate. Here both values are the given utilisation.
         self.value = self._reference = utilisation
 
     def minimise(self, costs: ArcCosts, run: Run) -> bool:
@@ -73,22 +81,26 @@ class MinCostMaster(PathMaster):
 
         from planner.solvers.engines.highs import solve_lp
 
-        # The rows are the arcs, in units of their greatest allowed load, and then the commodities.
-        # `_reference` is the fixed utilisation. `free_share` is what the first paths leave free.
+        # First comes one row per arc, in which all terms are divided by the arc's `max_load`:
+        #     change of load by the moved shares - excess <= capacity - load of the first paths.
+        # Then comes one row per commodity with added paths: sum of its moved shares <= 1.
         max_load = self._reference * self.demand.network.rate
         free_share = costs.capacity / max_load - self._first_utilisation()
         row_upper = np.concatenate([free_share, np.ones(self._commodity_row_count)])
 
-        # The columns are the share of each added path, and then the excess of each arc. Moving
-        # traffic costs the detour: the cost of its new path less that of the first path.
+        # The columns are the share of each added path (`self.paths`), and then the excess of each
+        # arc over its `max_load`. Moving traffic costs the detour: the cost of the added path less
+        # that of its commodity's first path (`_replaced_paths`).
         amount = self.commodities.amount
         detour = self.paths.lengths(costs.unit) - self._replaced_paths.lengths(costs.unit)
-        path_columns = self._matrix(0.0)[:, 1:]  # Without the column of the utilisation.
+        # Column 0 of `PathMaster` is the utilisation, which is no variable here. With a lower bound
+        # of zero, that matrix keeps the rows of all arcs.
+        path_columns = self._matrix(lower_bound=0.0)[:, 1:]
         excess_columns = -eye_array(len(row_upper), len(max_load))
         column_cost = np.concatenate([detour * amount[self.commodity], EXCESS_COST * max_load])
         column_upper = np.concatenate([np.full(len(detour), np.inf), costs.max_excess / max_load])
 
-        # The costs are divided by the mean amount for the solver, and the duals are scaled back.
+        # The solver gets the costs divided by the mean amount.
         outcome = solve_lp(
             column_cost / amount.mean(),
             hstack([path_columns, excess_columns], "csc"),
@@ -105,6 +117,9 @@ class MinCostMaster(PathMaster):
             return False
 
         self.share = outcome.values[: len(detour)].clip(0.0, 1.0)
+
+        # HiGHS gives a binding upper limit a negative dual. Undo the scaling of the costs and of
+        # the rows; `_read_duals` divides by the rates, and stores the arcs' duals as `self.length`.
         self._read_duals(np.maximum(-outcome.duals, 0.0) * amount.mean() / self._reference)
         return True
 
@@ -131,8 +146,9 @@ def cheaper_flows(
         capacity_value = dual @ costs.capacity + (dual - EXCESS_COST).clip(0) @ costs.max_excess
         bound = max(bound, float(commodities.amount @ distance - capacity_value))
 
-        # The allowed gap is a share of the path cost. Without latencies that cost only breaks ties,
-        # so the gap is then a share of the penalty for excess.
+        # Stop if the current flow is close enough to the bound. With latencies, the allowed gap is
+        # a share of the path cost. Without them, the aim is the least excess, and the path cost
+        # (the hops) only breaks ties, so the gap is a share of the penalty for excess.
         load = sum_by(known.paths.arcs, known.size[known.paths.owner], len(length))
         path_cost = float(load @ costs.unit)
         penalty = costs.penalty(load)

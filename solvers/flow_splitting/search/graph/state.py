@@ -4,9 +4,13 @@ A step is a set of concurrent flows. Its `GraphState` holds the best plan and th
 on the highest load over rate of any arc (a directed link). A method is a sequence of stages, which
 are functions that submit plans and bounds to a state; `solve_steps` runs them.
 
-A graph without hosts has one step. With hosts, each step is solved on a `View` (the instance as
-arrays) of its own, with flows between nodes. Its NIC time is part of every bound, so a search ends
-as soon as the links are no slower than the NICs.
+A graph without hosts, such as a WAN, has one step. A graph with hosts (NICs) may have several, and
+each is then solved on its own `View` (the instance as arrays) with only that step. The time of the
+step's busiest NIC does not depend on the routing. It therefore counts as a lower bound, and a
+search ends as soon as the links are no slower than the NICs.
+
+A Clos network is a graph of tiers of switches, on which shortest paths usually suffice. A flow is
+pinned if the user has fixed its path. `flows.crosses` lists the flows whose two ends differ.
 """
 
 import functools
@@ -91,7 +95,10 @@ class GraphState(StepState[StepPlan]):
         """
         clos = clos_of(self.view)
         if clos is not None:
+            # Lengths of 1 on the busiest cut, and of 0 elsewhere, prove the bound of that cut.
             self.submit_lengths(clos.cut)
+
+            # `clos.pair` has one entry for each flow between two different switches.
             has_many_flows = self.view.splitting == "free" and len(clos.pair) > MAX_SEPARATE_FLOWS
             self.clos_routing = ClosRouting(
                 clos, self.bound, run, by_pair=by_pair or has_many_flows
@@ -151,14 +158,16 @@ def solve_steps(
     search = start_search(view, run)
     for state in search.states:
         state.gap = gap
-        # With hosts there may be several steps, and nothing is reported until each has a plan.
+
+        # Two cases get a plan at once. With hosts there may be several steps, and no progress can
+        # be reported until each has a plan. Without traffic, the empty plan solves the step.
         if view.hosts is not None or not len(state.flows.crosses):
             route_on_shortest_paths(state)
 
     unsolved = search.open_steps()
     for solved_count, state in enumerate(unsolved):
         state.run = run.part(1 / (len(unsolved) - solved_count))
-        state.run.options = run.options
+        state.run.options = run.options  # A stage may read them, as for the MILP backend.
 
         search.run_stages(stages_for(state), among=[state])
         search.run_stages(subflow_stages, where=lambda _: True, among=[state])
@@ -193,7 +202,9 @@ def _step_views(view: View) -> Iterator[View]:
         elif len(view.steps) > 1:
             plan_form = "paths"  # Only plans of paths can be joined across steps.
 
-        # Like the time within a server, the NIC time is a minimum that no routing changes.
+        # `between_nodes` merges an all-to-all into one flow per pair of switches, which no longer
+        # names any NIC. The NIC time is therefore computed first, and stored as `scale_up_time`:
+        # the time of the traffic within servers, which is likewise a minimum for the step.
         min_time = nic_time(view, step) or 0.0
         single_step = Step(step.label, repeat=1, traffic=step.between_nodes, scale_up_time=min_time)
         yield replace(view, steps=(single_step,), plan_form=plan_form)
@@ -202,10 +213,14 @@ def _step_views(view: View) -> Iterator[View]:
 def _build_plan(view: View, states: Sequence[GraphState]) -> GraphPlan:
     """Combine the best plans of the steps into one for the whole instance."""
     path_plans = [state.best for state in states if isinstance(state.best, ExplicitPathsPlan)]
+
+    # Several steps occur only with hosts, and then all have plans of paths. In these two cases
+    # there is thus a single step, whose plan needs no conversion.
     if view.hosts is None or not path_plans:
         return states[0].best
 
     if isinstance(view.steps[0].traffic, AllPairs):
-        # This is the only step, and its paths are those of pairs of switches, not of its flows.
+        # An all-to-all that is not listed flow by flow is the only step. Its paths belong to pairs
+        # of switches, not to its flows, so the plan gives only the traffic by source and arc.
         return aggregate_by_source(view.steps[0].between_nodes, path_plans[0])
     return join_steps(path_plans)

@@ -3,15 +3,18 @@
 With concurrent jobs, the objective is the time of the longest job, which ignores collisions between
 the others. This search reduces them, but lets no link take longer than the busiest one did.
 
+A switch has one next hop per target, so all flows from one leaf to one target take the same route.
+They are called a group. A plan either pins a group to a route, or leaves it to ECMP, which is
+marked by the route `HASHED`. Only pinned groups take part in this search.
+
 If flows share a link equally (processor sharing), a flow of size s ends once min(s, size) bytes of
-every flow have passed. With s as the size of a job's largest flow, the job's slowdown on a link is
+every flow have passed. For example, among flows of sizes 1, 2 and 5, the second ends after
+1 + 2 + 2 bytes. With s as the size of a job's largest flow, the job's slowdown on a link is
 
     (sum over the link's flows of min(s, size)) / (rate * the job's time without collisions)
 
-The cost is the sum of slowdown ** POWER - 1 over all links and the jobs that they slow. A group is
-the traffic from one leaf to one target, which takes one route. A move gives a group on a costly
-link its cheapest route. Only pinned groups, whose route the plan fixes, take part. Groups that are
-left to ECMP have the route `HASHED`.
+The cost of a link is the sum of slowdown ** POWER - 1 over the jobs that use it and have a slowdown
+above 1. A move takes a group that crosses a link with a cost, and gives it its cheapest route.
 """
 
 from dataclasses import replace
@@ -42,7 +45,10 @@ POWER = 4
 """Exponent of a slowdown in the cost, since a job waits for its worst link."""
 
 CLIPPED_BYTES, JOB_FLOWS = 0, 1
-"""The two quantities of a load, per job: the sum of min(s, size), and the job's own flows."""
+"""Positions on the axis `quantity` of the arrays load[link or group, quantity, job].
+
+`CLIPPED_BYTES` is the sum of min(s, size) over the flows of all jobs, with the s of this job.
+`JOB_FLOWS` is the number of the job's own flows, which tells whether it uses the link at all."""
 
 
 def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> ExplicitPlan:
@@ -53,11 +59,12 @@ def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> Explic
     if job_of_flow is None or not is_pinned.any():
         return plan
 
+    # Jobs are numbered from 0, and a single job has no other to collide with.
     last_job = job_of_flow.max()
     if last_job == 0 or last_job * len(job_of_flow) > MAX_ENTRIES:
         return plan
 
-    # Concurrent jobs form a single step.
+    # `list_subflows` gives the subflows of each step, and concurrent jobs form a single step.
     (pinned,) = list_subflows(search.view, pinned_part(plan))
     balance = _JobBalance(search, job_of_flow, pinned.routed(routes))
     balance.descend()
@@ -67,7 +74,7 @@ def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> Explic
     route = balance.route[search.group_of_flow[plan.flow]]
     up_lane, spine, _, down_lane = routes.choices(route.clip(0))
     columns = {"spine": np.where(is_pinned, spine, HASHED)}
-    if len(plan.up_lane):
+    if len(plan.up_lane):  # The lanes choose among parallel links, and are empty without any.
         columns |= {"up_lane": up_lane, "down_lane": down_lane}
     return plan.model_copy(update=columns)
 
@@ -87,7 +94,7 @@ class _JobBalance:
         flows = search.routes.flows
         pinned_size = flows.size[pinned.flow]
         group = search.group_of_flow[pinned.flow]
-        fastest_link = search.routes.fabric.up.max() or np.inf
+        fastest_link = search.routes.fabric.up.max() or np.inf  # Avoids a division by zero.
 
         ideal_times = []
         loads_by_job = []
@@ -141,7 +148,7 @@ class _JobBalance:
         """Give a group a random one of its cheapest permitted routes."""
         search = self.search
         links = search.links_of_all_routes(group)  # By [hop, route].
-        rate = search.rate[links]
+        rate = search.rate[links]  # Infinite for a link that is down, unlike `routes.rate`.
 
         # Take the group off its route, and price every route.
         np.subtract.at(self.link_load, links[:, self.route[group]], self.group_load[group])
@@ -149,13 +156,15 @@ class _JobBalance:
         load_after = load_before + self.group_load[group]
         added_cost = (self._cost(load_after, rate) - self._cost(load_before, rate)).sum(axis=0)
 
-        # For the job with the largest flow of all, min(s, size) is every flow's full size. The
-        # maximum over the jobs is therefore the link's whole load.
+        # No link may take longer than the busiest one did at the start. For the job with the
+        # largest flow of all, min(s, size) is every flow's full size, so the maximum over the jobs
+        # is the link's whole load. `FIT_FACTOR` is just above 1, and allows for rounding errors.
         total_bytes = load_after[..., CLIPPED_BYTES, :].max(axis=-1)
         is_too_slow = total_bytes / rate > self.max_link_time * FIT_FACTOR
         is_down = search.routes.rate[links] == 0
 
-        # A switch has one next hop per target, which other groups may have fixed already.
+        # Other groups with the same target may have fixed the link on which a switch forwards to
+        # it. That link is next_hop[switch], which is `NO_LINK` where the choice is still open.
         next_hop = search.next_hops_of_others(self.route, np.array([group]))[0]
         required_link = next_hop[search.switch_of_link[links]]
         has_conflict = (required_link != NO_LINK) & (required_link != links)

@@ -35,7 +35,11 @@ UPLINK, DOWNLINK = 0, 1
 
 
 class LinkPacking:
-    """The route of each group, or `HASHED`, such that pinned traffic fits within time[step]."""
+    """The route of each group, or `HASHED`, such that pinned traffic fits within time[step].
+
+    `search` supplies the groups, their bytes as size[group, step], and the fully pinned plan as
+    best_route[group]. All flows of a group have the same links, so its `first_flow` stands for it.
+    """
 
     def __init__(self, search: DestinationRoutingSearch, time: FloatArray) -> None:
         routes = search.routes
@@ -47,6 +51,8 @@ class LinkPacking:
         self._largest_first = np.argsort(-self._total_size, kind="stable")
         self._links_of_all_routes = functools.cache(search.links_of_all_routes)
 
+        # Only the placeholder `NO_LINK` has an infinite rate. `FIT_FACTOR` is just above 1, and
+        # allows for rounding errors.
         finite_rate = np.where(np.isfinite(routes.rate), routes.rate, 0)
         self._free_capacity = np.outer(finite_rate, time * FIT_FACTOR)
         """Free bytes[link, step]."""
@@ -55,9 +61,12 @@ class LinkPacking:
         self._path = routes.links(search.first_flow, search.best_route).T
         """Link[group, tier] of the route that a group has, or had last."""
 
+        # `switch_of_link` is the switch that sends on a link, which for a downlink is its spine.
         shape = (search.target.max() + 1, search.switch_of_link.max() + 1)
         self._downlink = np.zeros(shape, dtype=np.int32)
-        """The next hop of each [target, spine]; `NO_LINK`, which is 0, until a group sets it."""
+        """By [target, spine]: the downlink on which the spine forwards to the target.
+
+        It is `NO_LINK`, which is 0, until a pinned group chooses one."""
 
         for group in self._largest_first.tolist():
             if (self._free_capacity[self._path[group]] >= search.size[group]).all():
@@ -69,9 +78,11 @@ class LinkPacking:
         attempts_left = MAX_ATTEMPTS
         failed_phases = 0
 
-        # A group is pinned without an ejection only at a spine with a free uplink and a free
-        # downlink. One phase requires free downlinks, and the next free uplinks. If ejections moved
-        # both kinds of free capacity at once, the two could circle without meeting at one spine.
+        # One more group is pinned only when a free uplink and a free downlink meet at one spine.
+        # In a phase that requires free downlinks, all ejections are on uplinks, which are refilled
+        # at once. So only the free capacity of downlinks moves, and that of uplinks stays in place.
+        # The next phase exchanges the roles. If both moved at once, they could keep missing each
+        # other.
         tiers = itertools.cycle((DOWNLINK, UPLINK))
         while failed_phases < PATIENCE:
             free_tier = next(tiers)
@@ -106,18 +117,19 @@ class LinkPacking:
         search = self.search
         size = search.size  # By [group, step].
         links = self._links_of_all_routes(group)  # By [tier, route].
-        fits = (self._free_capacity[links] >= size[group]).all(axis=2)
+        fits = (self._free_capacity[links] >= size[group]).all(axis=2)  # By [tier, route].
 
         # All groups with one target must leave a spine on the same one of its parallel links.
         downlink = links[DOWNLINK]
         next_hop = self._downlink[search.target[group], search.switch_of_link[downlink]]
         keeps_next_hop = (next_hop == NO_LINK) | (next_hop == downlink)
-        is_eligible = search.routes.rate[links].all(axis=0) & keeps_next_hop & fits[free_tier]
+        is_working = search.routes.rate[links].all(axis=0)  # A link that is down has the rate 0.
+        is_eligible = is_working & keeps_next_hop & fits[free_tier]
         if not is_eligible.any():
             return group
 
-        # Prefer a route on which both links fit. Ties are broken at random, but against the path
-        # that the group has just lost.
+        # An eligible route scores 1 or 2, the number of its links that fit. A random number below 1
+        # breaks ties. The path that the group had last gets none, so it is the last choice.
         fitting_links = np.where(is_eligible, fits.sum(axis=0), 0)
         is_new = (links != self._path[group, :, None]).any(axis=0)
         tie_break = np.where(is_new, search.rng.random(len(is_new)), 0.0)

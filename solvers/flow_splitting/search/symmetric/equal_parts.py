@@ -1,14 +1,19 @@
 """Closed-form equal splitting by the gcd rule, for flows of one size on equally fast paths.
 
-If all but r flows fit unsplit on s paths, each of those r is split into p equal subflows, which are
-assigned round-robin. Perfect balance needs p = s / gcd(r, s) (Addanki et al., arXiv 2407.00550).
-With slack, the least p with ceil(r p / s) / p <= residual capacity suffices, since the fullest
-path gets ceil(r p / s) subflows of size 1 / p. For example, 2 flows on 6 paths need p = 3.
-Capacities are counted in flows, and a path is a slot: a spine with one of its parallel links.
+A path, also called a slot, is a spine with one of its parallel links. Sizes and capacities are
+counted in flows. The rule first fills the s paths with as many unsplit flows as fit, which leaves r
+flows, and the same residual capacity on every path. Each of these r flows is then split into p
+subflows of size 1 / p, and the r p subflows are assigned to the paths round-robin.
+
+The fullest path gets ceil(r p / s) subflows, so the rule takes the least p for which
+ceil(r p / s) / p is at most the residual capacity. If the flows need all of that capacity, r p must
+be a multiple of s, which gives p = s / gcd(r, s) (Addanki et al., arXiv 2407.00550). For example,
+2 flows on 6 paths need p = 3 at a residual capacity of 1/3, but only p = 2 at 1/2.
 
 There are two cases:
 
-- If no two pairs of leaves share a sender or a receiver, the rule is applied to each pair.
+- If no two pairs of leaves share a sender or a receiver (`is_matching`), the rule is applied to
+  each pair.
 - Otherwise the flows are decomposed into matchings, in which each leaf sends and receives at most
   one flow, and the rule treats each matching as one flow.
 """
@@ -55,7 +60,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     reason = cannot_list(instance)
     if reason is not None or view.fabric is None:
         return reason
-    if is_infeasible(instance):
+    if is_infeasible(instance):  # Some flow has no path, and `solve` returns the proof of that.
         return None
     if view.splitting == "whole":
         return "it splits flows, and splitting is `whole`"
@@ -95,6 +100,7 @@ def _why_unsupported(fabric: Fabric, step: Step) -> str | None:
         identical = as_identical_flows(fabric, flows, pairs)
         if isinstance(identical, str):
             return identical
+        # The slots must be equally fast, and so must the leaves.
         if not (identical.uniform.has_one_speed and identical.uniform.has_equal_leaves):
             return "the links differ in speed"
         return None
@@ -103,11 +109,12 @@ def _why_unsupported(fabric: Fabric, step: Step) -> str | None:
     if not has_matching_lanes(fabric, pairs):
         return "parallel links differ at the two ends of a spine"
 
+    # `flow` lists the flows by pair. Those of a pair begin at the position `pairs.first`.
     size = flows.size[flow]
     if (size != np.repeat(size[pairs.first], pairs.count)).any():
         return "flows of one pair of leaves differ in size"
 
-    rates = pair_rates(fabric, pairs)
+    rates = pair_rates(fabric, pairs)  # By [pair, slot]; 0 for a path that is down.
     is_slower = np.abs(rates - rates.max(axis=1, keepdims=True)) > RATE_TOLERANCE * rates
     if (is_slower & (rates > 0)).any():
         return "the paths of a pair of leaves differ in speed"
@@ -135,6 +142,8 @@ def _route_matchings(
     if isinstance(identical, str):
         raise CapabilityError(identical)
 
+    # `decompose` chooses the flows that stay unsplit, and their slots. It gives a flow as a
+    # position in `flow`, and a slot as a position in `slots`, which lists the working ones.
     size = identical.size
     slots = identical.uniform.slot
     matchings = decompose(identical, max(min_time, identical.splittable_time()))
@@ -167,7 +176,8 @@ def _route_disjoint_pairs(
     # The optimal time is that of the slowest pair, when its traffic is spread over all its paths.
     time = max(min_time, float((pairs.count * size / (path_rate * path_count)).max()))
 
-    # Find r and p for each pair.
+    # Find r and p for each pair. Every path holds fitting[path] unsplit flows, which leave it the
+    # capacity residual[path]. Both are the same on all paths of the pair.
     r = np.zeros(len(pairs), dtype=np.int64)
     p = np.ones(len(pairs), dtype=np.int64)
     for pair, paths in enumerate(path_count.tolist()):
@@ -185,7 +195,8 @@ def _route_disjoint_pairs(
     subflow_count = np.where(is_unsplit, 1, p[pair_of_flow])
 
     # Number the subflows within each pair: one number for each unsplit flow, and then p for each
-    # split flow. `spans` lists these ranges; `owner` is the position in `flow` of a subflow's flow.
+    # split flow. With 4 flows, r = 2 and p = 3, the flows get the numbers 0, 1, 2-4 and 5-7.
+    # `spans` lists all these numbers, each with its `owner`: the position of its flow in `flow`.
     first_if_split = unsplit_count + (rank_in_pair - unsplit_count) * p[pair_of_flow]
     first_number = np.where(is_unsplit, rank_in_pair, first_if_split)
     owner, number = spans(first_number, subflow_count)

@@ -1,8 +1,12 @@
 """Flows of one size on uniform spines: the least unsplit time, and the fewest flows to split.
 
 A slot is a spine with one of its parallel links. Spines are uniform if the rate of every link is
-the speed of its leaf times the speed of its slot. Below, w is the flow size, c_k the rate of slot
-k, and a capacity is counted in flows.
+the product of a rate c_k of its slot k and a factor of its leaf, the leaf's speed. In
+`UniformSpines` these are `rate` and, by direction, `up_scale` and `down_scale`. `has_one_speed`
+says that all c_k are equal, and `has_equal_leaves` that all leaves have the speed 1.
+
+Below, w is the flow size. Capacities are counted in flows: in a time T, slot k of a leaf of speed 1
+carries T c_k / w of them.
 
 The flows are the edges of a bipartite multigraph between sending and receiving leaves. By König's
 theorem its edges can be coloured with as many colours as its maximum degree. Each colour is a
@@ -131,6 +135,9 @@ def as_identical_flows(fabric: Fabric, traffic: Traffic, pairs: LeafPairs) -> Id
     uniform = find_uniform_spines(fabric, sent > 0, received > 0)
     if uniform is None:
         return "the leaves differ in their links to the spines, as after single link failures"
+
+    # `unsplit_time` has a formula for leaves of different speeds, and one for slots of different
+    # speeds, but none for both.
     if not (uniform.has_one_speed or uniform.has_equal_leaves):
         return "both the leaves and the spines differ in speed"
     return IdenticalFlows(size=size, pairs=pairs, uniform=uniform)
@@ -139,24 +146,29 @@ def as_identical_flows(fabric: Fabric, traffic: Traffic, pairs: LeafPairs) -> Id
 def decompose(flows: IdenticalFlows, time: float) -> MatchingDecomposition:
     """Choose the flows to split and route the others, so that all can finish within `time`.
 
-    `time` is at least the splittable optimum, and all leaves are equally fast. If B of the D flows
-    of the busiest leaf fit unsplit, every plan splits r = D - B of them. The split flows form r
-    matchings, which fit into the residual capacity, time * sum(c) / w - B >= r.
+    `time` is at least the splittable optimum, and all leaves are equally fast. Let the busiest leaf
+    have D flows, and let the slots of a leaf hold B unsplit flows within `time`. Every plan then
+    splits at least r = D - B flows of that leaf.
+
+    Here no leaf has more than r split flows, so these form r matchings. They fit: a leaf's total
+    capacity is time * sum(c) / w >= D, of which the unsplit flows leave at least D - B = r.
     """
+    # Each slot holds fitting[slot] unsplit flows, B in all, and has residual[slot] left.
     graph = flows.graph
     fitting, residual = integer_and_residual_capacity(flows.degree, flows.capacity(time))
     r = max(0, flows.degree - int(fitting.sum()))
 
-    # Set aside up to r flows at each leaf, so that at most B remain. Within each pair of leaves,
-    # the last flows are the ones set aside.
+    # Set aside up to r flows at each leaf for splitting, so that at most B remain. The counts are
+    # by pair of leaves, and the last flows of each pair are the ones set aside.
     split_count = take_remainder(graph, flows.degree, r)
     unsplit_count = graph.count - split_count
     rank_in_pair = np.arange(int(graph.count.sum())) - np.repeat(flows.pairs.first, graph.count)
     is_unsplit = rank_in_pair < np.repeat(unsplit_count, graph.count)
 
-    # An equitable colouring spreads each leaf's unsplit flows evenly over the colours. So equally
-    # fast slots need one colour each. Otherwise a slot gets one colour for every flow that it can
-    # carry. There are then B colours, so a leaf has at most one flow of each.
+    # The unsplit flows get their slots from an equitable colouring, in which the numbers of a
+    # leaf's flows of any two colours differ by at most one. If the slots are equally fast, each
+    # slot is one colour, and so gets at most its share of the B flows. Otherwise slot k gets
+    # fitting[k] colours. That makes B colours, so a leaf has at most one flow of each.
     slot_of_colour = np.arange(len(fitting))
     if not flows.uniform.has_one_speed:
         slot_of_colour = np.repeat(slot_of_colour, fitting)
