@@ -1,9 +1,12 @@
 """Offers the LP or ILP of `program.py` to `planner.formulate`.
 
 This file says which instances the program refuses, builds it with the names that users see, and
-states its scope: the set of routings for which its optimum is valid. The program pins every flow.
-It is therefore a restriction if plans may also leave flows to ECMP (`view.may_hash`), and a
-relaxation if the instance limits the number of subflows.
+states its scope: the set of routings for which its optimum is valid. The program pins every flow,
+that is, chooses its paths. It is therefore a restriction if plans may also leave the flows to some
+targets to ECMP (`view.may_hash`), and a relaxation if the instance limits the number of subflows.
+
+Where plans may use ECMP, the program's optimum is no lower bound on them. The *splittable bound*
+then takes its place: the closed-form bound (`simple_proofs`) for flows that may be split freely.
 """
 
 from functools import partial
@@ -62,6 +65,8 @@ def _variables_per_flow(view: View) -> int:
 def _build(instance: FlowSplitting) -> Formulation:
     """Return the programs of all steps as one; its objective is the sum of their times."""
     view = instance.view.fully_pinned
+
+    # A step's lower bound is the unit of its time. Without traffic it is zero, and the unit is 1.
     lower_bounds = time_units(view)
     steps = zip(view.steps, lower_bounds, strict=True)
     models = [step_model(view, step.flows, lower_bound or 1.0) for step, lower_bound in steps]

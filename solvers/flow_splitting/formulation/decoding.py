@@ -35,7 +35,8 @@ def plan_of(view: View, routings: list[Any]) -> Plan:
     if view.fabric is not None:
         return explicit_plan(view.fabric, routings)
     if isinstance(view.steps[0].traffic, AllPairs):
-        # On a graph, such a step is the only one, and its plans list no flows.
+        # On a graph, an all-to-all that is not listed flow by flow is the only step. Its plan gives
+        # only the traffic by source and arc.
         return aggregate_by_source(view.steps[0].flows, routings[0])
     return join_steps(routings)
 
@@ -105,7 +106,10 @@ def paths_of(program: GraphIlp, flows: Flows, *, is_unsplittable: bool) -> Expli
 
 
 def _lanes(shares: Variables, lanes: Variables) -> IntArray:
-    """Return the lane of each flow in one direction, in the order of the shares."""
+    """Return the lane of each flow, given the variables `lanes` of the uplinks or the downlinks.
+
+    The flows are ordered by (class, spine), like the keys of `shares`.
+    """
     lanes_of_choice: dict[tuple[int, ...], list[int]] = {}
     for flow_class, spine, lane in lanes:
         lanes_of_choice.setdefault((flow_class, spine), []).append(lane)

@@ -117,6 +117,8 @@ def capacity_rows(
     rate = np.concatenate([problem.up.ravel(), problem.down.ravel()])[links]
     busy_time = np.tile(problem.amount[flow], 2) / (rate[row] * reference)
 
+    # A row is: busy time - last variable <= free_time, in units of `reference`. With `used`, the
+    # free time is the share of `reference` for which the existing load leaves the link idle.
     free_time = np.zeros(len(links))
     if used is not None:
         used_up, used_down = used

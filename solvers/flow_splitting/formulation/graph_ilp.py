@@ -118,6 +118,8 @@ def _share_variables(problem: Any, network: ArcNetwork, classes: FlowClasses) ->
 
 def _keep_pins(classes: FlowClasses, shares: Variables, pins: Pins) -> None:
     """Forbid a pinned flow every arc off its path."""
+    # `classes.flow` lists the flows class by class. A pinned flow is alone in its class, and so is
+    # its first flow. The keys of `pins.hops` are the pinned flows.
     first_flows = classes.flow[np.cumsum(classes.count) - classes.count].tolist()
     allowed = {
         flow_class: pins.arcs(flow)

@@ -55,9 +55,9 @@ def build_program(
 
     problem = LpProblem("flows")
     for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
-        if view.fabric is not None:
+        if view.fabric is not None:  # The model of a graph keeps the pins itself.
             keep_pins(step.flows, model)
-        if view.splitting != "whole":
+        if view.splitting != "whole":  # This serves the shadow prices, which an ILP does not have.
             bound_by_nic_time(view, step, model, lower_bounds[number])
         add_step(problem, model, step_prefix(view, number))
 
@@ -121,6 +121,6 @@ def keep_pins(flows: Flows, model: StepModel) -> None:
 
 def bound_by_nic_time(view: View, step: Step, model: StepModel, lower_bound: float) -> None:
     """Bound the time of a step by that of its busiest NIC, instead of by `lower_bound`."""
-    # A tight `lower_bound` would get the dual value that belongs to the busiest links, whose shadow
-    # prices would then be zero.
+    # If the optimum equals `lower_bound`, a limit on the variable at that value is binding too. The
+    # solver may then give the dual value to this limit, and none to the busiest links.
     model.time.lowBound = (nic_time(view, step) or 0.0) / (lower_bound or 1.0)
