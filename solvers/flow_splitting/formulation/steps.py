@@ -58,7 +58,8 @@ def time_units(view: View) -> list[float]:
     """Return the unit of each step's time: a lower bound, which is zero without traffic."""
     units = []
     for step, proof in zip(view.steps, simple_proofs(view), strict=True):
-        # Unlike the time of a plan, a lower bound stays valid when a user adds constraints.
+        # `proof.value` is the step's closed-form bound. Unlike the time of a plan, a lower bound
+        # stays valid when a user adds constraints.
         lower_bound = max(proof.value, nic_time(view, step) or 0.0)
         # Twelve digits undo the outward rounding of the proofs, which would clutter exported files.
         units.append(float(f"{lower_bound:.12g}"))
@@ -92,7 +93,7 @@ def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> Ste
 def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
     """Return the LP of `fabric_lp.py`, converted from sparse arrays to PuLP."""
     load_problem = LoadProblem(*flows.crossing, fabric.up_total, fabric.down_total)
-    program = build_fabric_lp(load_problem, lower_bound, lower_bound=lower_bound)
+    program = build_fabric_lp(load_problem, reference=lower_bound, lower_bound=lower_bound)
     flow, spine = load_problem.choices
 
     # The last column is the time. It alone has a cost, and a lower limit of one instead of zero.

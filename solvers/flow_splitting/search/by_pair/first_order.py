@@ -7,8 +7,10 @@ link rates (Bregman 1967). Each link has a weight in (0, 1]. A round has two ste
    weights of the uplink and the downlink.
 2. Multiply each weight by (T / the link's time) ^ DAMPING, and cap it at 1.
 
-T starts at a lower bound, which is at least the degree bound: the largest demand over capacity of a
-leaf or pair. If no routing meets T, the weights of the bottleneck links keep falling. The values
+The degree bound is the longest time that any leaf, or pair of leaves, needs for its own traffic
+with all its links to itself. T starts at that bound, or at a higher one that the caller knows.
+
+If no routing meets T, the weights of the bottleneck links keep falling. The values
 -log(weight) / rate then serve as link lengths that prove a higher bound (`bound_from_weights`), and
 T is raised to that bound.
 """

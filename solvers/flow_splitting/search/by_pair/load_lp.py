@@ -93,6 +93,10 @@ def solve_load_lp(
         return None
 
     amounts = _amounts(problem, outcome.values[:-1])
+
+    # With `used`, the last column is no time, but the share by which the busiest link exceeds
+    # `reference`. Otherwise the time is recomputed from the amounts, as the column cannot fall
+    # below `lower_bound`.
     value = float(outcome.values[-1]) if used is not None else highest_load(problem, amounts)
     up_length, down_length = _link_lengths(problem, program, outcome.duals)
     return LoadSolution(value, amounts, up_length, down_length, outcome.backends)

@@ -1,10 +1,13 @@
 """Exact symmetry reduction of the flow LP, by merging interchangeable leaves and spines.
 
-The LP is convex and invariant under swapping two such leaves or spines, so the average of an
-optimum over all swaps is optimal. One variable per orbit of (leaf, leaf, spine) is thus enough, and
-the members of a class share their dual values. Spines with equal rates always merge. Classes of
-leaves are refined until the demand between any two classes is constant. An orbit is a set of
-variables that such swaps turn into one another, and so is a triple of classes.
+Leaves, or spines, form a class if swapping any two of them changes no rate and no demand. The LP is
+convex and invariant under these swaps, so the average of an optimum over all of them is optimal too.
+That average is equal on all variables that swaps turn into one another (an orbit). One variable per
+(class of sources, class of targets, class of spines) is thus enough, and the members of a class
+share their dual values.
+
+Spines with equal rates always form a class. Classes of leaves are refined until the demand between
+any two classes is constant.
 """
 
 from dataclasses import dataclass

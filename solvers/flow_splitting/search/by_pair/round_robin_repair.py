@@ -42,7 +42,9 @@ SATURATION = 0.995
 """Utilisation of a leaf from which all its flows may be moved."""
 
 _PLACEHOLDER_LINKS = 2
-"""`Routes` numbers two placeholders, then the uplinks [leaf, spine], then the downlinks."""
+"""The first link numbers of `Routes`, which stand for "no link" and "no path".
+
+They are followed by the uplinks [leaf, spine], and then by the downlinks."""
 
 
 class _Assignment(NamedTuple):
@@ -105,8 +107,12 @@ def assign_and_repair(view: View, run: Run) -> tuple[Routed, float] | None:
     movable_flows = Flows(source[movable], target[movable], size[movable], no_host, no_host)
     routes = Routes(view.fabric, movable_flows)
     before = Routed(np.arange(len(movable)), assignment.spine[movable], size[movable])
+
+    # All flows on a link that is down are movable. Its fixed load is set to exactly zero, since any
+    # rounding error would make its time infinite.
     fixed_load = np.where(routes.rate > 0, assignment.load - routes.loads(before), 0.0)
 
+    # The repair returns `None` if the run stops before it has a result.
     after = repair_overloads(routes, before, assignment.target_time, run, fixed_load) or before
     link_time = float(routes.times(fixed_load + routes.loads(after)).max())
     if link_time > assignment.target_time * FIT_FACTOR:
@@ -134,8 +140,8 @@ def _assign_round_robin(view: View) -> _Assignment | None:
     flows = view.steps[0].flows
     source, target, size = flows.crossing
 
-    # The proven bound is rounded down by an amount that grows with the number of flows. The margin
-    # makes up for that, with about one machine epsilon (2.2e-16) per flow.
+    # `simple_proofs` gives the degree bound, rounded down by an amount that grows with the number
+    # of flows. The margin makes up for that, with about one machine epsilon (2.2e-16) per flow.
     target_time = simple_proofs(view)[0].value * (1 + 1e-12 + 2.3e-16 * len(flows))
 
     # A flow's spine is the sum of the numbers of its leaves and hosts, modulo the spines. Thus the

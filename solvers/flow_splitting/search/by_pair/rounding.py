@@ -3,7 +3,8 @@
 The flows between each pair of leaves are first added up. These totals are divided among the spines
 in one of two ways:
 
-- Recursive bisection of the spines needs only a target time, and splits few pairs.
+- Recursive bisection of the spines needs only a target time, and splits few pairs. Each division
+  into two halves is a transportation LP; `skip_lp` divides without it, ignoring overloads.
 - Copying the shares of a fractional LP solution is sure to meet its time, but splits more pairs.
 
 `disaggregate` then divides the amounts of a pair among its flows, and `assign_lanes` chooses among
@@ -58,6 +59,7 @@ class FlowRounder:
         self.flows = flows
         self.items = Items(*flows.crossing)
         """The flows that leave their leaf."""
+        # If no flow leaves its leaf, any size will do for treating the flows as equal.
         self.flow_size = flow_size if len(self.items) else 1.0
         self._is_aggregated = is_aggregated
 

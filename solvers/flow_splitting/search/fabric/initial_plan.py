@@ -58,7 +58,8 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     """
     view = instance.view
 
-    # Round-robin ignores core switches, planes, pins, routes per target and limits on subflows.
+    # Round-robin ignores core switches, planes and pins (for which `has_route_lengths` is true),
+    # routes per target, and limits on subflows. The general method `routing` handles all of them.
     if view.has_route_lengths or view.per_target or view.limits is not None:
         routing.report_initial_plan(instance, run)
         return None
@@ -66,6 +67,8 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
         report_bound(instance, run)
         return None
 
+    # `state.proof.value` is the proven lower bound on the time of a step. It decides which flows
+    # are large enough to be split.
     search = FabricState.start_search(view, run)
     for state in search.states:
         if view.splitting == "whole":
@@ -104,8 +107,9 @@ def _search_briefly(state: FabricState, time_share: float) -> None:
     flows = state.flows
     tabu_seconds = time_share * (run.part(TABU_TIME_SHARE, TABU_SECONDS).remaining() or 0.0)
 
-    # Edge colouring ignores failures, so flows on failed links are moved to random paths.
-    coloured = colour_routes(state.routes, np.ones(len(flows), dtype=np.int64))
+    # Each flow stays one piece. Edge colouring ignores failures, so flows on failed links are then
+    # moved to random paths.
+    coloured = colour_routes(state.routes, pieces=np.ones(len(flows), dtype=np.int64))
     state.submit_subflows(rehash_broken(state.routes, coloured, run.rng("haste")))
 
     source, target, _ = flows.crossing
@@ -120,7 +124,10 @@ def _search_briefly(state: FabricState, time_share: float) -> None:
 
 
 def report_bound(instance: FlowSplitting, run: Run) -> None:
-    """Report the closed-form bound without a plan, since a baseline may only return its own."""
+    """Report the closed-form bound without a plan.
+
+    The baseline methods start with this too, since they may return no plan but their own.
+    """
     if not is_infeasible(instance):
         certificate = certificate_for(instance.view, simple_proofs(instance.view))
         run.report("bound", answer=Answer(certificate=certificate), bound=certificate.value)

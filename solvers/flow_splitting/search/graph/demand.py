@@ -40,7 +40,8 @@ class Demand:
         """Return distance[row, node] and each row's shortest-path tree, for length[arc]."""
         distance, trees = shortest_trees(self.network, self.sources, length)
 
-        # The tree of a pinned flow consists of its pinned path.
+        # The tree of a pinned flow consists of its pinned path. A pin fixes only the nodes, so
+        # `shortest` still chooses among parallel arcs.
         first_pinned_row = len(self.sources) - len(self.pinned)
         for row, flow in enumerate(self.pinned, start=first_pinned_row):
             assert self.pins is not None
@@ -69,7 +70,7 @@ def demand_of(network: ArcNetwork, flows: Flows) -> Demand:
 
 
 def _assign_rows(network: ArcNetwork, flows: Flows) -> tuple[IntArray, IntArray, list[int]]:
-    """Return each row's source node, the row of each flow that leaves it, and the pinned flows."""
+    """Return source[row], the row of each flow in `flows.crosses`, and the pinned flows."""
     crossing = flows.crosses
     is_pinned = np.isin(crossing, [] if flows.pins is None else list(flows.pins.hops))
 

@@ -3,7 +3,7 @@
 Each flow is split equally over some of its candidate paths, and the objective is the highest
 utilisation (load over rate) of any arc. All heuristics modify an `EqualSplitRouting` in place.
 `routing.chosen[flow]` numbers the candidates that a flow uses, and `routing.put(flow, ())` removes
-a flow.
+a flow. `IMPROVEMENT_FACTOR` is 1 - 1e-12; utilisations within that ratio count as equal.
 """
 
 from collections.abc import Iterator
@@ -44,7 +44,8 @@ def bisect_on_utilisation(routing: EqualSplitRouting, lower_bound: float, run: R
     high = routing.utilisation()
     best_splits = routing.chosen.copy()
 
-    target = lower_bound * (2 - IMPROVEMENT_FACTOR)  # Just above the bound, for rounding errors.
+    # The first target is the bound times 1 + 1e-12, which allows for rounding errors.
+    target = lower_bound * (2 - IMPROVEMENT_FACTOR)
     while high > low * (1 + BISECTION_TOLERANCE) and run.stopping() is None:
         if _insert_all(routing, target, run):
             high = routing.utilisation()
@@ -111,7 +112,7 @@ def recreate(
             for flow, split in zip(flows, old_splits, strict=True):
                 routing.put(flow, split)
         elif utilisation < best_utilisation * IMPROVEMENT_FACTOR:
-            routing.relieve(lower_bound, run)
+            routing.relieve(lower_bound, run)  # Re-splits the flows of the busiest arc.
             best_utilisation = routing.utilisation()
             best_splits = routing.chosen.copy()
             failed_tries = 0

@@ -91,7 +91,10 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 
 def _split_over_all_paths(state: FabricState) -> None:
-    """Split every flow equally over its working slots: spines with one of their parallel links."""
+    """Split every flow equally over its working slots.
+
+    A slot is a path through one spine that takes the same one of the parallel links up and down.
+    """
     fabric = state.fabric
     pairs, flow = group_by_pair(state.flows, fabric.leaves)
     pair_of_flow = np.repeat(np.arange(len(pairs)), pairs.count)
@@ -120,6 +123,8 @@ def _may_improve(state: routing.RoutingState) -> bool:
     if not state.is_closed:
         return True
 
+    # A solution has one entry per subflow, and `flows.crosses` one per flow that leaves its leaf.
+    # `min_subflows` is a lower bound on the subflows of any solution that is as fast.
     subflows = len(state.best.flow)
     is_split = subflows > len(state.flows.crosses)
     return is_split and subflows > routing.min_subflows(state) * (1 + SUBFLOW_GAP)

@@ -62,13 +62,16 @@ def reduce_subflows(
     rng = run.rng("equal parts")
     best_rank = rank_of(fabric, flows, best, time)
 
+    # `squeaky_wheel` inserts all flows from scratch in several rounds. Flows that did not fit or
+    # were split move forward in the order of the next round.
     for candidate in squeaky_wheel(fabric, flows, time, rng, run):
         rank = rank_of(fabric, flows, candidate, time)
         if rank < best_rank:
             yield candidate
             best, best_rank = candidate, rank
 
-    # No moves are made on a step so large that the work limit allows only one round.
+    # `rounds_for` is the number of such rounds that a limit on the work allows. Each one beyond the
+    # first permits up to 2 sweeps and 8 moves of leaves, so the largest steps get no moves at all.
     spare_rounds = rounds_for(fabric, flows) - 1
     flow_sweeps = [_reinsert_each_flow] * min(MAX_FLOW_SWEEPS, 2 * spare_rounds)
     leaf_moves = [_reinsert_some_leaves] * min(MAX_LEAF_REINSERTIONS, 8 * spare_rounds)
