@@ -71,8 +71,8 @@ class Paths:
 def spans(first: IntArray, count: IntArray) -> tuple[IntArray, IntArray]:
     """Concatenate ranges of integers, where range i has count[i] numbers from first[i].
 
-    Returns the range of each number, and the numbers. For first = [5, 2] and count = [2, 3], these
-    are [0, 0, 1, 1, 1] and [5, 6, 2, 3, 4].
+    Returns the index i of the range from which each number comes, and the numbers. For
+    first = [5, 2] and count = [2, 3], these are [0, 0, 1, 1, 1] and [5, 6, 2, 3, 4].
     """
     span = np.repeat(np.arange(len(count)), count)
     position_of_first = np.cumsum(count) - count

@@ -58,7 +58,7 @@ class EqualSplitMilp:
 
     @property
     def columns(self) -> int:
-        """The number of variables."""
+        """The number of variables: u, and for each of a class's P options, one n and P of x."""
         return int((self._path_count * (self._path_count + 1)).sum()) + 1
 
     def solve(self, run: Run) -> Outcome:

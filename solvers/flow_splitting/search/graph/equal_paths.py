@@ -5,7 +5,8 @@ utilisation (load over rate) of any arc. `EQUAL_PATH_STAGES` run in order on eac
 workload, until it meets its lower bound:
 
 1. Every unsplit routing is an equal split, so the heuristics of `exact_paths` come first. Between
-   them, the multi-commodity flow LP gives the bound.
+   them, the multi-commodity flow LP gives the bound. If the graph is a Clos network (tiers of
+   switches), the stages named after it route on shortest paths; elsewhere they do nothing.
 2. Each flow gets candidate paths: those of the LP or, on small graphs, all simple paths.
 3. Greedy splitting, bisection, a MILP, and ruin and recreate choose among the candidates. They all
    modify one working solution, `state.equal_splits`. With all simple paths, the MILP is exact.
@@ -78,6 +79,8 @@ def bound_by_lp(state: GraphState) -> None:
 
 def split_over_lp_paths(state: GraphState) -> None:
     """Collect the candidate paths, and split the flows greedily over them."""
+    # `complete` lists all simple paths, unless they are too many. The candidates are then the paths
+    # of the flow LP, which `bound_by_lp` has left in `state.master`.
     candidates = PathSet(state.network, state.flows)
     candidates.complete()
     if not candidates.is_complete:

@@ -26,7 +26,7 @@ GROUPS = 16
 MAX_SWEEPS = 30
 """Most times that every group shifts its traffic."""
 STALL, STALL_SWEEPS = 0.95, 5
-"""The search ends when the gap shrinks by less than this factor per sweep, over so many sweeps."""
+"""The search ends if STALL_SWEEPS sweeps leave more than STALL ** STALL_SWEEPS of the gap."""
 _LINE_SEARCH_STEPS = 12
 _MIN_SHARPNESS, _MAX_SHARPNESS = 5.0, 5000.0
 """Limits of the sharpness, which grows as the gap shrinks."""

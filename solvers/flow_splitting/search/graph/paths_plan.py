@@ -54,7 +54,10 @@ def tree_plan(demand: Demand, trees: Trees, flows: Flows) -> ExplicitPathsPlan:
 
 
 def flow_paths(master: PathMaster, limit: int) -> tuple[IntArray, Paths]:
-    """Return flow[path] and, per flow, the `limit` paths of its commodity that carry the most."""
+    """Select for each flow up to `limit` paths of its commodity, those with the most traffic.
+
+    Returns the flow of each selected path, and the paths.
+    """
     commodities = master.commodities
     commodity, size, paths = all_paths(master)
 
@@ -84,7 +87,7 @@ def all_paths(master: PathMaster) -> PathFlows:
     first_paths = master.commodities.first_paths
     return PathFlows(
         commodity=np.concatenate([np.arange(len(first_paths)), master.commodity]),
-        size=np.concatenate(master.sizes()),
+        size=np.concatenate(master.sizes()),  # On the first paths, and on the added ones.
         paths=concatenate_paths([first_paths, master.paths]),
     )
 
