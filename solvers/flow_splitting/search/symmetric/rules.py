@@ -48,7 +48,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     """Return why no rule is known to be optimal here, or `None`."""
     if instance.view.fabric is None:
         return "rules are for leaf-spine fabrics, and this topology is a graph"
-    if is_infeasible(instance):
+    if is_infeasible(instance):  # Some flow has no path, and `closed_form` returns the proof.
         return None
 
     rules_or_reason = _optimal_rules(instance.view)
@@ -104,6 +104,7 @@ def _optimal_rule(view: View, fabric: Fabric, step: Step, proof: StepProof) -> _
 def _rules_to_try(view: View, step: Step) -> tuple[str, ...]:
     """Return the names of the rules for a step, in order of preference."""
     # Only `target_index` has one next hop per target, and so can be loaded into switches as routes.
+    # `per_target` requires that, and for an all-to-all (`AllPairs`) it is preferred.
     if view.per_target:
         return ("local", "target_index")
     if isinstance(step.traffic, AllPairs):
