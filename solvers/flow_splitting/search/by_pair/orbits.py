@@ -1,7 +1,7 @@
 """Exact symmetry reduction of the flow LP, by merging interchangeable leaves and spines.
 
 Leaves, or spines, form a class if swapping any two of them changes no rate and no demand. The LP is
-convex and invariant under these swaps, so the average of an optimum over all of them is optimal too.
+convex and invariant under these swaps, so the average of an optimum over all of them is optimal.
 That average is equal on all variables that swaps turn into one another (an orbit). One variable per
 (class of sources, class of targets, class of spines) is thus enough, and the members of a class
 share their dual values.

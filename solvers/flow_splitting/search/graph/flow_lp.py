@@ -136,8 +136,8 @@ def _start(state: GraphState) -> tuple[PathGeneration, Trees | None]:
     distance, trees = demand.trees(length)
     bound = max(state.bound, demand.bound(distance, length))
 
-    # On a large graph, the trees are rebuilt to avoid busy arcs. That would not keep the paths
-    # which a user has fixed (pins).
+    # On a large graph, the trees are rebuilt to avoid busy arcs. This is skipped if the user has
+    # fixed some paths (pins), since the new trees would ignore them.
     if len(length) > MAX_PLAIN_START_ARCS and state.view.pins is None:
         trees = best_response_trees(demand, trees)
 

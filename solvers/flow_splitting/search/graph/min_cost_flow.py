@@ -89,8 +89,8 @@ class MinCostMaster(PathMaster):
         row_upper = np.concatenate([free_share, np.ones(self._commodity_row_count)])
 
         # The columns are the share of each added path (`self.paths`), and then the excess of each
-        # arc over its `max_load`. Moving traffic costs the detour: the cost of the added path less
-        # that of its commodity's first path (`_replaced_paths`).
+        # arc, divided by its `max_load`. Moving traffic costs the detour: the cost of the added
+        # path less that of its commodity's first path (`_replaced_paths`).
         amount = self.commodities.amount
         detour = self.paths.lengths(costs.unit) - self._replaced_paths.lengths(costs.unit)
         # Column 0 of `PathMaster` is the utilisation, which is no variable here. With a lower bound

@@ -214,8 +214,8 @@ def _build_plan(view: View, states: Sequence[GraphState]) -> GraphPlan:
     """Combine the best plans of the steps into one for the whole instance."""
     path_plans = [state.best for state in states if isinstance(state.best, ExplicitPathsPlan)]
 
-    # Several steps occur only with hosts, and then all have plans of paths. In these two cases
-    # there is thus a single step, whose plan needs no conversion.
+    # Several steps occur only with hosts, and then all have plans of paths. Without hosts, or
+    # without such plans, there is thus a single step, whose plan needs no conversion.
     if view.hosts is None or not path_plans:
         return states[0].best
 

@@ -129,7 +129,7 @@ class LinkPacking:
             return group
 
         # An eligible route scores 1 or 2, the number of its links that fit. A random number below 1
-        # breaks ties. The path that the group had last gets none, so it is the last choice.
+        # breaks ties. The path that the group had last gets none, so it loses every tie.
         fitting_links = np.where(is_eligible, fits.sum(axis=0), 0)
         is_new = (links != self._path[group, :, None]).any(axis=0)
         tie_break = np.where(is_new, search.rng.random(len(is_new)), 0.0)
