@@ -1,7 +1,15 @@
 """Integer linear program for the layer partition of a pipeline with fixed degrees and GPUs.
 
+A stage has one *chunk* of consecutive layers, or several if it is interleaved. Layers of one
+*kind*, such as dense or MoE, cost the same. So a chunk is described by its *mix*, its number of
+layers of each kind, and a stage by its *content*, the mix of each of its chunks. For example, one
+content of a stage with 5 layers in two chunks is "1 dense and 2 MoE layers, then 2 MoE layers".
+
+The module `contents` enumerates and prices the contents, and this program chooses one for each
+stage. Memory is no constraint, since a content that does not fit has no variable.
+
 Sets       stages s; chunks c, in the order of the model; cut points i, j between its L layers
-           contents k of stage s with n layers: the layers of each kind in each of its chunks
+           contents k of stage s with n layers
 Variables  x[s,n]     binary `has_layers`: stage s has n layers
            y[s,n,k]   binary `content`: it has content k; x[s,n] itself if there is only one
            r[c,i,j]   `run`, between 0 and 1: chunk c holds the layers from i to j
@@ -15,12 +23,10 @@ Minimise the iteration time T subject to
         order_kinds   sum r[c,i,j] = sum y[s,n,k]           for each mix of kinds, over the runs
                                                             and contents that give it to chunk c
 
-and `duration`, `precedence` and `finish`, which `schedule` states for the binaries y. The unit flow
-(4) is needed only where layers differ. A *mix* is a number of layers of each kind.
-
-The program chooses among contents that `contents` has enumerated and priced before. Memory is no
-constraint, since a content that does not fit has no variable. Layers of one kind, such as dense or
-MoE, cost the same. A stage has one chunk of consecutive layers, or several if it is interleaved.
+The constraints (4) make the chosen mixes agree with the order of the layers in the model: one unit
+of flow leads from each chunk's end to the next chunk's start, along ranges with the chosen mixes.
+They are needed only where layers differ. The module `schedule` adds the constraints `duration`,
+`precedence` and `finish`, which derive T from the binaries y.
 """
 
 from collections import Counter, defaultdict
@@ -74,8 +80,10 @@ def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
         _one_choice(problem, stage, choice)
     _all_layers(problem, has_layers, pipeline.view.layers)
 
-    has_unequal_layers = pipeline.view.prices.kinds.any()
-    if has_unequal_layers and not estimate:  # With an estimate, all layers count as the mean.
+    # If there are too many contents, every layer is priced as the mean layer, and `estimate` says
+    # so. The order of the layers then does not matter.
+    has_unequal_layers = pipeline.view.prices.kinds.any()  # Some layer is not of kind 0.
+    if has_unequal_layers and not estimate:
         _order(problem, pipeline, contents, binaries)
 
     schedule = add_schedule(problem, content_durations(pipeline, contents, binaries), detail)
@@ -127,6 +135,8 @@ def _order(
     prefix_sums = pipeline.kind_prefix_sums  # The layers of each kind before each cut point.
     # The flow into each cut point at which the next chunk may start; one unit enters at point 0.
     arriving: dict[int, list[Any]] = {0: [1]}
+
+    # The model's chunks go round the stages, and `turn` numbers the chunks of one stage.
     for chunk, (turn, stage) in enumerate(np.ndindex(pipeline.chunks, pipeline.stages)):
         # For each mix of kinds, the terms of sum r - sum y = 0: first -y for each content that
         # gives this chunk the mix, and below +r for each range of layers that has the mix.
@@ -134,6 +144,7 @@ def _order(
         for kinds, binary in zip(contents[stage].kinds[turn], binaries[stage], strict=True):
             balance[tuple(kinds)].append(-binary)
 
+        # The flow into each start goes on along the ranges whose mix the chunk can have.
         leaving = defaultdict(list)
         for start, inflow in arriving.items():
             runs = []

@@ -1,13 +1,15 @@
 """A lower bound on the communication time of a grid, from each device's nearest neighbours.
 
 In DT-FM's model (Yuan et al. 2022), a plan is a grid of devices with one row per stage and one
-column per pipeline. Its time is the sum of two terms, which are first bounded separately:
+column per pipeline. With D pipelines, a stage has D replicas, and a boundary between two stages has
+D pairs of devices. The time of a plan is the sum of two terms, which are first bounded separately:
 
 - The slowest gradient exchange. A device exchanges with the D - 1 other replicas of its stage in
   sequence, which takes at least as long as with its D - 1 nearest neighbours.
-- The total time of the boundaries between stages, each as slow as its slowest pair of devices. The
-  pairs of any k boundaries are a forest of k D edges, so the slowest of them is no faster than the
-  (k D)-th shortest edge of a minimum spanning tree.
+- The total time of the boundaries, each as slow as its slowest pair. The k fastest boundaries have
+  k D pairs, which lie along the pipelines and so form a forest. No forest of n edges has a longest
+  edge below the n-th shortest edge of a minimum spanning tree. So the k-th fastest boundary takes
+  at least as long as the (k D)-th shortest edge of that tree.
 
 If the grid needs every device, a joint bound is tried too. For any two devices x and y, the
 pipeline of x meets the stage of y in some device z. So the time is at least the minimum over z of
@@ -92,6 +94,10 @@ def _pipeline_bounds(scattered: Scattered, boundary_bounds: list[float]) -> Floa
 
     The result is `[region, region]`. `boundary_bounds` are lower bounds on the fastest boundary,
     the second fastest, and so on.
+
+    If the two devices are h stages apart, the h boundaries between them take at least as long as
+    the shortest walk of h hops between their regions. The other boundaries are at best the fastest
+    ones. As h is not known, the bound is the minimum over all h.
     """
     _, send = pair_costs(scattered)
     is_same_region = np.eye(len(send), dtype=bool)
@@ -100,22 +106,30 @@ def _pipeline_bounds(scattered: Scattered, boundary_bounds: list[float]) -> Floa
     devices = np.array([region.devices for region in scattered.regions])
     send[devices < np.where(is_same_region, 2, 1)] = np.inf
 
-    # `walk` is the shortest walk between two regions with 0, 1, 2, ... hops. Each hop is a
-    # boundary, and the boundaries off the walk are at best the fastest ones.
+    # `walk` is the length of the shortest walk, first for h = 0. Each pass of the loop adds a hop,
+    # which leaves one boundary fewer off the walk.
     walk = np.where(is_same_region, 0.0, np.inf)
     bounds = walk + sum(boundary_bounds)
-    for off_walk in reversed(range(len(boundary_bounds))):
+    for off_walk_count in reversed(range(len(boundary_bounds))):
         walk = _min_plus_product(walk, send)
-        on_walk = np.maximum(walk, sum(boundary_bounds[off_walk:]))
-        bounds = np.minimum(bounds, on_walk + sum(boundary_bounds[:off_walk]))
+
+        # The maximum keeps the total from falling below the sum of all `boundary_bounds`.
+        on_walk_time = np.maximum(walk, sum(boundary_bounds[off_walk_count:]))
+        bounds = np.minimum(bounds, on_walk_time + sum(boundary_bounds[:off_walk_count]))
     return bounds
 
 
 def _stage_bounds(scattered: Scattered, sync_bound: float) -> FloatArray:
     """Return a bound on the gradient time if one stage has devices of two given regions.
 
-    The result is `[region, region]`, and is at least the general `sync_bound`. The slower of the
-    two devices takes at least any weighted mean of their times.
+    The result is `[region, region]`, and is at least the general `sync_bound`.
+
+    The two devices a and b exchange with each other, and with the D - 2 other devices c of their
+    stage. The slower of the two takes at least the mean of their times, with any weight w:
+
+        sync(a, b) + sum over c of (w sync(a, c) + (1 - w) sync(b, c)).
+
+    At best, the devices c are those with the D - 2 smallest terms in this sum.
     """
     sync, _ = pair_costs(scattered)
     if scattered.replicas == 1:  # A stage of one device cannot be in two regions.
@@ -123,14 +137,16 @@ def _stage_bounds(scattered: Scattered, sync_bound: float) -> FloatArray:
 
     regions = np.arange(len(sync))
     region_of = device_regions(scattered)
+
+    # The minimum keeps the index valid for a region without devices, which the caller ignores.
     first_device = np.minimum(region_of.searchsorted(regions), len(region_of) - 1)
 
     bounds = np.full(sync.shape, sync_bound)
     for region, weight in product(range(len(sync)), _MEAN_WEIGHTS):
-        # The mean time from the two devices to a third, as `[second region, third device]`.
+        # The terms of the sum for a device a in `region`, as `[region of b, device c]`.
         means = weight * sync[region, region_of] + (1 - weight) * sync[:, region_of]
 
-        # The third device is neither of the two, which are taken to be the first of their regions.
+        # Device c is neither a nor b, which are taken to be the first of their regions.
         means[:, first_device[region]] = np.inf
         means[regions, first_device] = np.inf
 

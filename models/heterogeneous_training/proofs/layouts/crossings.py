@@ -1,16 +1,18 @@
 """Lower bounds on the transfers of a pipeline that is too long for one NVLink domain.
 
-The period bound (see `period`) treats each stage separately, and so lets every stage send over
-NVLink if two stages fit into a domain. By the pigeonhole principle, some stage boundaries must use
-NICs or switch uplinks anyway, wherever the stages lie. `least_crossings` bounds the time of these
-*crossings*, and `Crossings.added_to` tightens the input of the period bound with it.
+The period bound (see `period`) tests whether the stages could process all layers within a given
+time. Its input, a `Relaxation`, holds the best-case times of each stage on its own, and so lets
+every stage send over NVLink if two stages fit into a domain. By the pigeonhole principle, some
+stage boundaries must use NICs or switch uplinks anyway, wherever the stages lie. `least_crossings`
+bounds the time of these *crossings*, and `Crossings.added_to` adds it to the relaxation.
 
 Sends *block* if both stages wait for each transfer; otherwise they overlap with compute. A stage's
 *load* is its time per micro-batch, including such waits. The *round trip* is the sum of all loads,
 and the *period* is the largest.
 
-All arrays have one entry per configuration. With v chunks per stage, a micro-batch crosses each
-boundary v times, and the boundary from the last stage back to the first v - 1 times.
+All arrays have one entry per configuration, which is a choice of the parallelism degrees. With v
+chunks (virtual stages) per stage, a micro-batch crosses each boundary v times, and the boundary
+from the last stage back to the first v - 1 times.
 """
 
 from dataclasses import replace
@@ -48,19 +50,24 @@ class Crossings(NamedTuple):
 
         `layer_time` is the forward and backward time of the fastest layer.
         """
-        # Blocking sends lengthen the round trip, and slow down the stage that waits. That stage
-        # also has at least one layer, which bounds the period. The passes take at least a sum of
-        # round trips and periods (inequality 2 of `period`), and one period per micro-batch.
+        # Blocking sends lengthen the round trip, once forward and once backward. The stage that
+        # waits for them also has at least one layer, so its load gives a lower bound on the period.
         round_trip = relaxation.min_round_trip + np.where(blocks_sends, 2 * self.excess, 0)
         period = self.wait + layer_time
+
+        # A critical path of 1F1B consists of `round_trips` round trips and `periods` periods. For
+        # m micro-batches on p < m stages, these are 2 and m - p - 1. Another path stays on the
+        # slowest stage, and takes one period per micro-batch.
         blocked_time = relaxation.round_trips * round_trip + relaxation.periods * period
         blocked_time = np.maximum(blocked_time, relaxation.batches * period)
 
         # Other sends overlap with compute, but the slowest boundary carries them one by one.
         overlapped_time = relaxation.batches * relaxation.chunks * self.busy
 
+        # `fixed_closing` is the time that a stage without layers takes after its last pass. Its
+        # fourth axis is the position in the pipeline, and the exchange delays the first stage.
         fixed_closing = relaxation.fixed_closing.copy()
-        fixed_closing[:, :, :, 0] += self.exchange  # Position 0 is the first stage.
+        fixed_closing[:, :, :, 0] += self.exchange
         return replace(
             relaxation,
             min_round_trip=round_trip,
@@ -86,14 +93,15 @@ def least_crossings(
     chunks = configs.interleave
     clusters = [view.clusters[index] for index in best_case.clusters]
 
-    # A stage that spans clusters avoids the NICs if it stays in one domain of each cluster.
+    # At most `stages_per_domain` consecutive stages can be joined by NVLink alone. If stages may
+    # span clusters (`may_mix`), they can have one domain in each cluster for that.
     domain_sizes = [cluster.gpus_per_domain for cluster in clusters]
     domain_gpus = sum(domain_sizes) if best_case.may_mix else max(domain_sizes)
     stages_per_domain = np.maximum(domain_gpus // stage_gpus, 1)
     nic_boundaries = (stages - 1) // stages_per_domain
 
-    # The relaxation has charged every boundary the fastest time of any type. Those over NICs add
-    # the difference.
+    # The relaxation has charged every boundary the fastest time that any stage can have: `sharing`
+    # if stages may span clusters, and otherwise `inner`. Those over NICs add the difference.
     nic_time = times.nic.min(axis=0)
     assumed_times = times.sharing if best_case.may_mix else times.inner
     excess = nic_boundaries * (nic_time - assumed_times.min(axis=0))
@@ -102,23 +110,27 @@ def least_crossings(
 
     domains_are_nodes = len(clusters) == 1 and domain_gpus == clusters[0].gpus_per_node
     if domains_are_nodes:
-        # A node in the middle of the pipeline sends forward and backward through the same NICs.
+        # The stages of one replica are at least `stage_gpus` apart, which limits how many of them
+        # a node can hold. With more than twice that many stages, the replica visits three nodes or
+        # more. A node in the middle then sends forward and backward through the same NICs, which
+        # adds the time of a second transfer to the wait.
         has_middle_node = stages > 2 * np.ceil(domain_gpus / stage_gpus)
         wait += np.where(has_middle_node, busy, 0)
 
         # An interleaved pipeline is a ring. If two of its boundaries share NICs, these carry at
-        # least v + (v - 1) transfers per micro-batch instead of v.
+        # least v + (v - 1) transfers per micro-batch instead of v, a factor of 2 - 1 / v.
         busy *= np.where(_ring_shares_nics(clusters[0], stage_gpus, stages), 2 - 1 / chunks, 1)
 
     if len(clusters) == 1:
-        # Each tier of switches has some GPUs under each switch, and a total uplink rate.
+        # Oversubscribed uplinks may be slower than the NICs. In each tier of switches, at most
+        # `switch_gpus` GPUs are below one switch, and all uplinks together have `total_rate` B/s.
         for switch_gpus, total_rate in view.network.uplink_cuts(best_case.clusters[0]):
-            # The stages of a replica are at least `stage_gpus` apart, so it visits this many
-            # switches.
+            # The fewest switches that can hold the stages of one replica, `stage_gpus` apart.
             switches = np.ceil(stages / np.ceil(switch_gpus / stage_gpus))
 
-            # In each of its v turns, a micro-batch makes `switches` - 1 hops between switches, and
-            # in all turns but the last, one more back to the first stage. `hops` is the mean.
+            # A micro-batch goes through the stages v times. Each time it makes `switches` - 1 hops
+            # between switches, and all but the last time one more, back to the first stage. The
+            # mean is `switches` - 1 + (v - 1) / v.
             hops = np.where(switches > 1, switches - 1 / chunks, 0)
 
             # Each hop loads two switches, and the busiest switch has at least the mean load.
@@ -126,7 +138,9 @@ def least_crossings(
             busy = np.maximum(busy, mean_load)
             wait = np.maximum(wait, mean_load)
 
-    # If the end stages have no common fabric, the evaluator warns instead of counting the exchange.
+    # The exchange of a tied embedding needs NICs if no two stages fit into a domain. The evaluator
+    # does not count it between stages without a common fabric, so the bound counts it only if every
+    # two clusters have one (`hop` is then not `None`).
     is_connected = all(map(view.network.hop, combinations(best_case.clusters, 2)))
     has_distant_ends = (stages > 1) & (stages_per_domain == 1) & is_connected
     exchange = np.where(has_distant_ends, times.exchange.min(axis=0), 0)
@@ -134,16 +148,21 @@ def least_crossings(
 
 
 def _ring_shares_nics(cluster: Cluster, stage_gpus: IntArray, stages: IntArray) -> BoolArray:
-    """Return whether some node's NICs carry two full boundaries in every placement of a ring."""
+    """Return whether some node's NICs carry two full boundaries in every placement of a ring.
+
+    That is so if a stage fills the node or lies within it, and the ring leaves the node.
+    """
     node_gpus = cluster.gpus_per_node
 
     # A stage of two nodes' size fills a node, however it is aligned.
     fills_a_node = stage_gpus >= 2 * node_gpus
 
-    # A small stage lies within one node if there are too few node borders for all to straddle one.
+    # N nodes have only N - 1 borders that a stage could straddle. So of N or more small stages, at
+    # least one lies within a node.
     has_stage_in_node = (stage_gpus <= node_gpus) & (stages >= cluster.nodes)
 
     # A replica of that stage avoids the NICs only if its whole ring stays in the node. All stages
-    # must then reach into the node: at most two with a single GPU, and the others entirely.
+    # must then reach into the node. Two can do so with a single GPU, one at either end, and the
+    # others lie in it entirely. The second term is for the stage itself and one GPU of a neighbour.
     gpus_to_stay = np.maximum((stages - 2) * stage_gpus + 2, stage_gpus + 1)
     return np.asarray(fills_a_node | (has_stage_in_node & (gpus_to_stay > node_gpus)))

@@ -41,10 +41,13 @@ def partitions_below(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     layer_count = pipeline.view.layers
     no_partitions = np.zeros((0, pipeline.stages), np.int64)
 
-    # Whatever the partition, the first stage closes only after the slowest boundary's transfers.
+    # Whatever the partition, the slowest boundary carries its transfers one by one, and the first
+    # stage synchronises its gradients only after that. `fixed` has the costs without layers, as
+    # `[recomputation, cluster, stage, metric]`.
     slowest_transfer = pipeline.busy[: pipeline.stages - 1].max(initial=0)
     sending_time = pipeline.batches * pipeline.chunks * slowest_transfer
-    if sending_time + pipeline.fixed[:, :, 0, SYNC].min() > seconds * _ROUNDING:
+    first_stage_sync = pipeline.fixed[:, :, 0, SYNC].min()
+    if sending_time + first_stage_sync > seconds * _ROUNDING:
         return no_partitions
 
     latest_ends = _latest_ends(pipeline, seconds)
@@ -82,8 +85,9 @@ def _latest_ends(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     if pipeline.chunks == 1:
         return IntervalCosts(pipeline).latest_ends(seconds)
 
-    # With interleaving, the layers of a stage depend on all other stages. So only their number is
-    # limited, by the time of the cheapest layers.
+    # With interleaving, which layers a stage gets depends on the chunks of all other stages. So
+    # only their number is limited, by the time of the cheapest layers. Both tables are
+    # `[stage, layer count]`, and the load is infinite where the layers do not fit into memory.
     load, closing = pipeline.costs_by_layer_count()
     is_in_time = pipeline.batches * load + closing < seconds * _ROUNDING
     max_layers = is_in_time.sum(axis=1) - 1  # The layer counts start at 0.
@@ -102,7 +106,9 @@ class IntervalCosts:
     def __init__(self, pipeline: PlacedPipeline) -> None:
         self.pipeline = pipeline
 
-        # The count of each kind of layer, times its costs. The last axis of `sums` is the metric.
+        # `part_costs` is `[recomputation, cluster, stage, part, metric]`, and its parts before
+        # `OVERHEAD` are the kinds of layer, such as dense and MoE. `kind_prefix_sums` counts the
+        # layers of each kind before each layer, so the product has the prefix sums of each metric.
         costs_by_kind = pipeline.part_costs[:, :, :, :OVERHEAD]
         sums = pipeline.kind_prefix_sums @ costs_by_kind
         self._work = sums[..., FORWARD] + sums[..., BACKWARD]
@@ -118,13 +124,14 @@ class IntervalCosts:
         self._ends_within_memory = _ends_within_budget(memory, free_memory)
 
         # The round trip of a micro-batch is at least the sum of all fixed loads, plus each layer
-        # on its fastest stage. A stage takes at least as long as its slowest cluster.
+        # on its fastest stage. A stage waits for all of its clusters, so the times of any one of
+        # them give a valid bound. We take the cluster that is slowest for the whole model.
         stages = np.arange(pipeline.stages)
         model_work = self._work[0, :, :, -1]  # [cluster, stage], under the first recomputation.
         slowest_cluster = model_work.argmax(axis=0)
         work_sums = self._work[:, slowest_cluster, stages]  # [recomputation, stage, layers before]
-        fastest_layer_times = np.diff(work_sums).min(axis=(0, 1))
-        fixed_loads = self._fixed_load[:, slowest_cluster, stages].min(axis=0)
+        fastest_layer_times = np.diff(work_sums).min(axis=(0, 1))  # [layer]
+        fixed_loads = self._fixed_load[:, slowest_cluster, stages].min(axis=0)  # [stage]
         self._min_round_trip = fastest_layer_times.sum() + fixed_loads.sum()
 
     def latest_ends(self, seconds: float) -> IntArray:
@@ -137,15 +144,20 @@ class IntervalCosts:
         ends_within_time = _ends_within_budget(self._total_time, time_budget)
         ends = np.minimum(self._ends_within_memory, ends_within_time)
 
-        # The first and the last micro-batch each make a round trip. In between, the slowest stage
-        # processes `cycles` micro-batches, which limits every load.
+        # The first stage holds at most w = `depths[0]` of the m micro-batches, so micro-batch w + 1
+        # starts only when the first has made its round trip. The last one follows m - w - 1 cycles
+        # of the slowest stage later, and makes a round trip too. Every load is thus limited by
+        #
+        #     2 round trips + (m - w - 1) load + closing of the first stage <= `seconds`.
         cycles = pipeline.batches - pipeline.depths[0] - 1
         if cycles > 0:
-            passes_end = seconds - self._fixed_closing[:, :, 0].min()
+            first_stage_closing = self._fixed_closing[:, :, 0].min()
+            passes_end = seconds - first_stage_closing
             max_load = (passes_end - 2 * self._min_round_trip) / cycles
             ends = np.minimum(ends, _ends_within_budget(self._work, max_load - self._fixed_load))
 
-        # All clusters of a stage must keep the limits, under its best recomputation.
+        # All clusters of a stage (axis 1) must keep the limits, and the stage may choose the
+        # recomputation (axis 0) with which it gets furthest.
         return np.asarray(ends.min(axis=1).max(axis=0))
 
 

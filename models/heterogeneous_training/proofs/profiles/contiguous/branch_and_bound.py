@@ -1,14 +1,20 @@
 """Depth-first branch and bound over the contiguous plans of a pipeline with per-layer costs.
 
-The *stage graph* of a configuration has candidates for each stage, which are GPUs with a range of
-layers. Every contiguous plan that may beat a cutoff time is a path in it. `exhaust` searches these
-paths. A node of its tree is a pipeline suffix, and branching prepends one candidate stage. Suffixes
-are bounded in batches, each together with the best prefix that the graph allows. The complete plans
-that remain below the cutoff are simulated exactly.
+A plan is *contiguous* if its stages take consecutive GPUs of one cluster after another, and a
+*configuration* fixes the parallelism degrees and the number of stages. The *stage graph* of a
+configuration lists the *candidates* for each stage, which are GPUs with a range of layers, and the
+*boundaries* (sends) that can join them. Every contiguous plan that may beat a cutoff time is a path
+in this graph.
 
-A batch of suffixes is a *trail*: indices as `[CANDIDATE or BOUNDARY, stage, suffix]`, which give
-each stage's candidate and the boundary after it. Effort is counted in *steps*. A step is one pass
-of one plan in the simulation, and takes a few nanoseconds.
+`exhaust` searches these paths. A node of its tree is a *suffix*, the last stages of a pipeline, and
+branching prepends one candidate. Suffixes are bounded in batches, each together with the best
+earlier stages that the graph allows. The complete plans that remain below the cutoff are simulated.
+
+A batch of suffixes is stored as a *trail*, an array of indices with the shape `[2, stage, suffix]`.
+`trail[CANDIDATE]` has the candidate of each stage, and the other row has the boundary after it.
+
+Effort is counted in *steps*. A step is the simulation of one forward or backward pass of one plan,
+and takes a few nanoseconds. The caller's `Effort` counts in a coarser unit, about a microsecond.
 """
 
 import math
@@ -79,18 +85,21 @@ def _open_configurations(view: View, value: float, effort: Effort) -> list[Confi
     """Return the configurations whose work bound and pooled bound are both below `value`.
 
     The work bound needs no search. The pooled bound searches a relaxation in which similar clusters
-    are merged, once for each *group* of configurations that differ only in DP degree and stages.
+    are merged. One such search bounds a whole *group* of configurations, which differ only in their
+    DP degree and their number of stages.
     """
     bounded = bounded_configurations(view, effort.tick)
     configs = [config for bound, config in bounded if bound < value]
 
+    # The pooled relaxation needs measured profiles of the layers, and not too many layers.
     if not view.profiles:
         return configs
     pools = Pools(view)
     if not pools.is_tractable:
         return configs
 
-    # The pooled relaxation bounds a whole group of configurations at once.
+    # A group is open until its bound reaches `value`. `family_groups` gives each group as its
+    # member with the smallest DP degree and no number of stages (a *family*), and its DP degrees.
     open_groups = {group_of(view, config) for config in configs}
     make_bounds = bounds_factory(pools)
     for family, data_degrees in family_groups(view):
@@ -113,7 +122,9 @@ def exhaust(
         return BestPlan(math.inf, None, steps)
     trail = np.concatenate(leaves, axis=2)
 
-    # Plans with equal warm-ups have the same schedule, so they are sorted to be simulated together.
+    # A stage may add forward passes to its warm-up, which changes the order of its passes. Only
+    # plans with the same order can be simulated together, so the plans are sorted by `warmups`,
+    # which is `[stage, plan]`.
     stage_rows = zip(graph.stages, trail[CANDIDATE], strict=True)
     warmups = np.array([candidates.extra_warmup[rows] for candidates, rows in stage_rows])
     order = np.lexsort(warmups)
@@ -144,14 +155,19 @@ def _branch(
     if not graph.has_plans:
         return leaves, steps
 
-    # Each entry is a trail, with the path lengths that `paths.bound` has computed for its suffixes.
-    # The search starts from the one empty suffix.
+    # Each entry is a trail with its `spans`, as `[2, suffix]`. These bound the time from the first
+    # pass of a suffix until its first stage ends its passes, and until all its stages finish. The
+    # bound of a longer suffix builds on them. The search starts from the one empty suffix.
     stack = [(np.zeros((2, 0, 1), np.int64), np.zeros((2, 1)))]
     while stack:
         trail, spans = stack.pop()
-        stage = stages - trail.shape[1] - 1  # The stage to prepend.
+        suffix_length = trail.shape[1]
+        stage = stages - suffix_length - 1  # The stage to prepend.
+
+        # A child has a parent, which is the index of the suffix that it extends, and a head, which
+        # is the new stage's candidate and boundary. The effort per child is a tuning value.
         all_parents, all_heads = graph.extensions(trail)
-        steps += 50 * len(all_parents) * (trail.shape[1] + 2)
+        steps += 50 * len(all_parents) * (suffix_length + 2)
 
         for first in range(0, len(all_parents), _BATCH_SIZE):
             tick()
@@ -159,6 +175,7 @@ def _branch(
             heads = all_heads[:, first : first + _BATCH_SIZE]
             children = np.concatenate([heads[:, None], trail[:, :, parents]], axis=1)
 
+            # For each candidate, the graph has the shortest critical paths of any earlier stages.
             prefix = graph.prefix[stage][:, heads[CANDIDATE]]
             suffixes = graph.suffixes(children)
             bound, child_spans = graph.paths.bound(prefix, suffixes, spans[:, parents])
@@ -171,7 +188,7 @@ def _branch(
                 plan_count += int(survives.sum())
 
             # Give up as soon as the plans found so far are too many to simulate or to store.
-            simulation_steps = graph.paths.steps(plan_count, 0)
+            simulation_steps = graph.paths.steps(plan_count, schedules=0)
             if steps + simulation_steps > max_steps or plan_count * stages > _MAX_STORED_STAGES:
                 raise SpentError
 
