@@ -9,11 +9,15 @@ on the iteration time select it:
   `table.prune` drops the configurations that fail this test, and `table.bisect` turns the test into
   a bound for each configuration. `FINE` makes the test tighter and slower.
 
-Each public function is one stage of the search, and reads and updates the `LayoutSearch`. Its
-`cutoff` is the time above which plans are of no interest, and `unlisted_bound` is a lower bound for
-all configurations outside the shortlist. Its `target` is the time that a bound must reach to close
-the gap. `search.explore` builds and simulates plans for some configurations, within an effort that
-is counted in steps. A configuration is *interleaved* if each stage has several chunks of layers.
+Each public function is one stage of the search, and reads and updates the `LayoutSearch`. That
+holds the best plan so far as `solution`, and its time as `objective`. Two times follow from it:
+
+- `cutoff` is slightly above the objective. No slower plan can replace the best one.
+- `target` is below the objective by the permitted gap. A bound that reaches it ends the search.
+
+The search also keeps `unlisted_bound`, a lower bound for all configurations outside the shortlist.
+`search.explore` builds and simulates plans for some configurations, within an effort that is
+counted in steps. A configuration is *interleaved* if each stage has several chunks of layers.
 """
 
 import math
@@ -34,8 +38,9 @@ def certify_work_bound(search: LayoutSearch) -> None:
     # If stages may be spread over their cluster's nodes, the bounds must hold for such plans too.
     search.table = table.for_all_placements if search.may_spread else table
 
-    # In ascending order, for the families that may fit into memory. Without any, no plan exists.
-    bounds = table.bounds[table.below(math.inf)]
+    # A `PeriodCertificate` serves here too, since its verification applies the work bound first.
+    # If no family may fit into memory, it has no value, which claims that there is no plan.
+    bounds = table.bounds[table.below(math.inf)]  # Of the families that may fit, the lowest first.
     search.certify(PeriodCertificate(value=float(bounds[0]) if len(bounds) else None))
 
 
@@ -52,6 +57,8 @@ def find_first_plan(search: LayoutSearch) -> None:
     while len(families):
         configs = table.configurations(families[:family_count])
         for batch in configs.doubling_batches(first_batch_size):
+            # Without a time to beat, this drops only the configurations that cannot fit into
+            # memory. Given a precision, it also computes the period bounds of the others.
             bounded = table.prune(batch, math.inf, search.tick, parameters.FIRST_PRECISION)
             bounded_batches.append(bounded)
 
@@ -111,14 +118,15 @@ def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configuratio
         ranked = Configurations.concatenate([ranked, newly_ranked])
         unranked = Configurations.concatenate([])
 
-        # Later batches must beat the first bound that no longer fits into the shortlist.
+        # Later batches must beat the first bound that no longer fits into the shortlist. The
+        # bisection may have left that bound too low by the share `precision`.
         first_excluded_bound = np.partition(ranked.bound, size)[size]
         cutoff = min(cutoff, first_excluded_bound * (1 + precision))
 
         if search.objective > cutoff and not search.is_collecting:
-            # Every listed configuration may beat the best plan, so look for a better plan now, to
-            # prune the later batches. That would not help a collecting search, which gathers all
-            # plans below a fixed cutoff.
+            # The best plan is slower than every listed bound, so it does not help to prune the
+            # later batches. Look for a faster one now. A collecting search skips this: it gathers
+            # all plans below a fixed time, so a faster plan would not lower its cutoff.
             search.explore(newly_ranked, 2 * parameters.FIRST_STEPS)
             cutoff = min(cutoff, search.cutoff)
 
@@ -145,6 +153,8 @@ def prune_shortlist(search: LayoutSearch) -> None:
     search.shortlist = search.table.prune(
         search.shortlist, search.target, search.tick, positions=FINE
     )
+
+    # The configurations that were just dropped take at least the target.
     bound_outside_list = min(search.unlisted_bound, search.target)
     search.bound = search.shortlist.bound.min(initial=bound_outside_list)
 

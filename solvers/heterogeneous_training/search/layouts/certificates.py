@@ -3,19 +3,18 @@
 There are two proofs, which both go through the configurations (choices of parallelism degrees):
 
 - The *period bound* is a relaxation that tests whether the stages could process all layers within a
-  given time. A configuration is *open* at a time if this test cannot refute it there. The bound
-  holds for every stage placement, but has a tighter form that excludes *spread* stages, whose
-  replicas are distributed over the nodes of their cluster.
-- The *exhaustion* is a branch and bound over the plans of the open configurations. Its *scope* is
-  the contiguous placements, in which stages take consecutive GPUs of one cluster after another.
+  given time. A configuration is *open* at a time if this test cannot refute it there, and
+  `table.prune` returns the open ones. The test is either quick (`COARSE`) or tighter (`FINE`).
+- The *exhaustion* is a branch and bound over the plans of the open configurations. It covers only
+  *contiguous* placements, in which stages take consecutive GPUs of one cluster after another. So
+  it is used only if the best plan has such a placement, which `search.best_in_scope` says.
 
 A certificate stores only its value, so each function confirms that value by the test that
-verification will run. In the `LayoutSearch`, `target` is the time that a bound must reach to close
-the gap, and `unlisted_bound` holds for all configurations outside the `shortlist`. Effort is
-counted in steps of about a microsecond.
+verification will run.
 
-`best_in_scope` says that the best plan is contiguous. `table.prune` returns the configurations that
-are open at a time; its test is either quick (`COARSE`) or tighter and slower (`FINE`).
+The `LayoutSearch` has a `shortlist` of the configurations with the lowest bounds, and
+`unlisted_bound` holds for all others. No bound needs to exceed the search's `target`, which is the
+best time less the permitted gap. Effort is counted in steps of about a microsecond.
 """
 
 import math
@@ -37,7 +36,10 @@ from planner.solvers.heterogeneous_training.search.layouts.search import LayoutS
 def certify_period_bound(search: LayoutSearch) -> None:
     """Certify the highest time that the period bound refutes for all configurations."""
     table = search.table
-    # The bounds leave out spread stages only if the instance allows them and this search does not.
+
+    # A *spread* stage has its replicas distributed over the nodes of its cluster, which may speed
+    # up its sends. The table's bounds allow for that only if this search may spread stages. So they
+    # miss some placements if the instance allows spread stages and this search does not.
     covers_all_placements = search.may_spread or not search.view.search.spread_stages
     if not covers_all_placements and not search.best_in_scope:
         return  # The bound would not apply to the best plan.
@@ -75,7 +77,7 @@ def certify_period_bound(search: LayoutSearch) -> None:
 
         if value < math.inf:
             value /= 1 + backoff
-        else:
+        else:  # Infinity cannot be lowered by a share, so go on from the lowest open bound.
             value = float(still_open.bound.min())
         backoff *= 4
 
@@ -91,11 +93,13 @@ def certify_by_exhaustion(search: LayoutSearch) -> None:
 
     # The exhaustion covers fewer placements than the period bound. It replaces that bound only if
     # it closes the gap, or is clearly higher.
-    min_gain = 1.0 if value == search.target else parameters.MIN_EXHAUSTION_GAIN
+    closes_gap = value == search.target
+    min_gain = 1.0 if closes_gap else parameters.MIN_EXHAUSTION_GAIN
     if not search.best_in_scope or value <= min_gain * search.bound:
         return
 
-    # Verification enumerates all that the period bound leaves open at this exact time.
+    # Verification will enumerate every configuration that is open at this exact time, whether it
+    # is on the shortlist or not. The value is certified only if that fits into the budget too.
     open_configs = search.table.open_configurations(value, search.tick)
     confirmed = exhaustion.bound(open_configs, value, parameters.CONFIRMATION_FACTOR * steps)
     value = min(value, search.target)  # The enumeration may have found a better plan.
@@ -107,7 +111,7 @@ def certify_by_exhaustion(search: LayoutSearch) -> None:
 def enumerate_shortlist(search: LayoutSearch) -> None:
     """Enumerate the open configurations within the step budget, only to find a better plan."""
     steps = search.budget.exhaustion
-    if search.run.budget.is_default_effort:
+    if search.run.budget.is_default_effort:  # The user has set no limit that asks for more.
         steps = min(steps, parameters.BRIEF_EXHAUSTION_STEPS)
     _Exhaustion(search).bound(search.shortlist, search.unlisted_bound, steps)
 
@@ -162,10 +166,15 @@ class _Exhaustion:
             self.exhausted.add(degrees)
             if faster:
                 self.search.record(faster)
-                # The search may store a higher, measured time for this plan.
+                # If the user has run this plan, the search keeps its measured time, which may be
+                # higher. The bound is on predicted times, so it must not exceed this prediction.
                 value = min(value, faster.time)
 
     def _cutoff(self) -> float:
-        """Return the time below which the search accepts a plan with contiguous placement."""
+        """Return the time below which the search accepts a plan with contiguous placement.
+
+        A contiguous plan has the stronger proof, so it replaces a best plan that is not contiguous
+        even if it is slightly slower, up to `search.cutoff`.
+        """
         search = self.search
         return search.target if search.best_in_scope else search.cutoff

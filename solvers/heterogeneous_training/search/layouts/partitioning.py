@@ -40,10 +40,12 @@ def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     longest = paths.max(axis=0)
 
     # If several stages have the longest path, relieving one of them leaves `longest` unchanged, and
-    # a descent would stall. So the score also counts the bottlenecks: the high power is 1 for such
-    # a stage and near 0 for a much faster one. The term is about their share of the stages, less 1.
+    # a descent would stall. So the score also counts the bottlenecks. The ratio of a stage's path
+    # to the longest, raised to a high power, is 1 for a bottleneck and near 0 for a much faster
+    # stage. `tie_break` is thus 0 if all stages are bottlenecks, and nearer to -1 the fewer are.
     tie_break = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0) - 1
 
+    # `costs.overflow` is the memory over each stage's limit, as a share of that limit.
     overflow = np.maximum(costs.overflow, 0).sum(axis=0)
     penalty = np.where(overflow > 0, OUT_OF_MEMORY * (1 + overflow), 0)
     return np.asarray(longest * (1 + parameters.TIE_BREAK_WEIGHT * tie_break) + penalty)
@@ -61,18 +63,21 @@ def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
     layers_by_kind = np.bincount(pipeline.view.prices.kinds)
     load, closing = pipeline.costs_by_layer_count(layers_by_kind / layers_by_kind.sum())
 
+    # Every stage starts with its minimum of layers, and only the spare ones are allocated.
     spare_layers = pipeline.view.layers - int(pipeline.min_layers.sum())
     if spare_layers < 0:
         return None
     if spare_layers == 0:
         return best_partition(pipeline, pipeline.min_layers[None])
 
-    # cost[s, n] is the load of stage s once it takes its n-th layer. The load is infinite where n
-    # mean layers overflow memory. The actual layers may still fit, so such a count stays available
-    # as a last resort, at a penalty that rises with n.
+    # cost[s, n] is the load of stage s once it takes its n-th layer. `load` is infinite where n
+    # layers of the mean size overflow memory. The actual layers may be smaller and still fit, so
+    # such a count stays available as a last resort, at a finite penalty that rises with n.
     layer_counts = np.arange(load.shape[1])
     cost = np.where(np.isfinite(load), load, OUT_OF_MEMORY * (1 + layer_counts))
-    is_required = layer_counts <= pipeline.min_layers[:, None]  # These are not spare layers.
+
+    # A stage already has its first `min_layers` layers, so `_allocate` must not choose them again.
+    is_required = layer_counts <= pipeline.min_layers[:, None]
     cost[is_required] = np.inf
 
     # The first partition balances the loads. The others also avoid exposed synchronisation,
@@ -81,7 +86,8 @@ def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
     partitions = [by_load]
 
     # After a stage's last pass, the stages before it still make one backward pass each, of their
-    # first chunk. That hides as much of the stage's closing time.
+    # first chunk. That hides as much of the stage's closing time. Infinite loads are capped, so
+    # that the differences below are defined.
     stages = np.arange(pipeline.stages)
     chunk_load = np.minimum(load[stages, by_load], OUT_OF_MEMORY) / pipeline.chunks
     upstream_load = chunk_load.cumsum() - chunk_load
@@ -137,6 +143,7 @@ def bisect_partition(candidate: Candidate) -> Candidate:
     partitions = [candidate.layers]
     low, high = 0.0, candidate.time
     for _ in range(parameters.BISECTION_PROBES):
+        # There are only a few probes, and `low` starts at 0, so none goes far below the best time.
         seconds = max((low + high) / 2, parameters.MIN_PROBE_SHARE * high)
         layers = _probe(pipeline, intervals, seconds)
         if layers is None:
@@ -178,7 +185,9 @@ def neighbours(pipeline: PlacedPipeline, layers: IntArray) -> IntArray:
         costs = pipeline.stage_costs(layers[None])
         penalty = OUT_OF_MEMORY * np.maximum(costs.overflow[:, 0], 0)
         urgency = pipeline.path_bounds(costs)[:, 0] + penalty
-        first_chunk_backward = costs.backward[0, :, 0]  # [stage]
+
+        # As an estimate, the backward passes of the first chunks up to a stage hide its closing.
+        first_chunk_backward = costs.backward[0, :, 0]  # From [chunk, stage, plan] to [stage].
         exposed_sync = costs.closing[:, 0] - first_chunk_backward.cumsum()
 
         max_donors = max(parameters.MAX_LAYER_MOVES // pipeline.stages, 2)

@@ -6,9 +6,12 @@ the longer suffixes by an estimate of the iteration time for m micro-batches and
 
     round trip of one micro-batch  +  (m - 1 / v) period  +  tail
 
-The *period* is the time per micro-batch in the steady state. A *run* is a range of consecutive
-stages. Under 1F1B, a run of k stages holds only k micro-batches at once (more with extra warm-up),
-and each stays for a round trip through the run. So, for every run,
+The round trip goes through one chunk of each stage, which is 1 / v of a micro-batch's work there.
+The other m - 1 / v micro-batches each add a *period*, the time per micro-batch in the steady state.
+
+The period is at least the time of the slowest stage, and slow transfers can lengthen it further. A
+*run* is a range of consecutive stages. Under 1F1B, a run of k stages holds only k micro-batches at
+once (more with extra warm-up), and each stays for a round trip through the run. So, for every run,
 
     period >= round trip through the run / micro-batches in flight in the run.
 
@@ -91,6 +94,7 @@ def beam_search(
         later = _SuffixTimes._make(beam[:, parents])
         times = _prepend_stage(graph, stage, rows, arcs, later, is_closed_form)
 
+        # `graph.prefix` has the shortest critical paths of any stages before each candidate.
         earlier_round_trip = graph.prefix[stage][ROUND_TRIP, rows]
         estimates = earlier_round_trip + times.round_trip + periods * times.period + times.tail
 
@@ -119,7 +123,7 @@ def _prepend_stage(
     view = graph.tables.view
     chunks = graph.config.interleave
     candidates = graph.stages[stage]
-    work = candidates.work[rows]
+    work = candidates.work[rows]  # Both passes of one micro-batch, through all chunks.
     extra_warmup = candidates.extra_warmup[rows].astype(float)
 
     # A transfer occupies its link for `busy`, and arrives after a further `delay`.
@@ -127,13 +131,17 @@ def _prepend_stage(
     delay = graph.boundaries[stage].delay[arcs]
     transfer = busy + delay
 
+    # The boundary adds `one_way` to the round trip in each direction. That is the whole transfer,
+    # unless one of the cases below counts a part of it in `work`.
+    one_way = transfer
+
     period, tail = later.period, later.tail
     run_time, run_in_flight = later.run_time, later.run_in_flight
     if view.sailor_fits:
         # The instance uses the network model of the planner Sailor, which charges `busy` to this
-        # stage and `delay` to the next one. A round trip counts `transfer` twice, hence the half.
+        # stage and `delay` to the next one. So a round trip has each of them once.
         work = work + busy
-        transfer = delay / 2
+        one_way = delay / 2
         period = np.maximum(period, later.front_work + delay)
     elif not is_closed_form:
         # The later stages already synchronise during the last transfer to this stage and its last
@@ -143,12 +151,11 @@ def _prepend_stage(
         tail = tail - (last_backward + transfer)
 
         if view.blocks_sends(chunks):
-            # Both stages wait for the transfer, so it adds to the work of each. The round trip
-            # below is `work + 2 * transfer`. As `work` now includes one of its two transfers,
-            # `transfer` is halved to count only the other.
+            # Sends block: both stages wait for the transfer, so it adds to the work of each. Of
+            # the two transfers of a round trip, `work` then has one, and `2 * one_way` the other.
             period = np.maximum(period, later.front_work + transfer)
             work = work + transfer
-            transfer = transfer / 2
+            one_way = transfer / 2
         else:
             # Transfers overlap with passes, but the link carries one for each chunk.
             period = np.maximum(period, busy * chunks)
@@ -157,7 +164,7 @@ def _prepend_stage(
                 period = np.maximum(period, run_time / run_in_flight)
 
     return _SuffixTimes(
-        round_trip=later.round_trip + work / chunks + 2 * transfer,
+        round_trip=later.round_trip + work / chunks + 2 * one_way,
         period=np.maximum(period, work),
         tail=np.maximum(tail, candidates.sync[rows] + candidates.update[rows]),
         run_time=run_time,
@@ -173,7 +180,7 @@ def _slowest_run(
     """Return the round trip and the micro-batches in flight of the slowest run from a new stage.
 
     Only two runs are compared: the new stage with the next stage's slowest run, and the new stage
-    with the next stage alone.
+    with the next stage alone. The slower is the one with more time per micro-batch in flight.
     """
     # The new stage holds one micro-batch more than the next, plus any further extra warm-up.
     more_in_flight = 1 + extra_warmup - later.front_extra_warmup

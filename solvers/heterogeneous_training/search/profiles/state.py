@@ -40,7 +40,8 @@ Order = tuple[int, ...] | None
 """The clusters that a pipeline may use, in this order; `None` allows every order."""
 
 STEPS_PER_SECOND = 2e8
-"""Effort is counted in steps, so that answers without a time limit do not depend on the machine."""
+"""`ProfileSearch` counts its effort in steps of a few nanoseconds instead of reading the clock, so
+that answers without a time limit do not depend on the machine."""
 
 
 def iteration_time(instance: HeterogeneousTraining, plan: PipelinePlan) -> float:
@@ -51,7 +52,8 @@ def iteration_time(instance: HeterogeneousTraining, plan: PipelinePlan) -> float
 
 
 def evaluation_steps(view: View, plan: PipelinePlan) -> int:
-    """Return about the microseconds that it takes to evaluate a plan."""
+    """Return the effort of evaluating a plan, in microseconds and not in the steps above."""
+    # With `sailor_fits`, a closed formula replaces the simulation. The numbers are tuning values.
     simulated_batches = 0 if view.sailor_fits else view.batches(plan.data, plan.micro_batch)
     return len(plan.stages) * (500 + 10 * simulated_batches)
 
@@ -59,8 +61,11 @@ def evaluation_steps(view: View, plan: PipelinePlan) -> int:
 class ProfileSearch(PipelineSearch):
     """The best plan so far, and the lower bound of each configuration.
 
-    From its base classes, it has the best plan as `solution` and its time as `objective`, and the
-    `target`: the time that a plan must beat for the gap to stay open.
+    From its base classes, it has the best plan as `solution` and its time as `objective`. Its
+    `target` is that time less the permitted gap: a bound that reaches the target ends the search.
+
+    Times that differ by less than the tiny share `TIE` count as equal. A contiguous plan wins such
+    a tie against one that is not contiguous, since branch and bound can prove it optimal.
     """
 
     def __init__(self, instance: HeterogeneousTraining, run: Run) -> None:
@@ -68,7 +73,8 @@ class ProfileSearch(PipelineSearch):
         self.is_contiguous = True
         """Whether the best plan has a contiguous placement."""
         self.pooled_bounds: dict[Configuration, float] = {}
-        """Bounds of the pooled relaxation, for the groups of configurations from `group_of`."""
+        """Bounds of the pooled relaxation. Each holds for a group of configurations that differ
+        only in their DP degree and their number of stages; `group_of` gives the key."""
         self.configs: list[tuple[float, Configuration]] = []
         """Pairs of an initial lower bound and a configuration to search, the lowest first."""
         self.proved: dict[Configuration, float] = {}
@@ -107,6 +113,8 @@ class ProfileSearch(PipelineSearch):
     @property
     def cutoff(self) -> float:
         """The time that a contiguous plan must beat; it wins a tie with any other plan."""
+        # The target is at least one `TIE` below the best time. Without a gap, two put the cutoff
+        # just above that time, so that a tied plan is below the cutoff.
         return self.target if self.is_contiguous else self.target * (1 + 2 * TIE)
 
     def submit(self, solution: PipelinePlan, objective: float) -> bool:
@@ -114,9 +122,8 @@ class ProfileSearch(PipelineSearch):
         if objective >= self.objective * (1 + 2 * TIE):
             return False
 
-        # The plan is now at least tied with the best. A contiguous plan wins a tie against one that
-        # is not, since branch and bound can prove it optimal. The base class accepts only faster
-        # plans, so the objective is cleared to make it accept this one.
+        # The plan is now at least tied with the best. The base class accepts only faster plans, so
+        # the objective is cleared to let a contiguous plan win the tie.
         is_contiguous = is_contiguous_placement(self.view, self.view.places(solution))
         if is_contiguous and not self.is_contiguous:
             self.objective = math.inf
@@ -129,6 +136,8 @@ class ProfileSearch(PipelineSearch):
     def list_configs(self) -> None:
         """List the configurations, each with the stronger of its work bound and pooled bound."""
         configs = bounded_configurations(self.view, self.tick)
+
+        # If no configuration may have a plan, a certificate without a value claims infeasibility.
         work_bound = min((bound for bound, _ in configs), default=math.inf)
         if work_bound >= self.bound:
             self.bound = work_bound
@@ -162,12 +171,15 @@ class ProfileSearch(PipelineSearch):
 
     def search_graph(self, graph: StageGraph) -> None:
         """Simulate the plans that a beam search finds in a stage graph, and submit the best."""
-        trail, estimates = beam_search(graph, self.tick)  # The trail holds all plans as indices.
-        self.steps += 2e5 * graph.config.stages + 200 * graph.size  # Its estimated effort.
+        # The trail has the plans as indices into the graph, one plan per entry of its last axis.
+        # The effort of the beam search is estimated with tuning values.
+        trail, estimates = beam_search(graph, self.tick)
+        self.steps += 2e5 * graph.config.stages + 200 * graph.size
 
         if len(estimates):
-            times = graph.paths.times(graph.suffixes(trail), self.tick)
-            self.steps += graph.paths.steps(len(times), 1)
+            plan_costs = graph.suffixes(trail)  # The times of each plan's stages and boundaries.
+            times = graph.paths.times(plan_costs, self.tick)
+            self.steps += graph.paths.steps(len(times), schedules=1)
             self.submit(graph.plan(trail, int(times.argmin())), float(times.min()))
 
     def contiguous_bound(self) -> float:
