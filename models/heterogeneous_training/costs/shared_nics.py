@@ -107,6 +107,9 @@ class SharedNics:
     def _load(self, sender: Place, receiver: Place) -> _Load:
         """Return the load of a boundary; replicas that stay in one NVLink domain add nothing."""
         per_byte = np.zeros(self._node_port_count)
+
+        # A stage may have parts in several clusters, and `facing` pairs the parts that send to each
+        # other. `hop` is the path between their nodes, with the NIC rate at each end as `cards`.
         for source, target in facing(sender, receiver):
             hop = self._network.hop((source.cluster, target.cluster))
             if hop is None:

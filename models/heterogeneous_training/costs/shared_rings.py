@@ -84,7 +84,8 @@ class SharedRings:
         exchange_hop = self._network.hop((first_cluster, last_cluster))
         waiting = {0}
 
-        # A stage that is spread over all nodes is taken to use the same NICs if it uses the fabric.
+        # A *spread* stage is placed round-robin on the nodes of its cluster. It is taken to use the
+        # NICs of the exchange if the path (`hop`) between these nodes is on the same fabric.
         for index, place in enumerate(places):
             if not place.spread:
                 continue
@@ -130,7 +131,8 @@ class SharedRings:
 
         With 8 GPUs per node, a part with the GPUs 4 to 19 has the ports of the nodes 0 and 2.
         """
-        if place.spread:  # The rings of a spread stage already have only their share of the NICs.
+        # The rings of a stage that is spread over the nodes are priced at their share of the NICs.
+        if place.spread:
             return []
 
         node_gpus = self._clusters[part.cluster].gpus_per_node

@@ -95,7 +95,7 @@ class SpreadNetwork(Network):
         if self._in_one_domain(cluster, int(gpus.min()), int(gpus.max()) + 1):
             return consecutive_ring
 
-        hop = self.hop((cluster,))
+        hop = self.hop((cluster,))  # The path between two nodes; `cards` has a node's NIC rate.
         if hop is None or consecutive_ring is None:
             return None
 
@@ -108,7 +108,8 @@ class SpreadNetwork(Network):
         if hop.fabric in self._uplinks:
             per_byte = max(per_byte, self._spread_ring_uplinks(place, hop.fabric))
 
-        # The ring is never priced below one on consecutive GPUs, so the lower bounds hold for it.
+        # Each of a ring's n members sends (n - 1) / n of the bytes. The ring is never priced below
+        # one on consecutive GPUs, so the lower bounds hold for it.
         per_byte = max((1 - 1 / replicas) * per_byte, consecutive_ring.per_byte)
         return Ring((replicas - 1) * hop.latency, per_byte, hop.fabric)
 
@@ -154,6 +155,8 @@ class SpreadNetwork(Network):
         """Return the boundary between two stages of one spread cluster; `None` without a fabric."""
         cluster = sender.parts[0].cluster
         tensor = sender.tensor
+
+        # Each tensor rank sends its slice of the bytes. `handling` is the software overhead in s/B.
         handling = self._handling[cluster] / tensor
         inside_per_byte = 1 / (self.inside[cluster] * tensor)
 

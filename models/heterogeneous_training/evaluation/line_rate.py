@@ -8,10 +8,11 @@ to protocols, and latencies are ignored. The bound is the largest of three times
 2. the collectives of any one stage;
 3. the gradient rings of all stages that share the NICs of a node.
 
-The bound limits the fast end of the likely range of a predicted time. Below, a *domain* is a set of
-GPUs that NVLink joins, and `INSIDE` marks traffic that stays in one. The traffic of a process group
-(`Sent`) is the `size` in bytes that one GPU sends, to a group of `members` GPUs whose ranks lie
-`stride` apart.
+A predicted time is reported with a likely range, which never reaches below this bound.
+
+A *domain* is a set of GPUs that NVLink joins, and `INSIDE` marks traffic that stays in one. The
+traffic of a process group (`Sent`) is the `size` in bytes that one GPU sends, to a group of
+`members` GPUs whose ranks lie `stride` apart.
 """
 
 from collections.abc import Iterator
@@ -58,7 +59,9 @@ def _send_seconds(ideal: Iteration, stage: int) -> float:
 def _collective_seconds(ideal: Iteration, stage: int) -> float:
     """Return the time of all collectives of a stage, except those of tensor parallelism."""
     traffic = _group_traffic(ideal, stage)
-    # Once the other stages on its nodes have finished, a stage has their NICs to itself.
+
+    # Once the other stages on its nodes have finished, a stage has their NICs to itself. So only
+    # the sharing of the links between clusters (trunks) is kept.
     sharing = Sharing(trunks=ideal.sharing[stage].trunks)
     state_time = _model_state_seconds(ideal, stage, traffic, sharing)
     return state_time + _activation_seconds(ideal, stage, traffic)
@@ -114,6 +117,8 @@ def _activation_seconds(ideal: Iteration, stage: int, traffic: dict[str, Sent]) 
 
     cluster = ideal.view.clusters[cluster_index]
     domain_gpus = cluster.gpus_per_domain
+
+    # The size of the all-to-all counts only the bytes that a GPU sends to other domains.
     outgoing_bytes = domain_gpus * traffic["experts"].size
 
     context = traffic["context"]

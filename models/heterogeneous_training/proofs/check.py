@@ -95,6 +95,7 @@ def work_bound(instance: HeterogeneousTraining) -> float:
     if not instance.view.costs.prices_layouts:
         return least_work_bound(instance.view)
 
+    # The table has a work bound for each family, which is a combination of parallelism degrees.
     table = table_of(instance.view)
     families_that_may_fit = table.below(math.inf)
     return float(table.bounds[families_that_may_fit].min(initial=math.inf))
