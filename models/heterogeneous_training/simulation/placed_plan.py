@@ -114,7 +114,8 @@ class PlacedPlan:
         self.degrees = Degrees.of(plan)
         self.trials = self.scaling.trials_of(plan)
 
-        # Measured ratios refer to the prediction without safety margins.
+        # A plan that has run is corrected by its ratio of measured to predicted time. That ratio
+        # refers to the prediction without safety margins, so the margins are then left out.
         training = view.uncorrected.training if self.trials else view.training
         self.layouts = [
             self.degrees.layout(training, stage.tensor, stage.recompute) for stage in plan.stages
@@ -127,7 +128,8 @@ class PlacedPlan:
         depth = usual_depth(index, len(plan.stages), plan.interleave)
         depth += plan.stages[index].extra_warmup
 
-        # Under Sailor's model the full depth counts, even if there are fewer micro-batches.
+        # With `sailor_fits`, the instance uses the formulas of the planner Sailor. These count the
+        # full depth, even if there are fewer micro-batches.
         if self.view.sailor_fits:
             return int(depth)
         return int(min(depth, self.batches * plan.interleave))

@@ -116,6 +116,8 @@ class Transports:
     def fabric_conflicts(self) -> Iterator[tuple[str, str]]:
         """Yield the conflicts that would remain if all GPUs were of one vendor."""
         view = self._view
+
+        # With `sailor_fits`, the planner Sailor's bandwidth curves time the sends, not the NICs.
         if view.sailor_fits or len(self.members) == 1:
             return
 

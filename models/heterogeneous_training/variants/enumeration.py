@@ -74,6 +74,7 @@ def plans_of(view: View, config: Configuration, **further: Any) -> Iterator[Pipe
 
 def _pipeline_plans(view: View) -> Iterator[PipelinePlan]:
     for family, stages, further in product(view.families(), view.pipelines, _further_degrees(view)):
+        # A sharded optimizer contradicts `sharding: none`, and the evaluator would reject the plan.
         sharded = family.sharded and further.get("sharding") != "none"
         yield from plans_of(view, family._replace(stages=stages, sharded=sharded), **further)
 

@@ -93,6 +93,7 @@ def _cost_signature(pipeline: PlacedPipeline) -> bytes:
 
 def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[Place]]:
     """Yield every contiguous stage placement, by depth-first search over its first stages."""
+    # Each context-parallel rank counts as a replica here. `tensors` has the smallest degree first.
     rules = Placements(view, degrees.tensors, degrees.data * degrees.context)
     min_stage_gpus = degrees.tensors[0] * rules.data
 
@@ -121,6 +122,8 @@ def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[P
 
 def _fastest_partition(pipeline: PlacedPipeline, cutoff: float, effort: Effort) -> Candidate | None:
     """Return the best layer partition of a pipeline if it is below `cutoff`, or else `None`."""
+    # The effort grows with the cost tables, whose shape `[recomputation, cluster, stage]` is that
+    # of the array `handoff`.
     effort.spend(150 + 20 * pipeline.handoff.size)
     partitions = partitions_below(pipeline, cutoff)
 

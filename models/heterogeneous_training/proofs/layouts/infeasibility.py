@@ -90,6 +90,7 @@ def closest(table: FamilyTable) -> tuple[float, Degrees] | None:
     if table.closest is not None:
         return table.closest
 
+    # A family's bound on the time is finite if some cluster can run it, memory aside.
     # `table.shortfall` is a cheaper lower bound on the shortfall of each family.
     families = np.flatnonzero(np.isfinite(table.bounds))
     families = families[np.argsort(table.shortfall[families], kind="stable")]
@@ -121,6 +122,9 @@ def obstacles(view: View) -> list[tuple[str, str, int]]:
     family_count = 0
     for style, families in candidates(view):
         family_count += len(families.data)
+
+        # The families come in batches, as arrays. Where stages may choose their own TP degree or
+        # recomputation, only the first of these variants is tested.
         layout = variants(view, style, families)[0]
         for rule in broken_rules(view.transformer, view.prices.sequence, layout):
             is_broken = np.broadcast_to(rule.is_broken, families.data.shape)
@@ -156,7 +160,7 @@ def out_of_range(view: View) -> Iterator[tuple[str, str]]:
         yield "search.expert", f"the experts need {min_expert_gpus:,} GPUs in one cluster"
 
     batch_splits = product(view.datas, view.micro_batches)
-    if all(view.indivisible(data, micro_batch, 1, 1) for data, micro_batch in batch_splits):
+    if all(view.indivisible(data, size, interleave=1, stages=1) for data, size in batch_splits):
         yield "training.global_batch", "no DP x micro-batch size divides the global batch"
 
     empty_chunks = 0
