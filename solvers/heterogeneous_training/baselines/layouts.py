@@ -71,6 +71,8 @@ class Uniform(Baseline):
         for tensor in degrees.tensors:
             for recompute in degrees.recomputes:
                 variant = degrees._replace(tensors=(tensor,), recomputes=(recompute,))
+
+                # Divide the GPUs into stages, cluster by cluster, and take the first of these.
                 arranger = self.arranger(variant)
                 available = arranger.available_stages(tensor, self.view.alive, may_mix)
                 places = arranger.places(tuple(available[: variant.stages]))
@@ -103,10 +105,13 @@ class Holmes(Uniform):
 
     def layers(self, pipeline: PlacedPipeline) -> IntArray:
         """Return the layer count of each stage; the stages of a cluster split its share evenly."""
-        # A stage's speed is 1 / (the seconds of an iteration if it held all layers). The rule
-        # has one recomputation and one cluster per stage, so both of those axes have length 1.
+        # `part_costs` is `[recomputation, cluster, stage, part, metric]`. The rule has one
+        # recomputation and one cluster per stage, so both of those axes have length 1. The parts
+        # before `OVERHEAD` are the kinds of layer, such as dense and MoE.
         layers_by_kind = np.bincount(self.view.prices.kinds)
         layer_costs = pipeline.part_costs[0, 0, :, :OVERHEAD]  # [stage, kind of layer, metric]
+
+        # A stage's speed is 1 / (the seconds of an iteration if it held all layers).
         model_costs = layers_by_kind @ layer_costs  # [stage, metric]
         pass_times = model_costs[:, FORWARD] + model_costs[:, BACKWARD]
         speeds = 1 / (pipeline.batches * pass_times + model_costs[:, SYNC])

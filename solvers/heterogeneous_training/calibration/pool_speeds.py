@@ -17,7 +17,8 @@ and M the median of r over the plans that use several pools. The fit minimises
     + sum over layouts   log(1 + ((m - M) / LAYOUT_ERROR)^2)
     + sum over pools     (log(s / lowest s) / SPEED_SPREAD)^2.
 
-A run's record `measured_on` holds the time that was predicted for it, and receives the fit.
+Each measured run has a record, `measured_on`, with the time that was predicted for it. The fitted
+speeds are stored in that record too.
 """
 
 from collections import defaultdict
@@ -70,6 +71,7 @@ def loading_plans(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterat
     if len(plan.clusters) < 2:
         return
 
+    # The searches below keep only the runs that ran out of memory, which lower the memory limits.
     failures = tuple(run for run in instance.measurements if run.out_of_memory)
     for pool in sorted(plan.clusters - instance.view.corrections.known_speeds.keys()):
         # A search that takes the other pools for slow gives this pool too many layers.
@@ -171,7 +173,8 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
     speeds = fit.x / fit.x.max()
     ratios = log_ratios(speeds)
 
-    # Reject the fit if the link is to blame, or if a run differs from its layout beyond noise.
+    # Speeds do not explain the runs if the link between the pools seems slower than described, or
+    # if a run still differs from the others of its layout by more than noise.
     plan_residuals = fit.fun[: len(plans)]  # (r - m) / NOISE
     largest_misfit = NOISE * np.abs(plan_residuals).max()
     if _suggests_slow_link(ratios, spans_pools) or largest_misfit > LARGEST_NOISE:

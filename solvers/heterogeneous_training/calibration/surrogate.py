@@ -48,7 +48,8 @@ class RunSurrogate:
         rings = view.prices.rings(self._layout, iteration.places[0], iteration.sharing[0])
         self._rings = rings or NO_RINGS
 
-        # How often each stage holds each part, as [stage, part].
+        # How often each stage holds each part, as [stage, part]. The kinds of layer come first, and
+        # `EMBEDDING` and `OUTPUT` index the last two columns. `spans` has each chunk's layers.
         kind_of_layer = view.prices.kinds
         kind_count = kind_of_layer.max() + 1
         self._part_counts = np.zeros((stages, kind_count + 2))

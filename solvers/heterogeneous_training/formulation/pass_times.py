@@ -88,9 +88,10 @@ class PassTimes:
     def _blocking_ends(self, batches: int) -> list[Any]:
         """Return `ends` where both stages wait for a transfer; see `Iteration.simulate_blocking`.
 
-        In each turn, a stage makes a forward pass, exchanges with the next stage, and makes a
-        backward pass. Only 3 p micro-batches are modelled pass by pass, and each other one adds
-        the load of a stage to that stage's clock in the middle of the schedule.
+        The schedule proceeds in turns. In each, a stage makes a forward pass, exchanges with the
+        next stage, and makes a backward pass. At most 3 p micro-batches are modelled in this way.
+        The others are inserted in the middle of the schedule, before turn 2 p: each adds the load
+        of a stage (its time per micro-batch) to that stage's clock.
 
         This is exact. In the steady state, a critical path can move down the pipeline within a
         turn, or up by one stage per turn. So a longest path reaches its bottleneck stage within
@@ -157,5 +158,8 @@ class PassTimes:
 
 
 def _may_outlast(transfer: Any, work: pulp.LpVariable) -> bool:
-    """Return whether a transfer, a variable or 0, takes longer than a pass in some solution."""
+    """Return whether a transfer, a variable or 0, takes longer than a pass in some solution.
+
+    Only then can a transfer have to wait for its link, which needs further variables.
+    """
     return isinstance(transfer, pulp.LpVariable) and transfer.upBound > work.lowBound

@@ -1,9 +1,12 @@
 """Integer linear program for the GPUs and layers of each stage: a unit flow through a stage graph.
 
-Sets       stages s
+A *node* of the graph is a placement of a stage on GPUs, together with the layer at which that stage
+begins or ends. A plan is a path on which two kinds of arc alternate: a *candidate* for a stage
+advances the layer, and a *boundary* between two stages changes the GPUs.
+
+Sets       stages s; nodes v
            candidates k of stage s: a range of layers on contiguously placed GPUs
-           boundaries b after stage s, each from one node to another; a node v is a placement of a
-           stage with the layer at which that stage ends or begins
+           boundaries b after stage s
 Variables  x[s,k]   binary `stage`: stage s is candidate k
            z[s,b]   binary `join`: boundary b follows stage s
 
@@ -69,7 +72,7 @@ def stage_assignment_ilp(
     the passes. `detail` limits how many passes are modelled exactly.
     """
     problem = pulp.LpProblem("stages", pulp.LpMinimize)
-    rows, stages = with_warmup(graph, extra_warmup)
+    rows, stages = with_warmup(graph, extra_warmup)  # Only the candidates with that warm-up.
     last = len(stages) - 1
     boundaries = list(graph.boundaries[:last])
     if graph.config.interleave > 1:
@@ -108,6 +111,7 @@ def _nodes(
     before: Candidates, after: Candidates, *, is_wraparound: bool
 ) -> tuple[IntArray, IntArray]:
     """Return the nodes at which the candidates before a boundary end, and those after it begin."""
+    # `state` numbers the placements, and `label` packs a placement and a layer into one integer.
     if is_wraparound:  # From the last stage to the first, only the placements must match.
         return before.state, after.state
     return label(before.state, before.end), label(after.state, after.start)
