@@ -68,7 +68,8 @@ class ShardingDegrees(ArrayForm):
 
         remainders = [p % q, g % p, o % g, vectors.fanout % o]
         is_divisible = ~np.any(remainders, axis=(0, 2))
-        # `keep` needs sharded parameters without a secondary copy.
+
+        # `keep` needs sharded parameters (some p > 1) without a secondary copy (q = p).
         may_keep = (p > 1).any(axis=1) & (p == q).all(axis=1)
         has_valid_keep = may_keep | (options[:, _KEEP_COLUMN] == 0)
         well_formed = np.flatnonzero(is_divisible & has_valid_keep)
@@ -126,6 +127,7 @@ class ShardingDegrees(ArrayForm):
                 rows = rows[headroom[rows] >= 0]
             feasible[rows] = True
 
+        # Unless the instance allows a secondary copy, its degrees must be those of the parameters.
         is_copy_allowed = view.secondary | (batch.secondary == batch.parameters)
         return np.asarray(feasible & is_copy_allowed)
 

@@ -156,11 +156,15 @@ def _ring_rate(
         rate = np.minimum(machine.unit_bandwidth[level] / rings, machine.device_bandwidth[level])
 
         if machine.uplinks and level == len(machine.fanout) - 1:
-            # `filled` gives the uplinks' seconds per byte if every device sends to another unit.
-            # Only `rings` of a unit's `devices` do, which shortens that time in proportion.
-            # `slowdown` is the result divided by 1 / rate, the time on the unit's own links.
+            # The uplinks' seconds per byte if such groups fill the cluster, and every device sends
+            # to another unit. The cluster is the only pool of GPUs below these switches.
             rank_stride = np.reshape(strides, (-1, 1)) * devices
-            seconds_if_all_send = machine.uplinks.filled(0, "ring", degree, rank_stride)
+            seconds_if_all_send = machine.uplinks.filled(
+                pool=0, pattern="ring", members=degree, stride=rank_stride
+            )
+
+            # Only `rings` of a unit's `devices` send, which shortens that time in proportion.
+            # `slowdown` is its ratio to 1 / `rate`, the time on the unit's own links.
             slowdown = rate * seconds_if_all_send * rings / devices
             rate = rate / np.maximum(slowdown, 1.0)
 

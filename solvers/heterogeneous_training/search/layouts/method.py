@@ -86,6 +86,7 @@ def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_
 
 def _asks_for_effort(run: Run) -> bool:
     """Return whether the run has a time limit that the user has set."""
+    # The method `auto` may set a limit of its own, and so may a study or a server (a safeguard).
     is_default = run.budget.is_default_effort or run.budget.is_safeguard
     return run.remaining() is not None and not is_default
 
@@ -113,7 +114,8 @@ def search_within(search: LayoutSearch, wider: LayoutSearch, is_allowed: BoolArr
     `is_allowed` marks the configurations of the wider shortlist that the restriction permits.
     """
     if search.objective <= wider.unlisted_bound:
-        # No configuration outside the wider shortlist can beat the plan, so that list is reused.
+        # The configurations outside the wider shortlist all take at least `unlisted_bound`. None
+        # of them can beat this search's best time, so that list is reused.
         search.table = wider.table
         search.shortlist = wider.shortlist.take(is_allowed)
         search.unlisted_bound = wider.unlisted_bound
@@ -142,7 +144,8 @@ def quick_search(
         search.table.release_costs()
 
     if search.solution:
-        # A measured plan replaces an untried one that is not clearly faster.
+        # A plan that the user has run is the safer choice, so it replaces an untried one that is
+        # not clearly faster. Its time may then no longer be below the cutoff.
         fastest = search.objective, search.solution
         search.objective, plan = search.view.corrections.preferred(fastest, search.measured)
         search.solution = plan if search.objective < cutoff else None

@@ -65,6 +65,7 @@ def eliminate_clusters(search: LayoutSearch) -> None:
     if search.is_closed or not search.simulated:
         return
 
+    # The main search tries up to `MAX_PERMUTED_CLUSTERS` clusters in every order, so stop there.
     current = min(search.simulated.values(), key=by_time)
     while len(clusters_of(current.pipeline.places)) > parameters.MAX_PERMUTED_CLUSTERS:
         smaller = min(_without_one_cluster(search, current), key=by_time, default=None)

@@ -84,7 +84,8 @@ def _layer_shifts(stages: Stages) -> Iterator[Stages]:
 def _descend(search: ProfileSearch) -> None:
     """Move to the first faster neighbour, until there is none or the effort is spent.
 
-    Stages keep their GPUs when they move, if their hosts have a `first_gpu`.
+    A stage that moves keeps its GPUs if its hosts name a `first_gpu`. Otherwise it takes the next
+    free GPUs of its clusters.
     """
     plan = search.solution
     if plan is None or search.is_closed:
@@ -124,6 +125,9 @@ def improve_contiguous_plan(search: ProfileSearch) -> None:
     """Improve the best contiguous plan by moves that may enter a cluster twice."""
     search.set_deadline(_DEADLINE)
     view = search.view
+
+    # The search over contiguous placements has listed its configurations, and the best plan is
+    # contiguous. The moves are tried only for measured profiles on more than one cluster.
     has_contiguous_result = search.configs and search.is_contiguous
     if has_contiguous_result and view.profiles and len(view.alive) > 1:
         _descend(search)
