@@ -12,7 +12,7 @@ on the iteration time select it:
 Each public function is one stage of the search, and reads and updates the `LayoutSearch`. That
 holds the best plan so far as `solution`, and its time as `objective`. Two times follow from it:
 
-- `cutoff` is slightly above the objective. No slower plan can replace the best one.
+- `cutoff` is slightly above the objective. No plan above the cutoff can replace the best one.
 - `target` is below the objective by the permitted gap. A bound that reaches it ends the search.
 
 The search also keeps `unlisted_bound`, a lower bound for all configurations outside the shortlist.
@@ -124,9 +124,9 @@ def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configuratio
         cutoff = min(cutoff, first_excluded_bound * (1 + precision))
 
         if search.objective > cutoff and not search.is_collecting:
-            # The best plan is slower than every listed bound, so it does not help to prune the
-            # later batches. Look for a faster one now. A collecting search skips this: it gathers
-            # all plans below a fixed time, so a faster plan would not lower its cutoff.
+            # The best plan is above the cutoff, and so prunes nothing in the later batches. Look
+            # for a faster one now. A collecting search skips this: it gathers all plans below a
+            # fixed time, so a faster plan would not lower its cutoff.
             search.explore(newly_ranked, 2 * parameters.FIRST_STEPS)
             cutoff = min(cutoff, search.cutoff)
 

@@ -7,7 +7,7 @@ There are two proofs, which both go through the configurations (choices of paral
   `table.prune` returns the open ones. The test is either quick (`COARSE`) or tighter (`FINE`).
 - The *exhaustion* is a branch and bound over the plans of the open configurations. It covers only
   *contiguous* placements, in which stages take consecutive GPUs of one cluster after another. So
-  it is used only if the best plan has such a placement, which `search.best_in_scope` says.
+  its bound counts only if the best plan has such a placement, which `search.best_in_scope` says.
 
 A certificate stores only its value, so each function confirms that value by the test that
 verification will run.

@@ -86,7 +86,7 @@ def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_
 
 def _asks_for_effort(run: Run) -> bool:
     """Return whether the run has a time limit that the user has set."""
-    # The method `auto` may set a limit of its own, and so may a study or a server (a safeguard).
+    # A limit may also be the planner's own default, or that of a study or a server (a safeguard).
     is_default = run.budget.is_default_effort or run.budget.is_safeguard
     return run.remaining() is not None and not is_default
 

@@ -42,7 +42,7 @@ def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     # If several stages have the longest path, relieving one of them leaves `longest` unchanged, and
     # a descent would stall. So the score also counts the bottlenecks. The ratio of a stage's path
     # to the longest, raised to a high power, is 1 for a bottleneck and near 0 for a much faster
-    # stage. `tie_break` is thus 0 if all stages are bottlenecks, and nearer to -1 the fewer are.
+    # stage. `tie_break` is thus 0 if all stages are bottlenecks, and near -1 if only a few are.
     tie_break = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0) - 1
 
     # `costs.overflow` is the memory over each stage's limit, as a share of that limit.
@@ -143,7 +143,7 @@ def bisect_partition(candidate: Candidate) -> Candidate:
     partitions = [candidate.layers]
     low, high = 0.0, candidate.time
     for _ in range(parameters.BISECTION_PROBES):
-        # There are only a few probes, and `low` starts at 0, so none goes far below the best time.
+        # There are only a few probes, so they stay close to `high` even while `low` is still 0.
         seconds = max((low + high) / 2, parameters.MIN_PROBE_SHARE * high)
         layers = _probe(pipeline, intervals, seconds)
         if layers is None:

@@ -113,8 +113,8 @@ class ProfileSearch(PipelineSearch):
     @property
     def cutoff(self) -> float:
         """The time that a contiguous plan must beat; it wins a tie with any other plan."""
-        # The target is at least one `TIE` below the best time. Without a gap, two put the cutoff
-        # just above that time, so that a tied plan is below the cutoff.
+        # If no gap is permitted, the target is the best time / (1 + TIE). The factor 1 + 2 TIE then
+        # puts the cutoff just above the best time, so that a tied plan is still found.
         return self.target if self.is_contiguous else self.target * (1 + 2 * TIE)
 
     def submit(self, solution: PipelinePlan, objective: float) -> bool:
