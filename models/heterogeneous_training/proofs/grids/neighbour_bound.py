@@ -125,7 +125,7 @@ def _stage_bounds(scattered: Scattered, sync_bound: float) -> FloatArray:
     The result is `[region, region]`, and is at least the general `sync_bound`.
 
     The two devices a and b exchange with each other, and with the D - 2 other devices c of their
-    stage. The slower of the two takes at least the mean of their times, with any weight w:
+    stage. The slower of the two takes at least the mean of their times, for any weight w in [0, 1]:
 
         sync(a, b) + sum over c of (w sync(a, c) + (1 - w) sync(b, c)).
 

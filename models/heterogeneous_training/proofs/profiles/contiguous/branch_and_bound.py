@@ -98,8 +98,8 @@ def _open_configurations(view: View, value: float, effort: Effort) -> list[Confi
     if not pools.is_tractable:
         return configs
 
-    # A group is open until its bound reaches `value`. `family_groups` gives each group as its
-    # member with the smallest DP degree and no number of stages (a *family*), and its DP degrees.
+    # A group is open until its bound reaches `value`. `family_groups` represents it by a *family*:
+    # the configuration with the smallest of its `data_degrees`, with the stage count left open.
     open_groups = {group_of(view, config) for config in configs}
     make_bounds = bounds_factory(pools)
     for family, data_degrees in family_groups(view):
