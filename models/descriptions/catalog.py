@@ -52,7 +52,10 @@ def _frozen_catalog() -> names.Catalog:
         for name in model["names"]:
             entry = catalog.setdefault(name, {})
             aliases = [prefix for prefix in _prefixes(name) if prefix_counts[prefix] == 1]
+            # With `any_suffix`, the name also matches if further words follow it.
             entry |= {"moe": sizes, "any_suffix": True, "aliases": aliases}
+
+            # An entry with a full shape takes its experts per token from the table of experts.
             if "experts" in entry:
                 entry["experts_per_token"] = sizes["experts_per_token"]
     return catalog

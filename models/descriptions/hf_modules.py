@@ -1,9 +1,12 @@
 """Maps the weight matrices of a model to its linear modules in Hugging Face `transformers`.
 
 LoRA adapters are selected by module name, and one module may hold several matrices, such as a fused
-`qkv_proj`. `hf_modules.toml` has tables of module names and saved activations. A model's "family"
-is the merge of all tables that apply to it (`family_of`), and `projections_of` lists the modules of
-one of its layers.
+`qkv_proj`. `hf_modules.toml` has tables of module names and saved activations. A table applies to
+the models that meet the conditions under its key `when`, such as `{fused_projections = true}`. A
+table without that key applies to the models whose `model_type` is the table's name.
+
+A model's "family" is the merge of all tables that apply to it (`family_of`), and `projections_of`
+lists the modules of one of its layers.
 """
 
 import functools
@@ -20,7 +23,8 @@ from planner.models.descriptions.transformer import Transformer
 _FILE = resources.files("planner.models.descriptions") / "hf_modules.toml"
 FAMILIES = tomllib.loads(_FILE.read_text(encoding="utf-8"))
 _ROLES = FAMILIES.pop("roles")
-"""For each matrix: the tensor that it reads, then the adapter `targets` that select it."""
+"""For each matrix, a list of the tensor that it reads and then the adapter `targets` that select
+it. For example, `down = ["activation", "down"]`."""
 NAMED_TYPES = {name for name, table in FAMILIES.items() if "when" not in table}
 """The model types that cannot be recognised by their shape and settings."""
 
@@ -54,6 +58,8 @@ class Projection(NamedTuple):
 @functools.lru_cache(maxsize=256)
 def family_of(model: Transformer) -> Mapping[str, Any]:
     """Return the merge of the tables that apply to a model; later tables override earlier ones."""
+    # The conditions also read `settings`. A model without them is assumed to use LayerNorm if it
+    # has biases, as GPT-2 does, and RMSNorm otherwise.
     settings = model.settings or ModelSettings(norm="layer" if model.biases else "rms")
     with_settings = model.model_copy(update={"settings": settings})
 
@@ -66,7 +72,11 @@ def family_of(model: Transformer) -> Mapping[str, Any]:
 
 
 def _satisfies(model: Transformer, conditions: Mapping[str, Any]) -> bool:
-    """Return whether a model has the required value at each path; `True` means any value."""
+    """Return whether a model has the required value at each path, such as `settings.norm`.
+
+    A required `True` accepts any value that is set, such as 8 experts. A required `False` accepts
+    an unset value, such as `None`.
+    """
     for path, required in conditions.items():
         value = attrgetter(path)(model)
         if required not in (value, bool(value)):
@@ -83,9 +93,11 @@ def projections_of(model: Transformer, matrices: list[Tensor]) -> tuple[Projecti
     if has_router and model.settings and model.settings.router.shared_gate:
         matrices = [*matrices, Tensor("router.shared_gate", (1, model.hidden), None, "router")]
 
+    # Every matrix is an `nn.Linear`, except the routed experts and, in some families, the router.
     special_kinds = {"router.weight": family["router"], "experts": "experts"}
     by_path: dict[str, Projection] = {}
     for tensor in matrices:
+        # A path joins the module of the block to that of the matrix: `self_attn` and `q_proj`.
         path = f"{family['blocks'][tensor.kind]}.{_entry(family['matrices'], tensor)}"
         source, *targets = _entry(_ROLES, tensor)
         outputs, inputs = tensor.shape[-2:]
@@ -107,7 +119,10 @@ def projections_of(model: Transformer, matrices: list[Tensor]) -> tuple[Projecti
 
 
 def _entry(table: Mapping[str, Any], tensor: Tensor) -> Any:
-    """Look a tensor up by its whole name, else by its block, else by its name in the block."""
+    """Look a tensor up by its whole name, else by its block, else by its name in the block.
+
+    For `attention.query`, the keys are thus `attention.query`, `attention` and `query`.
+    """
     for key in (tensor.name, *tensor.name.split(".")):
         if key in table:
             return table[key]

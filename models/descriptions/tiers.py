@@ -65,6 +65,8 @@ class Tiers:
         gpus = self.gpus_per_domain
         package = self.pool.gpu.package
         link = self.pool.gpu.link_bandwidth or _UNUSED_RATE
+
+        # Packages form a tier only if the domain consists of whole packages.
         if package is None or gpus % package.dies:
             return [InnerTier("gpu", gpus, link)]
 
@@ -76,6 +78,7 @@ class Tiers:
     def notes(self) -> list[str]:
         """Sentences for the user on what is approximated in the rates."""
         notes = []
+        # `link_notes` says if a single rate between all GPUs of a node is only an upper limit.
         if len(self.inner) == 1:
             notes += link_notes(self.pool)
         if self.network and self.domains > 1:
@@ -89,7 +92,7 @@ def tiers_of(cluster: Cluster, *, by_phase: bool = False) -> Tiers:
     With `by_phase`, the network's rate is not reduced for oversubscribed uplinks, because the
     caller models them itself.
     """
-    pool = single_pool(cluster, "take `heterogeneous_training`")
+    pool = single_pool(cluster, otherwise="take `heterogeneous_training`")
     if pool.gpus % pool.gpus_per_domain:
         raise ExpansionError(
             "cluster",

@@ -1,13 +1,13 @@
 """The cause of a demand's rejection in one line: busy qubits, or a target beyond reach.
 
-Qubits are counted in *pools*: pool 2 v holds the communication qubits of node v, and pool 2 v + 1
-its storage qubits. A *candidate* is a protocol or a reservation that could serve a demand. If a
-rejected demand has candidates, the cause is the fullest pool that it shares with admitted demands,
-its *rivals*. If it has none, the cause is what it could get at best alone.
+A plan serves demands either by a timetable of protocols, or by standing reservations, in which each
+demand keeps its own qubits. The protocols or reservations that could serve a demand are its
+candidates. Qubits are counted in pools: pool 2v is the communication qubits of node v, and pool
+2v + 1 its storage qubits.
 
-A plan is either a timetable of protocols, or standing reservations, in which each demand keeps its
-own qubits. *Rigid* tasks have a given qubit usage instead of candidates. Under a qubit budget, the
-*spare* qubits are those that the planner may give to any node.
+If a rejected demand has candidates, other demands are in its way. The cause is then the fullest
+pool that it would share with them, and the admitted demands in that pool are called its rivals. If
+it has no candidate, the cause states the rate and fidelity that it could get in an empty network.
 """
 
 from typing import NamedTuple
@@ -118,9 +118,11 @@ def _limit(view: View, path: tuple[int, ...], reachable: list[Attainable], deman
     `path` is the demand's shortest route, and `reachable` the rates and fidelities that it can get
     alone.
     """
-    # Where generations are fitted to the periods, a solve first tries swaps on the shortest routes.
-    # It then sets `widened`, to try detours and distillation. If the solve has chosen periods but
-    # not set that flag, it ended early.
+    # With `view.is_fitted`, the time for which a link tries to generate a pair depends on the
+    # period, so a solve searches for periods and protocols together. It first tries only swaps on
+    # the shortest routes. If these reject a demand, it adds detours and distillation, and records
+    # that in `widened`. Periods that the user has not written thus come from this search, and a
+    # rejection without `widened` shows that the search was stopped before its second stage.
     instance = view.instance
     is_final = instance.protocols.widened or instance._is_written("limits.periods")
     if view.is_fitted and instance.limits.periods and not is_final:
@@ -152,7 +154,10 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         cannot_swap = [node for node in nodes[1:-1] if qubits[node] < 2]
         if cannot_swap and not reachable:
             return f"a swap needs two qubits, and {network.names[cannot_swap[0]]} has one"
-        is_served_alone = reachable == [Attainable(spec.requested_rate, fidelity, "")]
+
+        # For a demand that is served alone, `attainable` returns only the demand's own targets,
+        # with no setting to override.
+        is_served_alone = reachable == [Attainable(spec.requested_rate, fidelity, override="")]
         if not is_served_alone:
             return in_words(view, spec, reachable) + _limit(view, paths[0], reachable, demand)
 
@@ -167,6 +172,9 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
 def _contention_words(view: View, use: FloatArray, contention: Contention) -> str:
     """Return the cause for a demand that could be served alone."""
     node, is_storage = divmod(contention.pool, 2)
+
+    # Under a qubit budget, the `spare` communication qubits may go to any node, so the limit is the
+    # budget rather than one pool.
     if view.network.spare and use.any() and not is_storage:
         return "the served demands use up `topology.qubit_budget`"
     if not contention.rivals:
@@ -187,6 +195,8 @@ def _contention_words(view: View, use: FloatArray, contention: Contention) -> st
 
 def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[Reason]:
     """Return the admitted demands on each pool that `cause_of` gives as a cause."""
+    # Rigid tasks have a given qubit usage instead of candidates. With spare qubits in a budget, the
+    # communication pools have no fixed size.
     if view.is_rigid or view.network.spare:
         return []
     use = mean_use(view, plan)
@@ -201,7 +211,7 @@ def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[
             continue
 
         names = list(map(view.described, rivals))
-        if len(names) > NAMED_RIVALS + 1:
+        if len(names) > NAMED_RIVALS + 1:  # A single further name is shown rather than counted.
             names[NAMED_RIVALS:] = [f"{len(names) - NAMED_RIVALS:,} more"]
         reasons[pool] = Reason(
             code="qubits-contended",

@@ -3,11 +3,13 @@
 The schedule stays fixed. A lower rate, a lower fidelity, one more qubit and other protocol settings
 are each tested by first-fit insertion into the free slots.
 
-A *pool* is the communication or the storage qubits of a node. A `Shape` says which pools a protocol
-holds in which slots. *Rigid* tasks have one given shape. Otherwise a demand's rate counts either
-attempts, one per period, or delivered pairs (`counts_pairs`), for which the period is chosen. The
-schedule has P pools, and repeats after the hyperperiod of H slots. Under a qubit budget, the plan
-also decides how many communication qubits each node gets; this is its *allocation*.
+The schedule repeats after the hyperperiod of H slots. It uses P pools of qubits, each of which is
+the communication or the storage qubits of one node. A demand runs one protocol in each of its
+periods, and the protocol's `Shape` says which pools it holds in which slots. A workload may instead
+consist of rigid tasks, which have no protocols because the input gives their shapes.
+
+A demand's rate normally counts attempts, one per period, so a lower rate means a longer period. If
+`view.counts_pairs`, it counts delivered pairs instead, and the planner chooses the period.
 """
 
 import math
@@ -87,11 +89,13 @@ class InsertionProbe:
         """Return whether the demand would fit if it or the rules were changed."""
         view = self.view
         rules = rules or view.instance.protocols
-        if view.is_rigid:
+        if view.is_rigid:  # A task keeps its shape; only its period can change.
             return self.fits(view.shapes[view.demands.index(self.spec)], demand.period)
+
         if view.is_fitted:
-            # Each period has its own protocols, whose generation times are fitted to it. An option
-            # is one such period and protocol, with the parallel copies (lanes) that the rate needs.
+            # The time for which a link tries to generate a pair is fitted to the period, so each
+            # period has its own protocols. An option is a period with one of its protocols, and
+            # with the number of parallel copies (lanes) that the rate needs.
             options = options_of(view.network, demand, rules, divisors_of(view.hyperperiod))
             return any(
                 self.fits([option.shape.with_lanes(option.lanes)], option.period)
@@ -206,6 +210,7 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
 
     # Under a budget, analyse a copy of the view in which each node has a fixed number of qubits.
     # The whole budget is divided among the nodes in proportion to what the plan uses there.
+    # `replace(view)` drops the cached protocols, so that they are searched again for these qubits.
     fixed = view
     budget = view.instance.topology.qubit_budget
     if budget:
@@ -221,8 +226,12 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
 
 
 def _with_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
-    """Extend a rejection under the plan's allocation by the qubit budget that would admit it."""
-    if not view.shapes[rejection.demand]:
+    """Add to a rejection the qubit budget that would admit its demand.
+
+    The rejection was analysed with a fixed number of qubits at each node, whereas `view` may still
+    divide the budget freely. `held` (P, H) is the qubits that the schedule has in use.
+    """
+    if not view.shapes[rejection.demand]:  # It has no protocol, however the budget is divided.
         return replace(rejection, message=why_unserved(view, rejection.demand))
     if rejection.fits:
         return rejection
@@ -280,6 +289,8 @@ def _analyse_rejection(
 ) -> Rejection:
     """Try each relaxation of a demand in the free qubits, which are by [pool, slot]."""
     spec = view.demands[demand]
+
+    # A shape is usable if it fits into the period and the pools of an empty network.
     shapes = [view.shapes[demand][index] for index in oracle.usable(demand)]
     probe = InsertionProbe(view, free, spec, shapes)
 
@@ -346,6 +357,7 @@ def _message(view: View, demand: DemandSpec, rejection: Rejection) -> str:
     if field == "topology.qubit_budget":
         count = topology.qubit_budget
     elif topology.kind == "graph":
+        # A graph lists its nodes, so the qubit can be added at the bottleneck's node alone.
         field = f"topology.nodes[{view.pool_node[rejection.pool]}].{field.rpartition('.')[2]}"
     return f"{message} To test one more qubit, solve again with `--set '{field}={count + 1}'`."
 
@@ -377,7 +389,8 @@ def _describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str
     if not fixes:
         return ""
 
-    # Under a positive jitter limit or a qubit budget, the insertion tries only periodic starts.
+    # Only strictly periodic starts are tried by `find_starts` under a positive jitter limit, and by
+    # `budget_to_admit` if a budget has spare qubits. A limit of zero allows no others anyway.
     is_periodic = demand.jitter or view.network.spare
     tried = "strictly periodic starts" if is_periodic else "all starts"
     return f" With the other demands unchanged, it fits {' or '.join(fixes)} ({tried} were tried)."
