@@ -59,6 +59,7 @@ class Answer:
     """Version of each library that took part."""
     programs: frozenset[tuple[str, str]] = frozenset()
     """Each kind of program that was solved, with its solver; the engines record them."""
+    # For a stochastic baseline such as ECMP, the spread of each metric, by the metric's name.
     statistics: Mapping[str, Spread] = field(default_factory=dict)
     baselines: Mapping[str, float] = field(default_factory=dict)
     """Objectives of feasible baselines that the method solved on its way, by name."""

@@ -33,7 +33,7 @@ class Measure:
     sense: Literal["min", "max"] = "min"
     """Whether less or more of it is better, where studies rank their cases by it."""
     limit: float | None = None
-    """The value at 100 % of capacity, which plots of a study mark where it has no unit."""
+    """The value at 100 % of capacity. Plots of a study mark it if the metric is dimensionless."""
     is_main: bool = False
     """Whether `planner solve` and `planner compare` show it; `planner evaluate` shows all."""
     is_predicted: bool = False
@@ -41,7 +41,8 @@ class Measure:
     is_complete: bool = False
     """Whether a list is shown in full, because it is part of the decision."""
     extends: str | None = None
-    """A main metric that this one adds to. That is shown alone if both are equal."""
+    """The name of a main metric that this one adds to, as `full_allocation` adds unused qubits to
+    `allocation`. If the two have equal values, this one is left out of the main metrics."""
     breaks_ties: bool = False
     """Whether methods optimise it as a second objective, among plans that tie in the first."""
     caveat: Callable[[Mapping[str, Any]], str] | None = None

@@ -3,6 +3,9 @@
 A *figure* is the metric by which practitioners compare plans, such as bus bandwidth or tokens per
 second. It may differ from the objective that the solver optimises. A `Practice` is a baseline, such
 as ECMP, with its value in that metric. `Performance` holds the plan's figures and all baselines.
+
+Some baselines have a value only in a simulation, called a replay. The plan is then replayed too, so
+that both are compared under the same conditions.
 """
 
 from typing import Literal
@@ -12,6 +15,7 @@ from pydantic import Field
 from planner.models.base.evaluation import Objective
 from planner.models.base.record import Record
 
+# A result is `extended` if the user has added constraints to its model, or changed its objective.
 Skipped = Literal["not_requested", "too_large", "time_limit", "extended"]
 
 SKIPPED: dict[Skipped, str] = {

@@ -66,10 +66,12 @@ def zero_buffers(
     float32_copy = FLOAT32 if gradient_bytes < FLOAT32 else 0
 
     if stage == 0:
+        # The two copies are made one after the other, so the larger one counts.
         return Buffers(update=np.maximum(flattened, float32_copy * owned))
 
     if stage == 1 and parameter_bytes < gradient_bytes:
-        # `BF16_Optimizer` never frees autograd's gradients.
+        # With 16-bit weights and 32-bit gradients, ZeRO-1 runs in `BF16_Optimizer`. It never frees
+        # autograd's own gradients, which have the width of the weights.
         return Buffers(resident=parameter_bytes * trained, update=flattened)
 
     if stage < 3:
@@ -80,6 +82,8 @@ def zero_buffers(
             backward=buckets + flattened + partition, update=partition + float32_copy * owned
         )
 
+    # ZeRO-3 keeps its bucket allocated, and holds gathered weights during the backward pass. Its
+    # optimizer needs the gradients, and their 32-bit copy, of only one sub-group at a time.
     return Buffers(
         resident=bucket,
         backward=flattened + np.minimum(LIVE_PARAMETERS, parameters) * parameter_bytes,
