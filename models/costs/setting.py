@@ -54,6 +54,7 @@ class Setting(NamedTuple):
     @property
     def loss_chunks(self) -> Values:
         """The number of chunks in which the loss is computed, one after the other."""
+        # Only TorchTitan's exported recipe is modelled with a loss in several chunks.
         return self.layout.loss_chunks(self.sequence) if self.layout.follows_torchtitan else 1
 
     def key_value_split(self, widths: Widths) -> Values:
@@ -63,6 +64,8 @@ class Setting(NamedTuple):
 
     def dense_parameters(self, widths: Widths) -> Values:
         """Return the parameters that one GPU computes with, without routed experts."""
+        # A tensor-parallel group divides most matrices evenly, and those of keys and values by
+        # whole heads. Each of its GPUs has the rest, such as the router, in full.
         divided = widths.divided / self.layout.tensor
         key_value = widths.key_value / self.key_value_split(widths)
         return divided + key_value + widths.replicated

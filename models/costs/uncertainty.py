@@ -23,8 +23,9 @@ benchmarks, which most jobs of users do not reach."""
 SLOWEST_ON_SLOW_HARDWARE = 1.73
 """The same for older GPUs and slow links."""
 MEASURED_ERROR, SCALED_ERROR = 0.015, 0.075
-"""The expected errors of a plan that has run, and of one scaled by trials of its model on its
-network; see `benchmarks/subjects/training/training_trials.py`."""
+"""The least expected errors after trial runs. The first is for a plan that has itself been run. The
+second is for another plan, whose predicted time is scaled by the measured / predicted time of
+trials of the same model and network. See `benchmarks/subjects/training/training_trials.py`."""
 
 RANGE_ENDS = ("time_ratio_low", "time_ratio_high")
 RANGE_COVERAGE = "time_range_coverage"

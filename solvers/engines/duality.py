@@ -29,7 +29,8 @@ def dual_bound(
 
     A dual variable that belongs to an infinite side of its row is set to zero. Backends also leave
     small reduced costs of the wrong sign on unbounded variables. Those variables get the bounds
-    implied by the rows, and by the objective of the feasible solution `values` as a cutoff.
+    that the rows imply. If a feasible solution `values` is given, the row c'x <= c'values is used
+    too, since every optimal solution satisfies it.
     """
     wrong_sign = (prices > 0) & np.isneginf(program.row_lower)
     wrong_sign |= (prices < 0) & np.isposinf(program.row_upper)

@@ -33,7 +33,7 @@ TABLE: dict[str, dict[str, Verdict]] = {
         "kOptimal": _OPTIMAL,
         "kModelEmpty": _OPTIMAL,
         "kInfeasible": _INFEASIBLE,
-        # A solve without costs decides between the two.
+        # The engine then solves again without costs, to tell unbounded from infeasible.
         "kUnbounded": _UNBOUNDED,
         "kUnboundedOrInfeasible": _UNBOUNDED,
         "kTimeLimit": _TIME,
@@ -82,14 +82,14 @@ TABLE: dict[str, dict[str, Verdict]] = {
     },
     # scs status_val; a first-order value is never optimal, since nothing bounds it
     "scs": {
-        "1": _FEASIBLE,
-        "2": _UNKNOWN,
+        "1": _FEASIBLE,  # SOLVED
+        "2": _UNKNOWN,  # SOLVED_INACCURATE
         "-1": _UNBOUNDED,
         "-2": _INFEASIBLE,
-        "-3": _UNKNOWN,
+        "-3": _UNKNOWN,  # INDETERMINATE
         "-5": _INTERRUPT,
-        "-6": _UNKNOWN,
-        "-7": _UNKNOWN,
+        "-6": _UNKNOWN,  # UNBOUNDED_INACCURATE
+        "-7": _UNKNOWN,  # INFEASIBLE_INACCURATE
     },
 }
 

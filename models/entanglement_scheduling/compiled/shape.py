@@ -14,7 +14,8 @@ from planner.models.base.arrays import IntArray
 
 Levels = dict[int, list[IntArray]]
 """Level sets of a resource profile. `levels[pool][l]` has one row (begin, end) for each maximal
-interval in which more than l qubits of the pool are held."""
+interval in which more than l qubits of the pool are held. If four slots hold 1, 2, 0 and 1 qubits,
+level 0 has the rows (0, 2) and (3, 4), and level 1 has the row (1, 2)."""
 
 
 @dataclass(frozen=True, slots=True)
