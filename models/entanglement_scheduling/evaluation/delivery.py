@@ -52,7 +52,7 @@ def delivered_qualities(
         for pattern in _pause_patterns(plan, row):
             protocol = with_pauses(parsed.protocols[row], pattern.begin, pattern.start)
             paused = assess(view.network, protocol, source, target)
-            if not isinstance(paused, Quality):
+            if not isinstance(paused, Quality):  # An invalid protocol gives only its defects.
                 continue
             if paused.decohered < worst.decohered:
                 worst = replace(worst, decohered=paused.decohered)
@@ -80,6 +80,7 @@ def _pause_patterns(plan: PreemptedPlan, row: int) -> list[_PausePattern]:
 
 def below_fidelity(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) -> int:
     """Return how many demands miss their fidelity after decoherence."""
+    # For rigid tasks `qualities` is empty, so none is counted.
     missed = 0
     for demand, quality in zip(timetable.demand.tolist(), qualities, strict=False):
         target = view.demands[demand].min_fidelity

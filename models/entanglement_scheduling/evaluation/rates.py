@@ -39,7 +39,8 @@ def scheduled_rates(view: View, timetable: Timetable) -> FloatArray:
 def credited_rates(view: View, timetable: Timetable) -> FloatArray:
     """Return the pairs per second that each admitted demand adds to the throughput.
 
-    This is the demand's `view.rate`. If rates count attempts, it is at most the scheduled rate.
+    This is `view.rate`: the requested rate if rates count delivered pairs, and otherwise one pair
+    per period. In the latter case it is capped at the rate that the timetable schedules.
     """
     if view.counts_pairs:
         return view.rate[timetable.demand]
@@ -53,7 +54,8 @@ def lane_violations(
     admitted = zip(timetable.demand.tolist(), timetable.shapes, qualities, strict=True)
     for demand, shape, quality in admitted:
         spec = view.demands[demand]
-        if spec.request.lanes(quality.success, spec.period, shape.lanes) is None:
+        # The result is `None` if the request needs more lanes than the plan has.
+        if spec.request.lanes(quality.success, spec.period, limit=shape.lanes) is None:
             where = f"pauses make too many attempts of {spec.name} fail"
             yield Violation(code="rate-missed", constraint=f"{spec.field}.rate", where=where)
 
@@ -65,6 +67,7 @@ def rate_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
 
     for demand, count in zip(timetable.demand.tolist(), timetable.count.tolist(), strict=True):
         spec = view.demands[demand]
+        # The requested rate needs one repetition per `longest_period` slots of the hyperperiod.
         if count * spec.longest_period < view.hyperperiod:
             rate = rate_of(count, view.hyperperiod, view.slot)
             yield Violation(

@@ -83,6 +83,7 @@ def allocation_mismatch(view: View, plan: AllocationPlan) -> str | None:
     if plan.routers != network.names or plan.memories.shape != network.minimum.shape:
         return "the plan must list every router with its memories, in the order of the topology"
 
+    # `communication` is the most memories that a router can get.
     allowed = plan.memories.clip(network.minimum, network.communication)
     outside_limits = np.flatnonzero(plan.memories != allowed)
     if len(outside_limits):
@@ -100,7 +101,8 @@ def memory_field(view: View) -> str:
 
 def _warnings(view: View, memories: IntArray, has_converged: bool) -> Iterator[PlanWarning]:
     """Yield warnings on routes where no request ever fits, and on a failure to converge."""
-    # (routes, routers): the memories that the smallest request of each route needs.
+    # (routes, routers): the memories that the smallest request of each route needs. Per unit of a
+    # request's size, `use` is 1 at the ends of the route, 2 at a repeater and 0 elsewhere.
     need = view.traffic.use * view.traffic.smallest
     blocked_routes, short_nodes = np.nonzero(need > memories)
     if len(blocked_routes):

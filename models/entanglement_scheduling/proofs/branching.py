@@ -24,7 +24,9 @@ def tree_bound(view: View, certificate: BranchingCertificate) -> float:
     """Return the weakest LP dual bound among the leaves of a well-formed certificate."""
     alternatives = alternatives_of(view)
 
-    # An array without columns may have lost its number of rows in serialisation.
+    # The certificate calls dual variables prices. It has one per leaf for each pool of qubits, each
+    # clique (demands of which at most one is admitted) and each crowd (demands that cannot all be
+    # admitted). An array without columns may have lost its number of rows in serialisation.
     leaves = len(certificate.admitted)
     clique_duals = certificate.clique_price.reshape(leaves, -1)
     conflict_duals = certificate.crowd_price.reshape(leaves, -1)

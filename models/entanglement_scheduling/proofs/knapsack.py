@@ -46,6 +46,8 @@ def knapsack_bound(view: View, pool: int) -> float | None:
     if (capacity + 1) * len(weight) > MAX_TABLE_CELLS:
         return None
 
+    # If possible, count the values in units of their gcd, so that the sums are exact: the values
+    # 0.5 and 0.75 have the gcd 0.25 (`value_grid`), and become 2 and 3.
     integer_value = _integer_values(items.value)
     value = items.value if integer_value is None else integer_value
     best = _solve_knapsack(view, items.demand, weight, value, capacity)
@@ -69,7 +71,7 @@ def _integer_values(value: FloatArray) -> FloatArray | None:
     grid = value_grid(value)
     if grid is None:
         return np.zeros(len(value))
-    if Fraction(float(np.abs(value).sum())) / grid >= 2**52:
+    if Fraction(float(np.abs(value).sum())) / grid >= 2**52:  # Floats hold integers up to 2^53.
         return None
     multiples: FloatArray = np.rint(value / float(grid))
     return multiples
