@@ -45,12 +45,14 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
 
         source, target = (ends[end] for end in rng.choice(len(ends), 2, replace=False))
         slots = slots_per_pair(network, source, target, workload.min_fidelity)
+        # Rate i is one pair per 2^i slots, so the rates descend. `slots` is the length of the
+        # protocol, or `None` if there is no protocol.
         sustainable = [rate for i, rate in enumerate(rates) if slots is not None and slots < 2**i]
         if not sustainable:
             unservable.add((source, target))
         else:
             choices = [rate for rate in sustainable if rate <= remaining_load]
-            if not choices:  # The lowest rate exceeds the load by the least.
+            if not choices:  # All rates exceed the remaining load, so take the lowest.
                 choices = sustainable[-1:]
             rate = choices[int(rng.integers(len(choices)))]
             demands.append(_demand(network, source, target, workload.min_fidelity, rate))

@@ -53,6 +53,8 @@ def explain(
 ) -> list[Reason]:
     """Return the binding constraints of the bound, and the reason for each rejection."""
     view = instance.view
+
+    # If a stored schedule misses a rate, that is the only thing reported.
     reasons = _outdated_reasons(view, plan) or [
         *_binding_constraints(view, certificate),
         *rejection_reasons(view, plan),
@@ -84,6 +86,8 @@ def _busiest(view: View, plan: EntanglementPlan) -> list[Reason]:
     share = mean_use(view, plan).sum(axis=0) / np.maximum(with_allocation(view, rows).capacity, 1)
     pool = int(share.argmax())
     message = f"The highest load is {100 * share[pool]:.0f} %, on {pool_words(view, pool)}."
+
+    # Under `latency`, more qubits may still shorten the protocols of the demands that are served.
     if len(rows.demand) == len(view.demands) and view.instance.objective != "latency":
         message = f"Every demand is served, so more qubits would gain nothing. {message}"
     field = pool_field(view, pool)
@@ -108,7 +112,11 @@ def _outdated_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
 
 
 def _binding_constraints(view: View, certificate: EntanglementCertificate | None) -> list[Reason]:
-    """Return the qubits or nodes on which the certificate's bound rests."""
+    """Return the qubits or nodes on which the certificate's bound rests.
+
+    A certificate's `price` holds its dual variables. Its entries beyond the instance's pools, nodes
+    or demands have no name to show, and are skipped.
+    """
     if isinstance(certificate, KnapsackCertificate) and certificate.pool < len(view.pools):
         pool = certificate.pool
         qubits = pool_words(view, pool)

@@ -64,7 +64,8 @@ def _of_allocation(view: View, plan: AllocationPlan) -> Footprint:
     """Return the routes of the random requests, with the grants of both directions together."""
     network = view.network
 
-    # Of parallel links, the shortest comes last and stays.
+    # Requests take the shortest of parallel links. The links are visited from the longest down, so
+    # that link overwrites the others.
     link_between = {
         frozenset(network.names[node] for node in network.ends[index]): index
         for index in np.argsort(-network.length)
@@ -73,7 +74,8 @@ def _of_allocation(view: View, plan: AllocationPlan) -> Footprint:
     grants = per_hour(equilibrium(view.traffic, plan.memories[None]).grants[0])
     rate_by_route = defaultdict[tuple[str, ...], float](float)
     for route, rate in zip(view.traffic.routes, grants, strict=True):
-        rate_by_route[tuple(min(route, route[::-1]))] += rate
+        undirected = tuple(min(route, route[::-1]))  # A route and its reverse get the same key.
+        rate_by_route[undirected] += rate
 
     routes = []
     for nodes, total in rate_by_route.items():

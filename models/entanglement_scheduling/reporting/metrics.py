@@ -16,7 +16,11 @@ def _nodes(instance: EntanglementScheduling) -> Sequence[str]:
 
 
 def _budget_if_given(instance: EntanglementScheduling, qubits: float) -> float | None:
-    """Return the qubits if there is a budget; a new one would add to those of the nodes."""
+    """Return the `qubit_budget` that limits `qubits_needed`; `None` if the instance has no budget.
+
+    Introducing a budget would be no limit: it turns each node's qubits into a minimum, and lets the
+    plan add more.
+    """
     return qubits if instance.topology.qubit_budget else None
 
 

@@ -4,8 +4,9 @@ Pumping distils a pair with one fresh pair after another; each distillation is a
 distils two equal pairs, then two such results, and so on; each doubling is a level. Neither helps
 pairs of fidelity 1/2 or less.
 
-All states are Werner states, so the fidelity determines them. The formulas follow arXiv 2111.13124
-and its code.
+A state is a tuple of the weights of the four Bell states, and entry 0 is its fidelity. All states
+are Werner states, so the fidelity determines them. The formulas follow arXiv 2111.13124 and its
+code.
 """
 
 import math
@@ -71,7 +72,9 @@ def nest_levels(fidelity: float, target: float, max_levels: int) -> int | None:
 def generation_rounds(pairs: int, parallel: int, qubits: int) -> int:
     """Return the rounds in which `parallel` communication qubits generate `pairs` for nesting.
 
-    After k generations, popcount(k) of the node's `qubits` hold pairs that wait for a partner.
+    Two pairs of the same level are distilled at once, like a carry in a binary counter. After k
+    generations, popcount(k) of the node's `qubits` therefore hold pairs that wait for a partner,
+    and only the others can generate.
     """
     rounds = generated = 0
     while generated < pairs:
@@ -99,4 +102,6 @@ def fidelity_before_swap(target: float) -> float:
 
 def _pumped_from(target: float) -> float:
     """Return the fidelity of fresh pairs for which `target` is the fixed point of pumping."""
+    # BBPSSW turns the fidelities T and F into (10 T F - T - F + 1) / (8 T F - 2 T - 2 F + 5).
+    # Setting this equal to T gives an equation that is linear in F.
     return (2 * target * target - 6 * target + 1) / (8 * target * target - 12 * target + 1)
