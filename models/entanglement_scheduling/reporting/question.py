@@ -30,7 +30,7 @@ class Setting(NamedTuple):
 def question(asked: EntanglementScheduling) -> Iterator[tuple[str, str]]:
     """Yield the network and the workload, then the settings that were given and those assumed."""
     view = asked.view
-    instance = view.instance
+    instance = view.instance  # `asked`, with the periods and timing that the planner has chosen.
     network = view.network
     workload = instance.workload
 
@@ -108,6 +108,8 @@ def _settings(view: View) -> Iterator[Setting]:
     yield Setting(f"swap success {100 * hardware.swap_success:g} %", ("hardware.swap_success",))
     yield Setting(f"swap error {hardware.swap_error:g}", ("hardware.swap_error",))
 
+    # If it is set, `reservation_routes` replaces `routes` for reservations. It also does so for
+    # fitted timetables, in which the time to generate a pair is fitted to each demand's period.
     offered = instance.protocols.routes
     if view.is_fitted or not is_timetable:
         offered = instance.protocols.reservation_routes or offered
@@ -153,6 +155,7 @@ def _callers(group: Callers) -> str:
 def span(values: Iterable[float]) -> str:
     """Return `2 to 5`, or one number if all are equal in four digits."""
     ordered = sorted(values) or [0]
+    # The inner format rounds to four digits, and the outer one writes 12,350 for 1.235e+04.
     ends = (f"{float(f'{value:.4g}'):,g}" for value in (ordered[0], ordered[-1]))
     return " to ".join(dict.fromkeys(ends))
 

@@ -1,9 +1,9 @@
 """An allocation for random requests as a table, and the routers that refuse most.
 
-An allocation gives each router a number of memories. The probabilities of refusal come from the
-`equilibrium` of a loss network, in which a router serves requests as an end or as a repeater.
-These are its two roles. The size of a request is the memories that it needs at an end; a repeater
-needs twice as many. A stream is the requests of one caller to one destination.
+An allocation gives each router a number of memories. On the route of a request, a router has one of
+two roles: it is an end, or a repeater. A request of size k needs k memories at each end and 2k at
+each repeater, and is refused if a router has too few free. The probabilities of refusal come from
+the `equilibrium` of a loss network. The requests of one caller to one destination form a stream.
 """
 
 from collections.abc import Iterator
@@ -41,7 +41,8 @@ def allocation_table(instance: EntanglementScheduling, plan: AllocationPlan) -> 
     refusal = 1 - np.exp(state.log_fit[0]) * is_possible
 
     # Average over roles and sizes, weighted by the requests per second that reach the router. The
-    # `clip` avoids a division by zero at routers without traffic.
+    # `clip` avoids a division by zero at routers without traffic. For each stream, `share` is the
+    # probability of each size, and `roles` has a 1 for each (router, role) on its route.
     offered_by_stream = traffic.offered[:, None] * traffic.share  # By [stream, size].
     offered_by_role = traffic.roles.T @ offered_by_stream  # By [(router, role), size].
     offered = offered_by_role.reshape(refusal.shape)

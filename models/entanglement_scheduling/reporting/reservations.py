@@ -103,6 +103,8 @@ def rejected_demands(view: View, plan: ReservationPlan) -> dict[int, Reason]:
 
 def _timetable_hint(view: View, demand: int) -> str:
     """Return the nearest rate and fidelity, for a demand that no reservation serves even alone."""
+    # A demand has candidates if some reservation could serve it. `attainable` runs bisections for
+    # each demand, so large workloads get no hint.
     if len(view.demands) > MAX_DEMANDS or candidates_of(view, demand):
         return ""
     spec = view.demands[demand]

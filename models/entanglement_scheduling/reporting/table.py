@@ -27,7 +27,7 @@ def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
     """
     view = instance.view
     parsed = parse_plan(view, plan)
-    rows = parsed.rows
+    rows = parsed.rows  # The timetable: one row per admitted demand, with all its repetitions.
     if rows is None:
         return Table("repetitions", 0, lambda _: [])
 
@@ -38,7 +38,7 @@ def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
     node_names = view.network.names
 
     def make(selected: IntArray) -> list[Column]:
-        """Return the columns of these lines only, since a table can have millions."""
+        """Return the columns of the selected repetitions only, since there can be millions."""
         repetition = by_start[selected]
         row = row_of[repetition]
         demand = rows.demand[row]
