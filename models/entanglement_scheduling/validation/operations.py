@@ -46,7 +46,8 @@ def _slow_links(instance: Fields, graph: Graph) -> Iterator[Issue]:
         length = graph.length if link.length is None else link.length
         written = link.capabilities or hardware.capabilities
 
-        # Links with the same settings are reported once, at the first of them.
+        # Links with the same settings are reported once, at the first of them. The settings (pairs
+        # of rate and fidelity) are the written capabilities, or else follow from the length.
         key = (written,) if written else (None, length)
         if key in seen:
             continue
@@ -65,7 +66,7 @@ def _slow_links(instance: Fields, graph: Graph) -> Iterator[Issue]:
                 ),
                 fix="Remove it, raise its rate, or lengthen `hardware.slot`.",
             )
-        if not settings:
+        if not settings:  # The link model gives no rate at all over this length.
             yield Issue(
                 code="generation-too-long",
                 loc=("topology", "links", index),

@@ -54,6 +54,8 @@ def find_period_issues(view: View) -> Iterator[Issue]:
     length = f"{slots} slots" if slots < _MAX_PRINTED_SLOTS else "more than 10^15 slots"
     longest = int(view.period.max())
     if view.counts_pairs:
+        # Rates of delivered pairs imply no periods. The planner chooses them within the limit,
+        # unless `limits.periods` gives them.
         fix = "Raise `limits.hyperperiod`, or remove `limits.periods`."
     elif longest > limit:
         other = "" if view.is_rigid else " or lengthen `hardware.slot`"
