@@ -121,8 +121,8 @@ def _limit(view: View, path: tuple[int, ...], reachable: list[Attainable], deman
     # With `view.is_fitted`, the time for which a link tries to generate a pair depends on the
     # period, so a solve searches for periods and protocols together. It first tries only swaps on
     # the shortest routes. If these reject a demand, it adds detours and distillation, and records
-    # that in `widened`. Periods that the user has not written thus come from this search, and a
-    # rejection without `widened` shows that the search was stopped before its second stage.
+    # that in `widened`. So if the search has chosen the periods (the user has not written them), a
+    # rejection without `widened` shows that it was stopped before its second stage.
     instance = view.instance
     is_final = instance.protocols.widened or instance._is_written("limits.periods")
     if view.is_fitted and instance.limits.periods and not is_final:

@@ -8,8 +8,8 @@ the communication or the storage qubits of one node. A demand runs one protocol 
 periods, and the protocol's `Shape` says which pools it holds in which slots. A workload may instead
 consist of rigid tasks, which have no protocols because the input gives their shapes.
 
-A demand's rate normally counts attempts, one per period, so a lower rate means a longer period. If
-`view.counts_pairs`, it counts delivered pairs instead, and the planner chooses the period.
+If `view.counts_pairs`, a demand's rate counts delivered pairs, and the planner chooses its period.
+Otherwise the rate counts attempts, one per period, so a lower rate means a longer period.
 """
 
 import math
