@@ -57,7 +57,7 @@ METRICS = {
     "grants_without_refusals": Measure(
         meaning="Grants with unlimited memories.", sense="max", unit="requests/h", is_main=True
     ),
-    "latency": Measure(meaning="Slots until the last demand is served.", unit="slots"),
+    "latency": Measure(meaning="Sum of the slots that each demand's protocol takes.", unit="slots"),
     "admitted": Measure(meaning="Number of admitted demands.", sense="max", is_main=True),
     "offered": Measure(
         meaning="Number of demands in the workload.",
