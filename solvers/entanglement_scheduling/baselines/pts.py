@@ -22,6 +22,7 @@ def np_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | 
     starts: dict[int, list[int]] = {task.index: [] for task in tasks}
 
     # Heaps of (release, deadline, task) before the release, and (deadline, rank, task) after it.
+    # The rank breaks ties between deadlines, by label and then by arrival.
     future = [(0, task.period, index) for index, task in enumerate(tasks)]
     heapq.heapify(future)
     ready: list[tuple[int, tuple[str, int], int]] = []
@@ -50,7 +51,10 @@ def np_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | 
 
 @dataclass(slots=True, eq=False)
 class PendingJob:
-    """The next repetition of a task, for look-ahead."""
+    """The next repetition of a task, for look-ahead.
+
+    Only `rcpsp_cedf.py`, which shares this record, reads `earliest` and `delays`.
+    """
 
     task: PeriodicTask
     repetition: int
@@ -104,6 +108,7 @@ def cedf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | No
         # Delay the job if running it would make the most critical one miss its latest start.
         critical = min(queue.values(), key=criticality)
         if critical is not current and now <= critical.latest < finish:
+            # It is released again when the critical job would end if that started now.
             if finish > current.latest:
                 current.critical = finish
             current.release = now + critical.task.length

@@ -36,6 +36,8 @@ class TimedPlan(NamedTuple):
 def may_choose_periods(instance: EntanglementScheduling) -> bool:
     """Return whether the planner chose the periods, so that the baseline may choose its own."""
     view = instance.view
+    # The generations must be fitted, so that they can follow other periods. EDF cannot allocate the
+    # `spare` qubits of a budget, and it aims at admitting demands, not at a low latency.
     if not view.is_fitted or view.network.spare or instance.objective == "latency":
         return False
     return not view.instance._is_written("limits.periods")
@@ -49,7 +51,8 @@ def in_best_periods(instance: EntanglementScheduling) -> TimedPlan:
         plans.append(TimedPlan(instance, tuned_edf_plan(instance)))
 
     if may_choose_periods(instance):
-        # The planner's own search for periods may have computed the common period already.
+        # `view.instance` is the input with the slot and periods that the planner chose. The search
+        # for these may have left the EDF timetable with one common period in `_common_edf`.
         prepared = cast("EntanglementScheduling", view.instance)
         common = prepared._common_edf or common_period_edf(prepared)
         retimed = cast("EntanglementScheduling", common.instance)
@@ -65,6 +68,9 @@ def _in_uniform_timing(fitted: EntanglementScheduling) -> list[TimedPlan]:
 
     Fitted generations suit the planner's timetable, and EDF sometimes admits more with equal ones.
     """
+    # Undo the choices of fitting: a slot that the user left open returns to its default, the
+    # protocols do not distil, and the generation length and the periods are open again. They are
+    # chosen anew when `uniform.view` is first read. `_with_chosen` copies with other field values.
     slot = derived_slot(fitted) if has_free_slot(fitted) else fitted.hardware.slot
     uniform = fitted._with_chosen("protocols", distillation=())
     uniform = uniform._with_chosen("hardware", link_success="uniform", slot=slot)

@@ -52,6 +52,9 @@ def dominance_rules(jobs: JobSet, pools: list[ScarcePool]) -> Iterator[Dominance
     many repetitions in total. Every such exchange admits more jobs, so repeated exchanges end.
     """
     signatures = _signatures(jobs, pools)
+
+    # A mandatory job cannot be replaced. A substitute takes every k-th start, so its deviation from
+    # its period is a sum of k deviations, which could exceed a positive jitter limit.
     eligible = {
         index
         for index, job in enumerate(jobs.jobs)
@@ -84,7 +87,9 @@ def _dominance_rule(jobs: JobSet, index: int, group: list[int]) -> DominanceRule
             substitutes.append((other, rival_count))
             smallest_count = rival_count
 
-    # The rejected repetitions are a multiple of `smallest_count`, and must stay below `count`.
+    # The rejected repetitions are a multiple of `smallest_count`, and must stay below `count`. If
+    # the job has 4 repetitions, and three substitutes have 2 each, then at most 2 of these 6 may be
+    # rejected, and at least 4 must be admitted.
     max_rejected = count - smallest_count
     min_admitted = sum(repetitions for _, repetitions in substitutes) - max_rejected
     if not substitutes or min_admitted <= 0:

@@ -12,9 +12,12 @@ Timetable and reservations are the two modes, and the answer also says if the ot
 better. Planning the baselines and finding why demands are rejected take time, so both are deferred
 to `Headline.refined`. Rigid tasks are given by their qubit usage alone, and have no fidelity.
 
-A bound may hold only for some plans, such as those with the offered protocols; `bound_scope` then
-names these. `instance._against_reservations()` names a feature of the instance that rules out
-standing reservations, if it has one.
+A demand's rate counts delivered pairs if `view.counts_pairs`, and otherwise attempts, which may
+fail. Standing reservations need the former. `instance._against_reservations()` names a feature of
+the instance that rules them out, such as a jitter limit, or returns `None`.
+
+A bound may hold only for some plans, such as those that use the candidate protocols which the
+planner computed ("offered protocols"). `outcome.bound_scope` then names these plans.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -148,12 +151,15 @@ def headline(
     is_comparable = outcome.objective != "latency" or all(
         demand.mandatory for demand in view.demands
     )
+
     # EDF ties each demand to fixed qubits, so it can leave qubits idle at a node that has several.
     # With such nodes, EDF is quoted only if plain reservations, which can use all of a node's
     # qubits, are quoted too.
     has_reservations = view.counts_pairs and not instance._against_reservations()
     is_edf_fair = view.is_rigid or view.network.communication.max() == 1 or has_reservations
     wants_edf = admitted > 0 and is_comparable and is_edf_fair
+
+    # EDF must be quick in the plan's periods, or else be free to choose periods of its own.
     can_run_edf = suits_edf(instance) or may_choose_periods(instance)
     is_too_large = (wants_edf and not can_run_edf) or len(view.demands) > MAX_COMPARED
 
@@ -227,10 +233,13 @@ def _counts_pairs(view: View, plan: ServingPlan) -> bool:
 
 def _bound_note(view: View, plan: ServingPlan, outcome: Outcome) -> str:
     """Return the note beside the bound, which names its mode, since the other mode can beat it."""
+    # The objectives in `_UNITS` add up the values of the served demands, so none can do better.
     is_complete = outcome.metrics["admitted"] == len(view.demands)
     if is_complete and _counts_pairs(view, plan) and outcome.objective in _UNITS:
         return "every demand served"
 
+    # Rigid tasks have only one mode. A scope other than "offered protocols" already implies the
+    # mode, since it speaks of reservations or of periods.
     mode = "reservations" if isinstance(plan, ReservationPlan) else "a timetable"
     scope_names_mode = outcome.bound_scope not in (None, "offered protocols")
     if view.is_rigid or scope_names_mode:
@@ -345,12 +354,15 @@ def _with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode
         other_value = best_answer(view, EMPTY, plain_plan(view, demands)).objective
     if other_value:
         parts = _with_other_mode(parts, outcome, other_mode, other_value)
+
+    # If the plan is of reservations and rejects demands, sharing qubits in time might serve them.
     if other_mode == "timetable" and outcome.metrics["admitted"] < len(demands):
         parts = _with_remark(parts, _timetable_remark(view, outcome))
 
     # A reservation promises only RATE_SHARE of its predicted rate. Say so if plain reservations
     # without this safety margin would beat both modes.
-    no_margin = plain_plan(view, demands, RATE_SHARE)
+    # Asking for only that share of each demand's rate cancels the margin.
+    no_margin = plain_plan(view, demands, share=RATE_SHARE)
     no_margin_value = value_of(view, no_margin)
     beats_both = no_margin_value > max(outcome.value, other_value or 0) * (1 + COMBINATORIAL)
     if beats_both and admits_mandatory(view, no_margin.demand):
@@ -384,7 +396,7 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
         return _with_remark(parts, remark)
 
     note = "shortest routes, first come first served"
-    if view.network.even:
+    if view.network.even:  # It exists if a qubit budget leaves qubits to allocate.
         note = f"{note}, on an even allocation"
     baseline = Baseline(
         name="plain reservations",
@@ -408,6 +420,7 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
         reached = _amount(outcome, value_of(view, plain))
         return _with_remark(parts, f"Plain reservations reach {reached}.")
 
+    # Of the earlier baselines, only EDF has a `plan`. An even allocation is dropped.
     edf_baselines = [other for other in parts.baselines if other.plan]
     return replace(parts, baselines=[baseline, *edf_baselines])
 
@@ -420,6 +433,9 @@ def _with_other_mode(parts: Headline, outcome: Outcome, mode: str, value: float)
     if mode in outcome.baselines:
         aside = Aside(f"The best plan found with `mode: {mode}` has {reached}.")
         return replace(parts, details=[*parts.details, ("other mode", aside)])
+
+    # The other mode was not solved, so `value` is the greedy estimate for reservations. Unlike a
+    # timetable, these need no time slots that all nodes agree on.
     if agrees(value, outcome.value):
         return _with_remark(parts, f"`--set mode={mode}` does as well, and needs no common clock.")
     return parts
@@ -437,6 +453,7 @@ def _view_for_reservations(view: View) -> View:
     the default swap time of the hardware instead.
     """
     instance = view.instance
+    # The swap time is kept if the user gave it, or if the solve itself may plan reservations.
     if instance._allows_reservations or instance._is_written("hardware.swap"):
         return view
     return replace(view, instance=instance._with_chosen("hardware", swap=SWAP_TIME))
@@ -455,6 +472,7 @@ def _caveats(view: View, admitted: int, outcome: Outcome) -> Iterator[str]:
 
     may_admit_more = outcome.bound_scope and not view.is_rigid and admitted < len(view.demands)
     if may_admit_more and demand_values(view).sum() > NOTABLE_GAP * outcome.value:
+        # If rates count delivered pairs, the periods are a choice too, and the bound fixes them.
         if view.instance.limits.periods:
             yield (
                 "The bound assumes that each demand repeats with its period in this timetable, and "

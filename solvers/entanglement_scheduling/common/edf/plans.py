@@ -56,7 +56,7 @@ def schedule_of(view: View, admitted: AdmissionResult[int]) -> SchedulePlan:
     return SchedulePlan(
         demand=np.array([task.index for task in tasks], dtype=np.int64),
         start=np.concatenate([np.zeros(0, np.int64), *starts]),
-        protocol=None if view.is_rigid else protocol,
+        protocol=None if view.is_rigid else protocol,  # Rigid tasks have no protocols.
         protocols=protocols,
     )
 
@@ -104,10 +104,12 @@ def edf_starts(instance: EntanglementScheduling, run: Run) -> Starts:
 
     It is empty if EDF does not suit the instance, runs out of time, or violates a constraint.
     """
+    # EDF cannot allocate a qubit budget, and `suits_edf` rules out instances that take too long.
     if instance.topology.qubit_budget is not None or not suits_edf(instance):
         return {}
 
     with suppress(StoppedError), stop_when(lambda: run.stopping() is not None):
+        # As in the answer's table, EDF is tuned if rates count delivered pairs, not attempts.
         plan = tuned_edf_plan(instance) if instance.view.counts_pairs else edf_plan(instance)
         if not evaluate(instance, plan).violations:
             return starts_of(instance.view, plan) or {}
