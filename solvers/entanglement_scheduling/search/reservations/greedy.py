@@ -37,6 +37,7 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
 
     A demand is rejected if too few memories are left. A qubit budget is allocated evenly.
     """
+    # `even` is the network with a qubit budget spread evenly, or `None` if none is left to spread.
     free_memories = (view.network.even or view.network).communication
     granted = []
     for demand in demands:
@@ -48,7 +49,9 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
                 continue
 
             route = Route(view, demand, links)
-            reservation = route.reserve(route.fewest(share * view.rate[demand], route.most))
+            # If no size that the network can hold meets the demand, the result is too large to fit.
+            size = route.fewest(share * view.rate[demand], limit=route.most)
+            reservation = route.reserve(size)
             remaining = free_memories - memories_held(view, [reservation])
             if (remaining >= 0).all():
                 free_memories = remaining
@@ -115,7 +118,8 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
     if answer.objective != total_value:
         return None
 
-    # Zero duals certify that no plan exceeds the value of all demands.
+    # Zero duals certify that no plan exceeds the value of all demands. The certificate is a
+    # branch-and-bound tree with a single leaf, in which nothing is fixed as admitted or left out.
     duals = np.zeros((1, len(view.network.names)))
     proof = MemoryCertificate(value=total_value, admitted=((),), left_out=((),), price=duals)
     return replace(answer, certificate=proof)

@@ -53,6 +53,7 @@ class ScheduleIncumbent:
         rejected = [job for job in by_density(admission.jobs.jobs) if job.demand not in self.starts]
         for index, job in enumerate(rejected):
             if run.stopping() is None:
+                # The jobs that are still waiting share the remaining time.
                 admission.try_admit(job, waiting=len(rejected) - index)
         self._merge(components, admission.schedule.starts, phase="admission")
 
@@ -70,7 +71,10 @@ class ScheduleIncumbent:
             self.report("sequences")
 
     def _merge(self, components: Sequence[JobSet], starts: Starts, phase: str = "beam") -> None:
-        """Adopt another schedule in those components in which it is better."""
+        """Adopt another schedule in those components in which it is better.
+
+        The default `phase` of the report is the beam search within the Lagrangian search.
+        """
         # A schedule with a better total may be worse in one component. CP-SAT does not return to
         # a component that it has solved, so it would not make up for that loss.
         for component in components:

@@ -22,6 +22,7 @@ NOTE = "auto ended when CP-SAT found no better timetable; a time limit lets it s
 
 def is_brief(instance: EntanglementScheduling, run: Run) -> bool:
     """Return whether the rule applies: the effort is the default, and fitting has found a plan."""
+    # `_warm_start` is the timetable that fitting found, and is empty without one.
     if not run.budget.is_default_effort or not instance._warm_start:
         return False
     if instance.objective == "latency" or instance.topology.qubit_budget is not None:
@@ -33,7 +34,7 @@ class Patience(Part):
     """A part of a run that, if the rule applies, ends `PATIENCE` after the last `renew`."""
 
     def __init__(self, instance: EntanglementScheduling, whole: Run) -> None:
-        super().__init__(whole, None)
+        super().__init__(whole, seconds=None)
         self._applies = is_brief(instance, whole)
         if self._applies:
             load_cp_model()  # The import would use up much of the time.

@@ -1,7 +1,16 @@
 """The master step of the Benders decomposition: solves the ILP of pool sizes, and decodes it.
 
-The ILP chooses a protocol for each demand, and divides a budget of communication qubits among the
-nodes. Pool 2v is the communication qubits of node v, so `[::2]` turns pools into nodes.
+The decomposition divides a budget of communication qubits among the nodes. Its master ILP ignores
+start times, and proposes such an allocation, for which a scheduler then seeks a timetable. The ILP
+also chooses a protocol for each demand that it admits. It has two forms:
+
+- Normally, the qubits must suffice even if all chosen protocols reach their peak use at once. Any
+  start times are then feasible.
+- In the relaxed form, they need only cover each protocol's own peak, and the mean use of all
+  protocols together. A schedule may not exist, but the optimum is a bound.
+
+A pool is the qubits of one kind at one node. Pool 2v is the communication qubits of node v, and
+pool 2v + 1 its storage qubits, so `[::2]` turns an array by pool into one by node.
 """
 
 import math
@@ -32,7 +41,7 @@ class Proposal(NamedTuple):
     bound: float
     """Upper bound of a relaxed ILP, negated for latency; -inf if infeasible, and inf if unknown."""
     starts: Starts | None = None
-    """Unless relaxed, a schedule: the chosen protocols all start with their periods."""
+    """Unless relaxed, a schedule: each chosen protocol starts in the first slot of its period."""
 
 
 def propose(
@@ -49,6 +58,7 @@ def propose(
         return Proposal(None, -math.inf if outcome.status is Status.INFEASIBLE else math.inf)
 
     # Per pool: the qubits that any chosen protocol needs at once, and the mean load of all.
+    # `reserved` counts the qubit-slots that the ILP sets aside for a protocol in each period.
     chosen = [choice for choice in choices if values[choice.literal.index] > 0.5]
     min_size = min_sizes(view)
     load: FloatArray = np.zeros(len(min_size))
@@ -68,5 +78,7 @@ def propose(
     bound = math.inf if outcome.bound is None else outcome.bound
     if is_relaxed:
         return Proposal(allocation, bound)
+
+    # A demand maps to the index of its protocol and its starts. The one start repeats each period.
     starts: Starts = {choice.job.demand: (choice.mode.alternative, (0,)) for choice in chosen}
     return Proposal(allocation, bound, starts)

@@ -3,6 +3,9 @@
 These choices precede the search for a timetable, and verification reuses them. `link_success` says
 how long a link tries to generate a pair. It is either `fitted`, so that each generation's duration
 suits its demand's period, or one success probability for all generations.
+
+`instance._search` names the search method that will continue from these choices, if they are made
+for one. `_with_chosen` returns a copy of an instance with other values in one section of its input.
 """
 
 from collections.abc import Callable
@@ -34,15 +37,20 @@ def prepare(
 def _with_fitted_generations(instance: EntanglementScheduling) -> EntanglementScheduling:
     """Choose the slot and the periods together with a first timetable."""
     fitted = instance._with_chosen("hardware", link_success="fitted")
-    if instance._search == "strict":
+    if instance._search == "strict":  # This method needs periods that work without any jitter.
         fitted = fitted._with_chosen("limits", jitter="zero")
     timing = fitted_timing(fitted)
+
     # Only a search method can continue from the timetable that was found before Ctrl-C.
     if timing.stopped_by == "interrupt" and instance._search is None:
         raise KeyboardInterrupt
 
+    # Restore the user's jitter limit, which was tightened above for `strict`.
     best = cast("EntanglementScheduling", timing.best.instance)
     prepared = best._with_chosen("limits", jitter=instance.limits.jitter)
+
+    # Pass on the timetable as the search's initial solution, the earliest-deadline-first baseline
+    # if fitting has computed it, and whether fitting was cut short.
     prepared._warm_start = timing.best.warm_start
     prepared._common_edf = timing.common_edf
     prepared._has_partial_periods = timing.stopped_by is not None
@@ -54,9 +62,11 @@ def _with_uniform_generations(instance: EntanglementScheduling) -> EntanglementS
     """Choose one `link_success` for all generations, and then the periods."""
     tuned = instance
     trial_periods = None
-    if instance._has_open_timing:
+    if instance._has_open_timing:  # `link_success` is `auto` or `uniform`, and not yet a number.
         timing, trial_periods = uniform_timing(instance)
         tuned = instance._with_chosen("hardware", **timing)
+
+    # Periods are open only if rates count delivered pairs. A rate of attempts implies its period.
     if instance.limits.rates != "delivered" or instance.limits.periods is not None:
         return tuned
 

@@ -30,9 +30,13 @@ def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None
     the time limit interrupts the trials, the best finished one is returned, or else the first.
     """
     trials = [{"link_success": success} for success in LINK_SUCCESSES]
+
+    # Also try the shorter `fine_slot`, unless periods are given, as these count in the given slot.
     fine_slot = instance.hardware.fine_slot
     if fine_slot and fine_slot < instance.hardware.slot and instance.limits.periods is None:
         trials += [{"link_success": success, "slot": fine_slot} for success in FINE_SUCCESSES]
+
+    # Trials need demands that are listed, not drawn at random, and whose rates count pairs.
     if not instance._is_tunable:
         return trials[0], None
 
@@ -41,7 +45,9 @@ def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None
     with suppress(StoppedError):
         for number, settings in enumerate(trials):
             score, periods[number] = _trial(swap_only, **settings)
-            # More slots make the search slower, so the fine slot loses a tie in value.
+            # Trials rank by the mandatory demands and the value that they admit (`objective`).
+            # More slots make the search slower, so the fine slot loses a tie. The other fields of
+            # the score break the remaining ties.
             has_coarse_slot = "slot" not in settings
             ranks[number] = (score.objective, has_coarse_slot, score)
             if score.admitted == count_demands(instance):
@@ -52,6 +58,7 @@ def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None
 
 
 def _without_distillation(instance: Fields) -> Fields:
+    """Return the instance with only the protocol scheme `pareto`, and without distillation."""
     rules = instance.protocols.model_copy(update={"schemes": ("pareto",), "distillation": ()})
     return instance.model_copy(update={"protocols": rules})
 
@@ -66,12 +73,16 @@ def _trial(instance: Fields, **settings: float) -> tuple[FirstFit, list[int] | N
     trial = instance.model_copy(update={"hardware": hardware, "limits": limits})
 
     graph = trial.topology.graph()
+    # A network with many nodes counts as large even if it has too few links to connect them.
     size = max(len(graph.links), len(graph.nodes) - 1)
     is_large = count_demands(trial) > MAX_DEMANDS or size > MAX_LINKS
     if is_large or any(find_issues(trial, lambda: compile_view(trial))):
         return FirstFit(), None
 
-    # A setting that needs a longer hyperperiod must not displace one that admits as much without.
+    # The search may not stretch the hyperperiod to admit more. Otherwise a setting that needs a
+    # long one could displace a setting that admits as much without.
     periods, _ = search_periods(trial, harmonic_sets=2, may_stretch=False)
     view = compile_view(trial._with_periods(periods))
+
+    # Insert the demands in order of value, and of value per load, and take the better score.
     return max(first_fit_score(view), first_fit_score(view, per_load=True)), periods
