@@ -30,6 +30,7 @@ class ExpertMaps(ArrayForm):
         self.limits = (-1, view.experts - 1)
 
         # The work size is the number of entries of the largest array that one plan needs.
+        # `width` is the slots of a layer, and `records[:, 0]` one layer [token, k] of the trace.
         steps = view.profile.step_count if view.sums_steps else 1
         trace_entries = view.profile.records[:, 0].size if instance.objective == "fan_out" else 0
         table_entries = view.layers * view.gpus * view.width

@@ -49,6 +49,7 @@ class ExpertPlacement(Fields):
     def _with_move_price(self) -> Self:
         """Return the instance with `migration.relative_price` set, unless it has another price."""
         migration = self.migration
+        # Moves have a price only under the objectives that balance a load (`balances`).
         if not migration or not self.balances or migration.price:
             return self
 
@@ -57,7 +58,8 @@ class ExpertPlacement(Fields):
         if relative_price is None and self.schema_version > 1 and not self.limits_moves:
             relative_price = MOVE_PRICE
 
-        # An explicit `price: 0` makes moves free. Stored data omits it, so this field records it.
+        # An explicit `price: 0` makes moves free. Stored data omits that value, because it is the
+        # default, so the choice is recorded as `relative_price: 0`.
         if relative_price and "price" in migration.model_fields_set:
             relative_price = 0.0
 

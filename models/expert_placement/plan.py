@@ -46,9 +46,10 @@ PLANS = (Placement,)
 
 def held_out_pair(view: View, plan: Placement) -> tuple[View, Placement] | None:
     """Return a view with held-out tokens and a plan that has not seen them; `None` without one."""
-    if view.evaluation is not None:
+    if view.evaluation is not None:  # The plan itself was made without the held-out tokens.
         return view, plan
 
+    # Otherwise use the trial plan, provided that it was made from the steps of the trial view.
     trial = plan.trial
     if view.trial is None or trial is None or trial.checksum != view.trial.profile.checksum:
         return None
@@ -76,7 +77,7 @@ def into_slots(view: View, gpu_of: IntArray) -> IntArray:
 
 def contiguous(view: View) -> IntArray:
     """Return the engines' default [L, G, c]: experts in index order, wrapping into spare slots."""
-    if not view.fills_slots:
+    if not view.fills_slots:  # Each expert is placed once, and spare slots stay empty.
         gpu_of = np.arange(view.experts) * view.gpus // view.experts
         return into_slots(view, np.tile(gpu_of, (view.layers, 1)))
 

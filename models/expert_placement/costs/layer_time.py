@@ -79,8 +79,9 @@ def layer_times(
 
     `shares` gives each slot's fraction of its expert's tokens; `None` means equal fractions.
 
-    A pass is a random sample of a step's tokens, so a replica's tokens are binomial. The sample is
-    the step itself if that is a single pass, and tends to a Poisson one if it is a long window.
+    Each token of a step enters the pass independently, with the probability (size of a pass) /
+    (size of the step). The number of tokens that reach a replica is therefore binomial. If the step
+    is a single pass, that probability is 1. If it is a long window, the number is nearly Poisson.
     """
     pass_tokens = view.fields.workload.tokens_per_pass or 0
     routed_per_pass = pass_tokens * (view.model.experts_per_token or 0)
@@ -118,9 +119,13 @@ def layer_times(
 def balanced_layer_time(view: View, routing: Routing) -> float:
     """Return the mean seconds of a layer if its work were divided perfectly in every pass.
 
-    No placement is faster. The slowest GPU takes at least the mean time of all GPUs, weighted by
-    their speeds, and that is at least the time of the mean work, because `kernel_time` is convex.
-    Replicas cannot lower the mean work: if an expert gets a token, one of its replicas is active.
+    No placement is faster, for these reasons:
+
+    1. A GPU takes its `kernel_time` divided by its speed. The slowest one thus takes at least the
+       mean `kernel_time` of the GPUs divided by their mean speed.
+    2. `kernel_time` is convex, so its mean is at least its value for the mean work, that is, for
+       the mean numbers of tokens and of active replicas.
+    3. Replicas cannot lower the mean work: if an expert gets a token, one of them is active.
     """
     pass_tokens = view.fields.workload.tokens_per_pass or 0
     routed_per_pass = pass_tokens * (view.model.experts_per_token or 0)
@@ -168,9 +173,11 @@ def kernel_time(view: View, active: FloatArray, tokens: FloatArray) -> FloatArra
     expert_bytes = view.expert_bytes or 0.0
     read_time = active * expert_bytes / (topology.gpu_memory_bandwidth or np.inf)
 
-    # A token costs two FLOP per weight. The width is rounded to a multiple of 4 bits, because
-    # scales add a little to quantised weights.
+    # A token costs two FLOP per weight.
     flops = 2 * tokens * expert_bytes / view.model.bytes_per_weight
+
+    # The rate of arithmetic depends on the bits per weight. They are rounded to a multiple of 4,
+    # because quantisation scales add a little: 0.53 bytes per weight count as 4 bits.
     weight_bits = 4 * round(2 * view.model.bytes_per_weight)
     quantised_rate = {4: topology.gpu_compute_4bit, 8: topology.gpu_compute_8bit}.get(weight_bits)
     arithmetic_time = flops / (quantised_rate or topology.gpu_compute or np.inf)
@@ -197,6 +204,8 @@ def exchange_time(view: View, tokens: float) -> float:
         # crossings of a token into crossings per chosen expert, which is what `tokens` counts.
         top_k = model.experts_per_token or 1
         remote_share = (view.nodes - 1) * (1 - remote_share**top_k) / top_k
+
+        # Tokens from all nodes, not only its own, now reach a GPU through the GPUs of its node.
         local_share *= view.nodes
 
     # Transfers within the node and over the network run in parallel.

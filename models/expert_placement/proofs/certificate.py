@@ -13,6 +13,7 @@ derived in the other modules of this folder:
 
 A *slot* holds one expert of one layer on a GPU. A layer's *peak* is the load of its busiest GPU.
 A *window* is a run of consecutive layers that is bounded as a whole. *Prices* are dual variables.
+A step (batch) *wants* the replicas that greedy replication would add for that step's loads alone.
 """
 
 from typing import Literal
