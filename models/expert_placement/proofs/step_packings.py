@@ -25,6 +25,7 @@ MAX_ENTRIES = 20_000_000
 
 def applies(view: View) -> bool:
     """Return whether a layer is small enough, and its placement determines the shares."""
+    # Under `split: uneven`, the replicas' shares of the tokens would be further variables.
     return view.width <= MAX_SLOTS and view.fields.split != "uneven" and can_enumerate(view)
 
 
@@ -97,7 +98,8 @@ def _branches(
         is_feasible &= replicas[:, gpu] <= usable_slots[:, gpu, None]
 
     # Break symmetry: of two interchangeable GPUs with the same experts, the first takes at least
-    # as many replicas. This is invalid if the engine's shares depend on the order of the GPUs.
+    # as many replicas. This is invalid under a `planning_rule`, by which the serving engine picks
+    # a replica for each token, because the shares then depend on the order of the GPUs.
     if view.planning_rule is None:
         for gpus in view.gpu_classes:
             for first, second in itertools.pairwise(gpus):

@@ -72,6 +72,7 @@ def explain(
         sentences.append(f"Expert {expert} receives {percent:.0f} % of its tokens.")
 
     # Keeping groups on nodes is blamed if the node's mean load exceeds the GPU's heaviest replica.
+    # More replicas within the node could not bring the peak below that mean.
     node_mean = gpu_tokens[layer, view.node == view.node[gpu]].mean()
     are_groups_binding = bool(view.groups and node_mean > slot_tokens.max())
     field, change = _limiting_field(view, placed, layer, gpu, are_groups_binding=are_groups_binding)
@@ -147,6 +148,7 @@ def _reason(field: str, where: str, message: str) -> Reason:
 
 def _pins_are_binding(view: View, layer: int, experts: IntArray) -> bool:
     """Return whether one of `experts` is pinned, and pins raise the lower bound on the peak."""
+    # `allowed` [L, G, experts] says where an expert may be; an unpinned one may be on every GPU.
     if view.allowed is None or view.allowed[layer][:, experts].all():
         return False
 

@@ -47,6 +47,7 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
     if view.evaluation is not None:
         yield "", Aside("`workload.held_back: 0` plans on the whole recording.")
 
+    # A layer's time is modelled only if tokens are dispatched and combined in every layer.
     could_be_timed = instance.balances and instance.has_all_to_all
     if instance.workload.tokens_per_pass or could_be_timed:
         yield "batch", _describe_forward_pass(instance, view)

@@ -38,6 +38,7 @@ def solve(view: View, run: Run) -> Answer:
     outcomes = []
     node_of = view.node[gpu_of]
     if view.nodes > 1:
+        # All layers start alike, so layer 0 gives the initial partition.
         node_of, outcome = _partition(counts, node_of[0], ilp_run.part(NODE_TIME_SHARE))
         outcomes.append(outcome)
 
@@ -49,7 +50,8 @@ def solve(view: View, run: Run) -> Answer:
         experts = flat_experts.reshape(view.layers, -1)
         from_expert = experts[:-1, :, None]  # [L - 1, m, 1]
         to_expert = experts[1:, None]  # [L - 1, 1, m]
-        node_counts = counts[layer[:-1, None], from_expert, to_expert]
+        from_layer = layer[:-1, None]  # [L - 1, 1, 1]
+        node_counts = counts[from_layer, from_expert, to_expert]
 
         node_run = ilp_run.part(GPU_TIME_SHARE / (view.nodes - node))
         gpu_in_node, outcome = _partition(node_counts, np.arange(gpus).repeat(view.slots), node_run)

@@ -43,7 +43,7 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
             except GroupAssignmentError:
                 answer = Answer(notes=(NO_GROUP_ASSIGNMENT,))
 
-        # An answer without a certificate states no bound, so it needs no note on the bound.
+        # Without a certificate there is no bound to comment on, and infinity suppresses the note.
         certified_bound = getattr(answer.certificate, "bound", float("inf"))
         bound = max(certified_bound, answer.solver_bound or 0.0)
         has_gap = (answer.objective or 0.0) > bound * (1 + NOTICEABLE_GAP)
