@@ -22,6 +22,7 @@ def replicate(weights: FloatArray, width: int, max_replicas: int) -> tuple[IntAr
     """
     row_count, experts = weights.shape
     rows = np.arange(row_count)
+    # The first E replicas are the experts themselves. The loop overwrites the other entries.
     replica_experts = np.tile(np.arange(width), (row_count, 1))
     counts = np.ones_like(weights)
     priority = weights.copy()
@@ -32,6 +33,7 @@ def replicate(weights: FloatArray, width: int, max_replicas: int) -> tuple[IntAr
         new_count = counts[rows, busiest] + 1
         counts[rows, busiest] = new_count
         load_per_replica = weights[rows, busiest] / new_count
+        # The priority -1 is below every load, so an expert at the limit is passed over.
         priority[rows, busiest] = np.where(new_count < max_replicas, load_per_replica, -1)
 
     return replica_experts, np.take_along_axis(weights / counts, replica_experts, axis=1)
@@ -45,7 +47,7 @@ def longest_first(loads: FloatArray, bins: int, speed: FloatArray | None = None)
     """
     row_count, items = loads.shape
     bin_size = items // bins
-    if bin_size == 1 and speed is None:
+    if bin_size == 1 and speed is None:  # With one item per equal bin, every packing is as good.
         return np.tile(np.arange(items), (row_count, 1))[:, :, None]
 
     # The bins of all rows are numbered consecutively. `load_by_row` is a view of `bin_load`.

@@ -26,10 +26,10 @@ TERMS = 200_000
 
 def best_shares(view: View, placed: IntArray, run: Run) -> FloatArray | None:
     """Return the slots' shares [L, G c] that minimise the peaks; `None` on a timeout."""
-    weights = view.profile.weights
+    weights = view.profile.weights  # [L, E]: each expert's load over all steps.
     slot_count = placed.size
 
-    # The tokens [steps, L, E] are scaled so that a layer's mean is about 1.
+    # The tokens [steps, L, E] are scaled so that an expert has about 1 in an average step.
     steps = step_weights(view, max(TERMS // slot_count, 1))
     scaled_steps = len(steps) * steps / np.maximum(weights.mean(axis=1, keepdims=True), 1e-300)
     peak_count = len(steps) * view.layers

@@ -4,10 +4,18 @@ EPLB is DeepSeek's Expert Parallelism Load Balancer, which serving engines run. 
 scored on the same routing as the plan, and the headline advises EPLB if it is significantly better.
 
 A *step* is a batch or time window of the recorded routing, and its *peak* is the load of its
-busiest GPU. Where possible, the comparison uses the last steps, which are *held out* from planning.
-A `step_load` plan is made from all steps, so a *trial* plan, made without the last ones, is scored
-in its place. `view` is the instance as arrays. `test_view` is the view on which placements are
-compared: its `profile` has the steps for planning, and its `evaluation` the held-out ones, if any.
+busiest GPU. Where possible, placements are made from the earlier steps and compared on the last
+ones, which are *held out*.
+
+`view` is the instance as arrays, and `test_view` is the view for the comparison. Its `profile` has
+the steps for planning, and its `evaluation` the held-out ones. There are three cases:
+
+- The plan was made without the last steps. Then `test_view` is `view`.
+- The plan was made from all steps, as it is for the objective `step_load`. A second, *trial* plan,
+  made without the last steps, is then scored in its place, and `test_view` is `view.trial`.
+- No steps are held out. Then `test_view` is `view`, and its `evaluation` is `None`.
+
+Placements are ranked by their first *figure*: a layer's time if it is known, or else the balance.
 """
 
 import math
@@ -63,6 +71,7 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         plan_note = ""
         remark = _NO_TRIAL if view.trial else _UNTESTED
 
+    # If the plan moves experts, its gain is quoted against the current placement.
     deciding_figure = figure_names(outcome)[0]
     headline = Headline(
         decision=decision_of(view, outcome),
@@ -83,7 +92,7 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
 
     # The first sentence quotes the baseline named in `against`, or else the best one.
     quoted = next((baseline for baseline in baselines if baseline.name == headline.against), best)
-    if quoted.exempt:
+    if quoted.exempt:  # It lists the limits that the baseline violates.
         return replace(headline, gain=f"{headline.gain}, which violates your limits")
     return headline
 
@@ -154,6 +163,7 @@ def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator
         is_eplb = baseline.method == "eplb"
         is_advised = beats_plan and is_eplb and not violations and not view.price
 
+        # The table shows the first figure and the last. A baseline's `value` is its objective.
         figures = [score(name, test_view, placed, shares) for name in figure_names(outcome)]
         yield replace(
             baseline,
@@ -176,6 +186,7 @@ def _eplb_notes(view: View, rival: Rival) -> list[str]:
     notes = []
     if view.current is not None:
         notes.append(counted(moves(view, rival.placed).sum(), "move"))
+    # Under these splits the plan's replicas may get unequal shares, whereas EPLB's get equal ones.
     if view.has_replicas and view.fields.split in ("nearest", "uneven"):
         notes.append("splits tokens evenly")
     if view.speed.min() < view.speed.max():

@@ -54,7 +54,8 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
     if instance.workload.is_synthetic:
         parts = replace(parts, remark=f"{parts.remark} {_SYNTHETIC}".strip())
 
-    # Offer the exports for the runtime that the plan assumes.
+    # Offer the exports for the runtime that the plan assumes. `context_coherent` is ExFlow's, whose
+    # format has each expert only once, which holds unless spare slots are filled with replicas.
     if instance.runtime_model == "context_coherent" and not view.fills_slots:
         return replace(parts, exports=["exflow"])
     refusal = sglang_refusal(view)

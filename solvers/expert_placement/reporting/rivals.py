@@ -2,7 +2,8 @@
 
 The baselines are the current placement, the *contiguous* one (experts in index order), and EPLB,
 DeepSeek's Expert Parallelism Load Balancer. Hierarchical EPLB keeps each group of experts on one
-node, and global EPLB does not.
+node, and global EPLB does not. `view.node_groups` is the model's number of groups if they could be
+kept on nodes, and `view.groups` is that number if the plan must keep them there. Each is 0 if not.
 
 A *step* is a batch or time window of the recorded routing. For a fair test, the plan and EPLB are
 both made from the earlier steps, and scored on the last ones, which are *held out*. `test_view` is
@@ -57,6 +58,7 @@ class ScoredPlacement(NamedTuple):
 def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
     """Yield the baselines for a load objective; `method` is the method that made the plan."""
     # The current placement is a baseline only if every expert still has a replica in it.
+    # `view.held` [L, G, experts] says whether a GPU holds an expert in that placement.
     current = view.current
     if current is not None and view.held.any(axis=1).all():
         yield Rival(replace(CURRENT, short="current"), current, shares_of(view, current))
@@ -70,6 +72,7 @@ def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
     yield engine_eplb(test_view)
 
     # If the engine's EPLB keeps groups on nodes but the plan need not, give EPLB that freedom too.
+    # Under `by_rank`, the engine's EPLB is the global one already.
     if view.node_groups and not view.groups and view.fields.split != "by_rank":
         placed = eplb_placement(test_view, test_view.profile.loads)
         yield Rival(Baseline(name="global EPLB"), placed, None)
