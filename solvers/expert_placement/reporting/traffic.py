@@ -57,7 +57,8 @@ def traffic_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
 
 def _remark(view: View, plan: Placement, in_order: Placement, outcome: Outcome) -> str:
     """Return a sentence on how the gain carries over to traffic that was not planned for."""
-    # Unless `workload.pairs` is `all`, objectives on pairs of experts see one expert of k.
+    # These two objectives count a token's passage from layer to layer. Unless `workload.pairs` is
+    # `all`, they follow only the first of its k experts, so the remark covers the others.
     trace = view.profile.trace
     if outcome.objective in ("affinity", "max_link") and trace is not None:
         _, layers, top_k = trace.shape
@@ -73,7 +74,7 @@ def _remark(view: View, plan: Placement, in_order: Placement, outcome: Outcome) 
 def _top_k_remark(view: View, plan: Placement, in_order: Placement) -> str:
     """Return the gain over `in_order` if a token goes from its first expert to all k next ones."""
     routing = view.evaluation or view.profile
-    by_layer = routing.records.swapaxes(0, 1)  # [layers, tokens, k]
+    by_layer = routing.records.swapaxes(0, 1)  # The trace as [layers, tokens, k].
     top_k = by_layer.shape[2]
 
     transitions = [

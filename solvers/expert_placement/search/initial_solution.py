@@ -71,7 +71,8 @@ def _heuristic_placement(instance: ExpertPlacement, run: Run) -> IntArray:
     view = instance.view
     has_load_cap = instance.limits.peak_to_average is not None
 
-    # Index order seldom meets a load cap. A balanced placement does, but it fills every slot.
+    # Index order seldom meets a load cap. The balanced placement is likelier to, but it fills every
+    # slot. For a traffic objective it is therefore used only if there are no spare slots.
     if instance.balances or (has_load_cap and view.width == view.experts):
         placed = quick_placement(view, run)
     else:
@@ -80,6 +81,7 @@ def _heuristic_placement(instance: ExpertPlacement, run: Run) -> IntArray:
     has_traffic = view.layers > 1 and view.gpus > 1
     if instance.objective == "affinity" and has_traffic and not has_load_cap:
         with blas_threads(1):
+            # Relabelling permutes equivalent GPUs, to save moves from the current placement.
             clustered = relabelled(view, initial_affinity_placement(view, run))
             if total_cost(view, clustered) < total_cost(view, placed):
                 placed = clustered
@@ -96,5 +98,7 @@ def _report_if_feasible(instance: ExpertPlacement, placed: IntArray, run: Run) -
     if instance.balances:
         answer = replace(answer, certificate=counting_certificate(view))
     elif instance.objective in ("affinity", "max_link"):
-        answer = replace(answer, certificate=WindowCertificate(bound=chain_bound(view, (), ())))
+        # With no windows of layers for GPUs or nodes, each pair of layers is bounded on its own.
+        bound = chain_bound(view, gpus=(), nodes=())
+        answer = replace(answer, certificate=WindowCertificate(bound=bound))
     run.report("opening", answer=answer, bound=getattr(answer.certificate, "bound", None))

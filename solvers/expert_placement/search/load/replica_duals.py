@@ -1,13 +1,17 @@
 """Dual multipliers for a lower bound on `step_load`, by iterative proportional scaling.
 
-`step_load` sums the peak GPU load over the steps of a recording and the L layers of a model. Each
-step would give the S spare slots of a layer to replicas of its own busiest experts, but all steps
-must share one placement. `proofs/shared_replicas.py` turns this into a bound. It divides what each
-step would save among the replicas that the step wants, in proportion to one multiplier per replica.
-A replica's *credit* is the sum of its parts. No placement saves more than the S largest credits.
+`step_load` sums the peak GPU load over the steps of a recording and the L layers of a model. A
+layer has S spare slots for extra replicas. Each step *wants* to fill them with replicas of its own
+busiest experts, which would lower its peak, but all steps must share one placement.
 
-Any positive multipliers give a valid bound, and it is tightest if the credits are level. This
-module searches for such multipliers.
+`proofs/shared_replicas.py` turns this into a bound. It divides each step's saving among the
+replicas that the step wants, in proportion to one multiplier per replica. A replica's *credit* is
+the sum of what it gets from all steps. A placement has at most S of these replicas, so it saves no
+more than the S largest credits.
+
+Any positive multipliers give a valid bound. They do not change the total of the credits, so the
+bound is tightest if that total is spread evenly, and little of it falls on the S largest. This
+module therefore lowers the multipliers of large credits, and raises those of small ones.
 """
 
 import numpy as np
@@ -26,13 +30,14 @@ MAX_FACTOR = 2
 MAX_SLOTS = 4
 """Slots per GPU above which a single replica seldom decides the peak."""
 MIN_TIME_IN_CHECKS = 5
-"""Time that must remain, as a multiple of the time to check the bound. Finding it takes two."""
+"""Time that must remain, as a multiple of the time that verifying the bound takes. Finding the
+multipliers takes about twice as long as verifying."""
 
 
 def peak_certificate(view: View, run: Run) -> tuple[PeakCertificate, FloatArray]:
     """Return the best certificate that needs no enumeration, and its bound [L] for each layer.
 
-    A layer has the counting bound of `layer_bounds`, or the bound above if that is higher.
+    A layer has the counting bound of `layer_bounds`, or that of shared replicas if it is higher.
     """
     bounds = layer_bounds(view)
     multipliers = None
@@ -58,11 +63,13 @@ def _is_worth_scaling(view: View, run: Run) -> bool:
 
 def _level_credits(demand: ReplicaDemand) -> FloatArray:
     """Return multipliers [L, wanted replicas] that move credits towards the S-th largest one."""
+    # The savings depend on how many spare slots hold replicas that no step wants. The final bound
+    # covers every such number, and the multipliers are tuned for the case of one.
     peaks = demand.peaks(unwanted=1)
     multipliers = np.ones(demand.shape)
     for _ in range(ROUNDS):
         credits = demand.credits(peaks, multipliers)
-        marginal_credit = np.sort(credits)[:, [-demand.spare]]
+        marginal_credit = np.sort(credits)[:, [-demand.spare]]  # [L, 1]: the S-th largest.
         ratio = np.divide(marginal_credit, credits, out=np.ones(demand.shape), where=credits > 0)
         multipliers *= ratio.clip(1 / MAX_FACTOR, MAX_FACTOR)
     return multipliers

@@ -25,7 +25,7 @@ from planner.solvers.expert_placement.search.load.packing_batch import PackingBa
 MIN_ANNEALING_GPUS = 8
 """GPUs from which a problem with two slots per GPU is annealed first. A tuning value."""
 MAX_ANNEALING_FACTOR = 100
-"""Annealing takes one step per GPU and iteration, for at most this many GPUs. A tuning value."""
+"""Limit on the annealing steps per iteration, which otherwise equal the GPUs. A tuning value."""
 
 
 class Subproblems:
@@ -55,14 +55,20 @@ class Subproblems:
         self.experts = experts.reshape(len(layers) * self.per_layer, -1)
 
         layer_of_problem = layers.repeat(self.per_layer)
+        # The experts' loads are [problems, m], and the speeds [problems, GPUs of a problem].
         weights = view.profile.weights[layer_of_problem[:, None], self.experts]
         speed = np.tile(view.speed.reshape(self.per_layer, -1), (len(layers), 1))
         self.batch = PackingBatch(weights, speed, view.slots, view.fields.limits.distinct_gpus)
 
         if view.allowed is not None:
+            # The pins [L, G, experts] say whether a GPU may hold an expert. Divide the GPUs among
+            # the problems, and keep each problem's own experts: [problems, its GPUs, m].
             pins = view.allowed[layers].reshape(len(self.experts), -1, view.experts)
             local_pins = np.take_along_axis(pins, self.experts[:, None], axis=2)
             self.batch = replace(self.batch, allowed=local_pins)
+
+        # A serving engine may have a rule for the replica that gets each token, such as the nearest
+        # one. The rule may depend on an expert's number in the model, which `ids` supplies.
         if rule := view.planning_rule:
             local_rule = rule.within_node() if view.groups else rule
             self.batch = replace(self.batch, rule=local_rule, ids=self.experts)
@@ -101,6 +107,8 @@ class Subproblems:
         batch = self.batch
         problem_target = target[self.layers].repeat(self.per_layer)
 
+        # With two slots per GPU, the best packing pairs heavy replicas with light ones. What
+        # remains is the number of replicas of each expert, which annealing improves first.
         has_redundant_slots = self.view.width > self.view.experts
         if batch.slots == 2 and batch.gpus >= MIN_ANNEALING_GPUS and has_redundant_slots:
             unfinished = np.flatnonzero(batch.peaks(local) > problem_target)

@@ -43,6 +43,7 @@ class LoadCap:
         added_load = self.loads - self.loads[:, None]
         fits = added_load <= self.free_capacity(gpu_of)[gpu_of, None]
         if self.allowed is not None:
+            # This tests whether i may go to the GPU of j. The last line requires both directions.
             fits &= self.allowed[:, gpu_of]
         return np.asarray(fits & fits.T)
 
