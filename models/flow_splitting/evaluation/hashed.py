@@ -27,7 +27,7 @@ from planner.models.flow_splitting.plans.next_hops import targets
 
 
 def hashed_violations(context: EvaluationContext, plan: ExplicitPlan) -> list[Violation]:
-    """Return the violations of a plan with hashed flows; only a plan without any is sampled."""
+    """Return the violations of a plan with hashed flows, without sampling the hash."""
     if not context.view.may_hash:
         where = "hashed flows need `per_target_or_ecmp` on Ethernet, without bonds or `pin`"
         return [Violation(code="plan-kind", constraint="workload.routes", where=where)]
@@ -90,6 +90,7 @@ def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[
         busiest = replace(busiest, theta=float(link_times.mean()))
 
         # Each queue pair of a hashed flow is a subflow, and every other flow counts as one.
+        # `forwarded.hashed` lists the hashed flows, and `subflows` is their number of queue pairs.
         flows = len(step.traffic)
         flow_of_subflow = forwarded.hashed.repeat(forwarded.subflows)
         counts, _ = count_subflows(flow_of_subflow, flows, flows - len(forwarded.hashed))
@@ -101,7 +102,8 @@ def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[
 def expected_loads(step: Forwarding) -> Loads:
     """Return the mean loads of the uplinks and downlinks."""
     routes = step.routes
-    # `Routes` numbers its placeholder links first, then the uplinks, and then the downlinks.
+    # `Routes` numbers the uplinks from `first[0]` on, and then the downlinks. Lower numbers are
+    # placeholders that stand for no link.
     link_loads = step.mean_loads()[routes.first[0] :]
     up, down = link_loads.reshape(2, *routes.fabric.up.shape)  # Each is [leaf, spine, lane].
     return Loads(up, down)

@@ -2,7 +2,16 @@
 
 A plan can be loaded into the switches as routes only if each switch sends all traffic for a target
 over one link. `next_hops` collects the pairs (target, link) that a plan uses on a two-tier fabric,
-and finds the conflicts. A lane is one of the parallel links between two switches, or a plane.
+and finds the conflicts.
+
+A lane is one of the parallel links between a leaf and a spine. A fabric may instead have several
+planes, which are parallel copies of it, each with one port of every NIC. A lane is then a plane.
+Links are numbered by `Routes`, whose numbers up to `NO_PATH` are placeholders for no link.
+
+
+A lane is one of the parallel links between a leaf and a spine. A fabric may instead have several
+planes, which are parallel copies of it with one port of each NIC in each; a lane is then a plane.
+Links are numbered by `Routes`. Its numbers up to `NO_PATH` are placeholders that stand for no link.
 """
 
 from dataclasses import dataclass
@@ -31,7 +40,10 @@ class NextHops:
 
 
 def targets(routes: Routes) -> IntArray:
-    """Return target[flow]: its host, or the number of hosts plus the leaf at which it ends."""
+    """Return target[flow], a number for its destination: hosts come first, and then leaves.
+
+    A flow that ends at a leaf as a whole, and at none of its hosts, has the `target_host` -1.
+    """
     flows, hosts = routes.flows, len(routes.fabric.host_leaf)
     return np.where(flows.target_host >= 0, flows.target_host, hosts + flows.target)
 
@@ -45,8 +57,9 @@ def link_tails(routes: Routes) -> IntArray:
     fabric = routes.fabric
     has_planes = fabric.port is not None
 
-    # Leaves are numbered first, then spines, then NICs. Each switch reserves one number per lane,
-    # but uses only the first unless every plane has its own copy of that switch.
+    # Leaves are numbered first, then spines, then NICs. Switch i has the number i * lanes, or
+    # i * lanes + p for its copy in plane p. `keeps_lane` says that the planes are not joined, and
+    # so have their own spines. Both results are indexed like the links, by [leaf, spine, lane].
     leaf, spine, lane = np.indices(fabric.up.shape)
     leaf_copy = leaf * fabric.lanes + (lane if has_planes else 0)
     spine_copy = (fabric.leaves + spine) * fabric.lanes + (lane if fabric.keeps_lane else 0)
@@ -62,7 +75,11 @@ def link_tails(routes: Routes) -> IntArray:
 
 
 def is_mod_k(plan: FabricPlan) -> bool:
-    """Return whether one destination-mod-k rule routes all steps, which rules out conflicts."""
+    """Return whether one destination-mod-k rule routes all steps, which rules out conflicts.
+
+    That rule, `target_index`, takes the spine from the index of the receiving host alone. Steps
+    with the rule `local` send nothing over the fabric.
+    """
     if not isinstance(plan, RulePlan):
         return False
     distinct_rules = {rule for rule in plan.rules if rule.rule != "local"}
@@ -79,7 +96,9 @@ def next_hops(view: View, plan: FabricPlan) -> NextHops:
     tail = link_tails(Routes(view.fabric))
     link_count = len(tail)
 
-    # Collect the distinct pairs (target, link), each encoded as one integer.
+    # Collect the distinct pairs (target, link), each encoded as one integer. Flows that the plan
+    # leaves to ECMP need no route. A tier is one direction of one layer of links, and a path has
+    # one link, or a placeholder, in each tier.
     pairs = []
     for subflows in list_subflows(view, pinned_part(plan) if uses_ecmp(plan) else plan):
         routes = Routes(view.fabric, subflows.flows)

@@ -42,10 +42,11 @@ def counting_bound(view: View, step: Step) -> float:
     and equal to it if flows may be split. See `proofs.counting`.
     """
     time = degree_bound(view, step)
-    if view.splitting != "whole":
+    if view.splitting != "whole":  # "whole" means that flows are unsplittable.
         return time
 
     # A group is the flows that must cross one set of links, such as the uplinks of a leaf.
+    # `group_time` and `pair_time` take the bound so far, and return one that is at least as high.
     seen: set[GroupKey] = set()
     for groups in groups_by_tier(view, step):
         for group, _ in groups:

@@ -1,12 +1,16 @@
 """Lower bound on the time of a step that the subflow (queue pair) budgets imply.
 
-A flow's extra subflows are those beyond its first. Two arguments raise the degree bound. First, a
-flow with p subflows uses at best the p fastest links of a tier (one direction of one layer of the
-fabric). Second, a time is infeasible if reaching it needs more extra subflows than the budgets
-allow (see `proofs.subflow_count`); bisection finds the longest such time.
+A budget limits the subflows of each flow, of each sending host, or of the whole step; these are the
+budget's owners. Every flow needs one subflow, so only the extra ones, beyond its first, are scarce.
 
-The degree bound is the largest traffic / total link rate of a NIC, leaf or pair of leaves. A budget
-limits the subflows of each of its owners, which are the flows, the sending hosts or the whole step.
+The starting point is the degree bound, the largest traffic / total link rate of a NIC, leaf or pair
+of leaves. Two arguments raise it:
+
+1. A flow with p subflows uses at best the p fastest links of a tier, which is one direction of one
+   layer of the fabric, such as the leaves' uplinks.
+2. A time is infeasible if reaching it needs more extra subflows than the budgets allow (see
+   `proofs.subflow_count`). Bisection finds the longest such time.
+
 `lower(x, n)` rounds x down by the error of n floating-point operations.
 """
 
@@ -35,12 +39,12 @@ def budget_bound(view: View, step: Step) -> float:
     if not len(routes.routed):
         return bound
 
-    # The extra subflows that each flow may have, and that all flows may have together. A budget
-    # has owner[flow] and allowed_extra[owner], and one flow may use its owner's whole allowance.
-    # Even without a budget, a flow has at most one subflow on each of its `routes.count` routes.
+    # Limit the extra subflows of each flow, and those of all flows together. Even without a budget,
+    # a flow has at most one subflow on each of its `routes.count` routes.
     max_extra = np.full(len(step.flows), routes.count - 1)
     max_total = np.inf
     for _, owner, allowed_extra in budgets(view.limits, step.flows):
+        # The arrays are owner[flow] and allowed_extra[owner]. One flow may use the whole allowance.
         max_extra = np.minimum(max_extra, allowed_extra[owner])
         routed_owners = np.unique(owner[routes.routed])  # Those with a flow that uses a link.
         max_total = min(max_total, allowed_extra[routed_owners].sum())
@@ -57,6 +61,7 @@ def budget_bound(view: View, step: Step) -> float:
 
         uses_tier = (end >= 0) & (flow_rate > 0)
         time = float((step.flows.size[uses_tier] / flow_rate[uses_tier]).max(initial=0.0))
+        # Rounding errors come from the sum over at most all links of the end, and the division.
         bound = max(bound, lower(time, links_per_end + 2))
 
     # Second argument: the time must be long enough for the extra subflows to fit the budgets.
@@ -77,8 +82,11 @@ def _bisect_time(
         for tier_groups in groups:
             needed = 0
             for group, multiplicity in tier_groups:
+                # The exact count takes a dynamic program, so many groups get a weaker bound.
                 extra = extra_subflows(group, time, exact=len(tier_groups) <= MAX_EXACT_GROUPS)
                 needed += multiplicity * extra
+                # The group has `count` flows. A subflow uses only one link of a tier, so the needs
+                # of the tier's groups add up.
                 if extra > max_per_flow * group.count or needed > max_total:
                     return True
         return False

@@ -73,6 +73,8 @@ def _fabric_degree(fabric: Fabric, traffic: Traffic) -> float:
 def _tier_degree(routes: Routes) -> float:
     """Return the largest load / capacity of a leaf, pod or host, over its working links."""
     time = 0.0
+    # A tier is one direction of one layer of links, with the rates [end, ...]. `end` gives for each
+    # flow the leaf, pod or host whose links it must use in that tier.
     for end, rates in zip(routes.ends, routes.tiers, strict=True):
         # A flow that skips this tier of links has the end -1, and goes to a bin that is dropped.
         load = sum_by(end + 1, routes.flows.size, len(rates) + 1)[1:]
