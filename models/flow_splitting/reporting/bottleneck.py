@@ -15,6 +15,9 @@ The lengths are dual variables of the flow LP. With distances measured by them, 
 
 No routing can therefore bring all links of positive length below that time at once.
 
+A fat-tree groups its leaves into pods, and planes are parallel copies of a fabric. Their links are
+numbered by `Routes`, tier by tier, where a tier is one direction of one layer of links.
+
 The explanation also names failed and degraded links at the leaves or nodes concerned. A step is a
 set of concurrent flows, and a pin is a spine or path that the user has fixed for a flow.
 """
@@ -95,6 +98,7 @@ def find_cause(
     if longest < threshold:
         return _wider_cut_cause(instance, step, proof, threshold)
 
+    # A single end explains the time. List all ends that tie for the longest, with their direction.
     busy = [(side, end) for side in sides for end in side.busy(longest)]
     if len({end for _, end in busy}) == 1:
         side, end = busy[0]
@@ -238,12 +242,13 @@ def _tier_cause(
 ) -> Cause | None:
     """Describe link by link the cut of a fat-tree, of planes, or with flows pinned to spines."""
     fabric = instance.view.fabric
+    # In these three cases (`has_route_lengths`), a proof has a length for every single link.
     if fabric is None or not instance.view.has_route_lengths:
         return None
 
     routes = Routes(fabric, step.flows)
     if isinstance(proof, ArcMetricProof):
-        # The lengths omit the placeholder links, with which the numbering of `routes` begins.
+        # The lengths are numbered from 0, but the real links of `routes` from `first[0]`.
         links = routes.first[0] + _long_arcs(proof)
     else:
         links = _saturated_links(routes, threshold)
@@ -258,6 +263,7 @@ def _tier_cause(
 def _saturated_links(routes: Routes, threshold: float) -> IntArray:
     """Return the working links of each leaf, pod or host whose traffic needs `threshold`."""
     links = []
+    # `routes.first` has one entry more than there are tiers: the total number of links.
     for first, end, tier in zip(routes.first, routes.ends, routes.tiers, strict=False):
         rate = tier.reshape(len(tier), -1)  # [leaf, pod or host; its links]
         # A flow that skips this tier of links has the end -1, and goes to a bin that is dropped.
@@ -355,9 +361,15 @@ def _degraded_links(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tu
     # it is slower than in `repaired`, and otherwise as overridden.
     fabric = instance.view.fabric
     assert fabric is not None
+
+    # Build them like `fabric`. If each flow is divided equally among the planes (`is_striped`), the
+    # planes are unfolded into one fabric, in which each has leaves of its own.
     to_fabric = unfold_planes if instance.view.is_striped else compile_fabric
     repaired = to_fabric(topology.model_copy(update={"failed_links": ()}))
     intact = to_fabric(topology.model_copy(update={"failed_links": (), "link_overrides": ()}))
+
+    # The totals are rate[leaf, spine]. A failure affects both directions, and only an override can
+    # make them differ, so the uplinks stand for both in `has_failed` and in `intact`.
     has_failed = fabric.up_total < repaired.up_total
 
     for side, leaf in ends:
