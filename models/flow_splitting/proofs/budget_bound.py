@@ -85,8 +85,8 @@ def _bisect_time(
                 # The exact count takes a dynamic program, so many groups get a weaker bound.
                 extra = extra_subflows(group, time, exact=len(tier_groups) <= MAX_EXACT_GROUPS)
                 needed += multiplicity * extra
-                # The group has `count` flows. A subflow uses only one link of a tier, so the needs
-                # of the tier's groups add up.
+                # The group has `count` flows. The groups of one tier have no flow in common, so
+                # their needs add up.
                 if extra > max_per_flow * group.count or needed > max_total:
                     return True
         return False

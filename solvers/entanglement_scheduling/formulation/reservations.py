@@ -102,7 +102,9 @@ def _add_variables(ilp: ReservationModel, view: View) -> None:
         ilp.candidates[demand.name] = candidates
         chosen = [model.add_variable(f"x{j}_{k}", cat="Binary") for k in range(len(candidates))]
         ilp.candidate.update({(demand.name, k): x for k, x in enumerate(chosen)})
-        ilp.admitted[demand.name] = model.add_variable(f"a{j}", int(demand.mandatory), 1, "Integer")
+        ilp.admitted[demand.name] = model.add_variable(
+            f"a{j}", lowBound=int(demand.mandatory), upBound=1, cat="Integer"
+        )
 
         for node, node_name in enumerate(network.names):
             terms = [
@@ -114,7 +116,7 @@ def _add_variables(ilp: ReservationModel, view: View) -> None:
 
     for node, node_name in enumerate(network.names):
         minimum = int(network.minimum[node])
-        ilp.qubits[node_name] = model.add_variable(f"q{node}", minimum, cat="Integer")
+        ilp.qubits[node_name] = model.add_variable(f"q{node}", lowBound=minimum, cat="Integer")
 
 
 def _add_rows(ilp: ReservationModel, name: str, rows: dict[str, Any]) -> None:
