@@ -126,6 +126,7 @@ def _assumptions(fields: Fields, view: View) -> Iterator[str]:
     # Traffic objectives depend on the path of a token, and on the cost of each hop.
     yield _RUNTIMES[fields.runtime_model]
     topology = fields.topology
+    # `fan_out` counts each GPU that a token reaches as 1, except in the hierarchical runtime.
     counts_distance = fields.objective != "fan_out" or fields.runtime_model == "hierarchical"
     if counts_distance and topology.distance is None:
         hop_cost = f"a hop costs {topology.intra_node_cost:g}"

@@ -7,11 +7,6 @@ and finds the conflicts.
 A lane is one of the parallel links between a leaf and a spine. A fabric may instead have several
 planes, which are parallel copies of it, each with one port of every NIC. A lane is then a plane.
 Links are numbered by `Routes`, whose numbers up to `NO_PATH` are placeholders for no link.
-
-
-A lane is one of the parallel links between a leaf and a spine. A fabric may instead have several
-planes, which are parallel copies of it with one port of each NIC in each; a lane is then a plane.
-Links are numbered by `Routes`. Its numbers up to `NO_PATH` are placeholders that stand for no link.
 """
 
 from dataclasses import dataclass
@@ -97,13 +92,13 @@ def next_hops(view: View, plan: FabricPlan) -> NextHops:
     link_count = len(tail)
 
     # Collect the distinct pairs (target, link), each encoded as one integer. Flows that the plan
-    # leaves to ECMP need no route. A tier is one direction of one layer of links, and a path has
-    # one link, or a placeholder, in each tier.
+    # leaves to ECMP need no route. `links` has a row for each hop of a path (uplink, downlink, and
+    # any ports), with a placeholder where the path skips that hop.
     pairs = []
     for subflows in list_subflows(view, pinned_part(plan) if uses_ecmp(plan) else plan):
         routes = Routes(view.fabric, subflows.flows)
         links = routes.links(subflows.flow, subflows.routed(routes).route)
-        pair = targets(routes)[subflows.flow] * link_count + links  # [tier, subflow]
+        pair = targets(routes)[subflows.flow] * link_count + links  # [hop, subflow]
         is_real_link = links > NO_PATH
         pairs.append(pair[is_real_link])
     target, link = np.divmod(np.unique(np.concatenate(pairs)), link_count)

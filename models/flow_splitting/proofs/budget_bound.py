@@ -82,7 +82,7 @@ def _bisect_time(
         for tier_groups in groups:
             needed = 0
             for group, multiplicity in tier_groups:
-                # The exact count takes a dynamic program, so many groups get a weaker bound.
+                # With too many groups, a weaker count replaces the exact dynamic program.
                 extra = extra_subflows(group, time, exact=len(tier_groups) <= MAX_EXACT_GROUPS)
                 needed += multiplicity * extra
                 # The group has `count` flows. The groups of one tier have no flow in common, so

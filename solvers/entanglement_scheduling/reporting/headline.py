@@ -233,7 +233,7 @@ def _counts_pairs(view: View, plan: ServingPlan) -> bool:
 
 def _bound_note(view: View, plan: ServingPlan, outcome: Outcome) -> str:
     """Return the note beside the bound, which names its mode, since the other mode can beat it."""
-    # The objectives in `_UNITS` add up the values of the served demands, so none can do better.
+    # The objectives in `_UNITS` add up the served demands' values, so serving all is optimal.
     is_complete = outcome.metrics["admitted"] == len(view.demands)
     if is_complete and _counts_pairs(view, plan) and outcome.objective in _UNITS:
         return "every demand served"
@@ -359,9 +359,8 @@ def _with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode
     if other_mode == "timetable" and outcome.metrics["admitted"] < len(demands):
         parts = _with_remark(parts, _timetable_remark(view, outcome))
 
-    # A reservation promises only RATE_SHARE of its predicted rate. Say so if plain reservations
-    # without this safety margin would beat both modes.
-    # Asking for only that share of each demand's rate cancels the margin.
+    # A reservation promises only RATE_SHARE of its predicted rate. Asking for only that share of
+    # each demand's rate cancels this safety margin. Say so if the result would beat both modes.
     no_margin = plain_plan(view, demands, share=RATE_SHARE)
     no_margin_value = value_of(view, no_margin)
     beats_both = no_margin_value > max(outcome.value, other_value or 0) * (1 + COMBINATORIAL)

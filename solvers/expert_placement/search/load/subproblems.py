@@ -25,7 +25,7 @@ from planner.solvers.expert_placement.search.load.packing_batch import PackingBa
 MIN_ANNEALING_GPUS = 8
 """GPUs from which a problem with two slots per GPU is annealed first. A tuning value."""
 MAX_ANNEALING_FACTOR = 100
-"""Limit on the annealing steps per iteration, which otherwise equal the GPUs. A tuning value."""
+"""Annealing takes min(GPUs of a problem, this number) steps per iteration. A tuning value."""
 
 
 class Subproblems:
