@@ -47,6 +47,7 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
     if view.evaluation is not None:
         yield "", Aside("`workload.held_back: 0` plans on the whole recording.")
 
+    # A layer's time is modelled only if tokens are dispatched and combined in every layer.
     could_be_timed = instance.balances and instance.has_all_to_all
     if instance.workload.tokens_per_pass or could_be_timed:
         yield "batch", _describe_forward_pass(instance, view)
@@ -125,6 +126,7 @@ def _assumptions(fields: Fields, view: View) -> Iterator[str]:
     # Traffic objectives depend on the path of a token, and on the cost of each hop.
     yield _RUNTIMES[fields.runtime_model]
     topology = fields.topology
+    # `fan_out` counts each GPU that a token reaches as 1, except in the hierarchical runtime.
     counts_distance = fields.objective != "fan_out" or fields.runtime_model == "hierarchical"
     if counts_distance and topology.distance is None:
         hop_cost = f"a hop costs {topology.intra_node_cost:g}"
