@@ -71,9 +71,11 @@ def dual_fields(
             fields["count_price"] = multiplier / view.max_edges
         elif kind == "set":
             odd_sets.append(sets[index])
+            # The limit within an odd set S is (|S| - 1) / 2 exchanges per round.
             set_duals.append(multiplier * 2 / (len(sets[index]) - 1))
 
     if odd_sets:
+        # The nodes of set k are `set_node[set_start[k] : set_start[k + 1]]`.
         fields["set_price"] = np.array(set_duals)
         fields["set_start"] = np.cumsum([0, *map(len, odd_sets)])
         fields["set_node"] = np.concatenate(odd_sets)

@@ -59,7 +59,8 @@ def within_eigenvalue_limit(view: NetworkView, weight: FloatArray) -> FloatArray
     """Return the weights, scaled down if W has an eigenvalue below `min_eigenvalue`.
 
     Applied to the unrestricted optimum of `fdla` (averaging with weights of any sign), this gives
-    the optimum under that limit.
+    the optimum under that limit. Those weights have the largest ratio lambda_2 / lambda_n, which
+    scaling keeps, and so the largest lambda_2 once lambda_n is capped.
     """
     if view.min_eigenvalue is None:
         return weight
@@ -81,6 +82,9 @@ def as_mixing(view: NetworkView) -> NetworkView:
 
 def radius_proof(view: NetworkView, embedding: EmbeddingCertificate) -> RadiusCertificate | None:
     """Return the bound on the radius that a dual solution of `as_mixing(view)` proves, if any."""
+    # The certificate holds a dual matrix P P^T - N N^T. The embedding concerns lambda_2 alone, so
+    # it becomes P, and N, which concerns lambda_n, is zero. Only `fmmc` has a limit at each node,
+    # and thus duals for it. `with_bound` fills in the value.
     duals = embedding.node_price if len(embedding.node_price) else np.zeros(view.nodes)
     proof = RadiusCertificate(
         value=0.0,

@@ -51,7 +51,9 @@ def _fill_in_seconds(view: NetworkView) -> float:
     if not has_heavy_fill(view.nodes, view.ends) or is_unfactorisable(view.nodes, view.ends):
         return 0.0
 
-    # Good rates share the symmetries of the costs, which make a factorisation unnecessary.
+    # If symmetries divide the edges into a few orbits, the evaluator solves one system per orbit
+    # and needs no factorisation. The rates are not known yet, so 1 / cost stands in for them: good
+    # rates have the same symmetries as the costs.
     is_symmetric = orbits(view.nodes, view.ends, 1 / view.cost) is not None
     return 0.0 if is_symmetric else FILL_IN_SECONDS * float(view.nodes) ** 3
 
@@ -62,12 +64,14 @@ def verification_seconds(view: NetworkView) -> float:
     io_seconds = IO_SECONDS * size
 
     if view.objective == "edge_selection":
-        # Most edges are not selected, and are only read.
+        # Most edges are not selected. They are only read, which counts as a quarter of the I/O.
         mandatory_edges = int((view.min_rate > 0).sum())
         selected_edges = min(view.edges, (view.max_edges or 0) + mandatory_edges)
         return io_seconds / 4 + (IO_SECONDS + EIGENVALUE_SECONDS) * (view.nodes + selected_edges)
 
     if view.objective in SYNCHRONOUS:
+        # The plan's weights may need the whole spectrum at any size. The Metropolis weights, with
+        # which they are compared, need it only up to `FULL_SPECTRUM_NODES`.
         spectrum_work = view.nodes**3 + min(view.nodes, FULL_SPECTRUM_NODES) ** 3
         return io_seconds + SPECTRUM_SECONDS * spectrum_work
 

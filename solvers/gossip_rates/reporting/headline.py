@@ -8,10 +8,11 @@ the columns of the table that compares the plan with its baselines. There are tw
   Metropolis weights.
 
 The workers agree once their mean squared error has fallen to a millionth. `Outcome` holds the
-plan's objective and metrics. `EXTENDED` and `ADDED` mark a run in which the user changed the model.
+plan's objective and metrics. If the user has added constraints to the optimisation model, its
+`options` have the key `EXTENDED`, and the scope of its bound contains the words `ADDED`.
 
-A "figure" is a compared quantity, named by its metric or objective. The table has a leading figure,
-and possibly a `second` one beside it.
+A "figure" is a column of the table, named by its metric or objective. The leading figure ranks the
+plans, and a `second` one may stand beside it.
 """
 
 import math
@@ -73,6 +74,9 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
         parts = _rates_headline(instance, plan, rate, outcome)
 
     parts = replace(parts, overview=list(_overview(instance, rate)))
+
+    # A user who names a training `algorithm` asks about training, but the table compares only the
+    # averaging. Plain Metropolis weights are the baseline itself, and claim no gain.
     if instance.algorithm and outcome.method != "metropolis_hastings":
         parts = replace(parts, remark="The table is about averaging only; training may gain less.")
 
@@ -88,16 +92,18 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
 
 def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
-    """Return the figures to compare, of which the first known one leads the table.
+    """Return the columns of the table; the first of `figures` that the plan has is the leading one.
 
-    That is the time to agree, or else the rounds. An objective that is a cost precedes the time.
+    Weights are ranked by the time to agree, or by the rounds if no time is known. Rates are ranked
+    by that time too, but by their objective if it is a cost or if no time is known.
     """
     objective = outcome.objective
     time = outcome.metrics.get(_TIME)
     if objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
         summary = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
 
-        # Beside a known time come the rounds. If the rounds lead, the convergence factor follows.
+        # The second column has the rounds. If these already lead because no time is known, it has
+        # the objective, which is the convergence factor.
         second = None
         if outcome.metrics.get(_ROUNDS):
             second = objective if time is None else _ROUNDS
@@ -113,7 +119,8 @@ def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figure
     return Figures(
         plan=summary,
         figures=[_TIME],
-        # The time to agree is inversely proportional to these objectives.
+        # This converts the objective of a baseline, or the bound, to a time. The remaining
+        # objectives are speeds, to which the time to agree is inversely proportional.
         convert=lambda other_value: time * outcome.value / other_value,
         second=objective,
         headings=headings,
@@ -210,8 +217,11 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         details=details,
     )
 
-    is_compared = outcome.method != metropolis.method and not outcome.options.get(EXTENDED)
-    if metropolis.is_advised and is_compared:
+    # For gradient tracking, the answer advises the baseline instead of the plan, and offers no
+    # export. It does not if the plan is that baseline, or if the user has added constraints, which
+    # Metropolis weights might violate.
+    may_replace_plan = outcome.method != metropolis.method and not outcome.options.get(EXTENDED)
+    if metropolis.is_advised and may_replace_plan:
         reason = (
             "the optimised weights below average faster, but do not speed up stochastic training"
         )
@@ -247,7 +257,11 @@ def _rounded(value: float) -> str:
 
 
 def _scope_note(scope: str | None) -> str:
-    """Return which links the plans covered by the bound must keep, or "" for no such note."""
+    """Return which links the plans covered by the bound must keep, or "" for no such note.
+
+    A bound that uses effective resistances holds for one set of links only, which `scope` names.
+    A scope that also names added constraints keeps its default wording.
+    """
     if scope is None or ADDED in scope:
         return ""
     return "keeping every link" if scope == EVERY_EDGE else "without the dropped links"
@@ -271,7 +285,11 @@ def _overview(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str, st
 
 
 def _dropped(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str]]:
-    """Yield which links the plan drops, and which are bridges only because of that."""
+    """Yield which links a `gradient_rate` plan drops, and which are bridges only because of that.
+
+    Unlike a link with a rate of 0, a dropped link leaves the network, so that its effective
+    resistance no longer limits the objective.
+    """
     if isinstance(plan, MatchingPlan) or instance.objective != "gradient_rate":
         return
     view = instance.view
@@ -280,6 +298,7 @@ def _dropped(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str
     if not len(dropped):
         return
 
+    # `slow_sets` gives masks of the links that are much slower than the rest of the network.
     links = "link" if len(dropped) == 1 else "links"
     if any(slow[dropped].all() for slow in slow_sets(view)):
         links = f"slow {links}"

@@ -40,6 +40,9 @@ def first_rounds(view: NetworkView, minimum: MatchingPlan) -> MatchingPlan | Non
 
     `None` if the minimum rates leave no time, or none for an edge that the network needs.
     """
+    # The filler gives equal shares to the colours of an edge colouring. It covers only the usable
+    # edges of `remaining`, which are those whose rate may rise above its minimum. If there are
+    # none, every edge is already at its maximum rate, so `minimum` stands in and nothing is added.
     remaining = replace(view, max_rate=view.max_rate - view.min_rate)
     filler = equal_rounds(remaining) if remaining.usable.any() else minimum
     return topped_up(view, minimum, filler)
@@ -68,18 +71,22 @@ def is_feasible(view: NetworkView, plan: MatchingPlan) -> bool:
 def repair_rounds(
     view: NetworkView, plan: MatchingPlan, minimum: MatchingPlan | None
 ) -> MatchingPlan:
-    """Return the schedule brought within the limits, which it may exceed by length or rounding.
+    """Return the schedule brought within the limits.
 
-    It is mixed with as much of the `minimum` schedule as necessary, if there is one. Any remaining
-    excess is removed by scaling.
+    Its shares may sum to more than 1, and its rates may exceed a limit through rounding. It is
+    mixed with as much of the `minimum` schedule as necessary, if there is one. Any remaining excess
+    is removed by scaling.
     """
     load = utilisations(view, plan)
     is_exceeded = load > 1 + ROUNDING
     if is_exceeded.any() and minimum is not None:
-        # A fraction f of the minimum schedule lowers the utilisation of a limit by f * relief.
+        # A fraction f of the minimum schedule lowers the utilisation of a limit by f * relief, so
+        # the limit is met at f = (load - 1) / relief. It is repairable if that is at most 1, and
+        # the largest such f repairs all of these limits at once.
         relief = load - utilisations(view, minimum)
         is_repairable = is_exceeded & (relief >= load - 1)
-        fraction = np.where(is_repairable, (load - 1) / np.where(is_repairable, relief, 1.0), 0.0)
+        nonzero_relief = np.where(is_repairable, relief, 1.0)
+        fraction = np.where(is_repairable, (load - 1) / nonzero_relief, 0.0)
         plan = blended(plan, minimum, float(fraction.max()))
 
     peak = float(utilisations(view, plan).max())
@@ -94,6 +101,9 @@ def utilisations(view: NetworkView, plan: MatchingPlan) -> FloatArray:
     rate = matching_rates(view, plan)
     of_total = [] if view.total is None else [float(view.cost @ rate) / view.total]
     of_workers = node_loads(view, rate) / view.concurrency
+
+    # An unlimited edge has the largest float as its `max_rate`. Even with a quarter of that, its
+    # utilisation is practically 0.
     max_rate = np.minimum(view.max_rate, np.finfo(np.float64).max / 4)
     of_edges = rate[max_rate > 0] / max_rate[max_rate > 0]
     return np.concatenate([[plan.share.sum()], of_total, of_workers, of_edges])
