@@ -61,7 +61,8 @@ def is_off_scale(nodes: int, proof: GossipCertificate) -> bool:
 
 
 def _is_off_scale(nodes: int, proof: GossipCertificate) -> bool:
-    # Each kind of certificate has only some of these fields.
+    # Each kind of certificate has only some of these fields. `reference` holds a rate for each
+    # edge, and `theta` the multiplier of each edge's resistance constraint.
     fields = dict(proof)
     by_edge = [fields[name] for name in ("reference", "theta") if name in fields]
     if any(len(values) and max_magnitude(values) is None for values in by_edge):
@@ -72,7 +73,8 @@ def _is_off_scale(nodes: int, proof: GossipCertificate) -> bool:
     if any(side.size for side in sides):
         return centred(*(side for side in sides if side.size)) is None
 
-    # `points` may stack several embeddings, each of which is normalised alone.
+    # `points` may stack several embeddings, each of which is normalised alone. If its rows do
+    # not form whole embeddings, the defect is one of shape, and not of scale.
     points = fields.get("points", np.zeros((0, 0)))
     if not points.size or len(points) % nodes:
         return False

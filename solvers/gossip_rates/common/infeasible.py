@@ -74,6 +74,8 @@ def _overloaded_odd_set(view: NetworkView) -> IntArray | None:
     if not violated:
         return None
 
+    # Confirm the excess from the load that the certificate's check computes, and with the relative
+    # tolerance of the other limits.
     worst_set = violated[0]
     utilisation = 2 * exchanges_within(view, worst_set) / (len(worst_set) - 1)
     return worst_set if utilisation - 1 > ROUNDING else None

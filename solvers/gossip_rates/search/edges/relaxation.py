@@ -79,6 +79,9 @@ def solve_relaxation(
     )
     if subproblem.count <= 0 or component_count(view.nodes, view.ends[relaxed.usable]) > 1:
         return None
+
+    # `rates_model` raises if there is no interior point, and returns `None` if the included edges
+    # alone exceed a budget.
     try:
         model = rates_model(relaxed)
     except CapabilityError:
@@ -93,7 +96,9 @@ def solve_relaxation(
 
     def on_iterate(z: FloatArray, mu: float) -> bool:
         """Update `best` from the iterate z, and return whether to stop."""
-        # The iterate holds the rates times tau, and then tau, such that lambda_2 >= 1 / tau.
+        # The program minimises tau, subject to lambda_2 >= 1 for the rates times tau. The iterate
+        # holds these scaled rates, and then tau. Each of the `barrier_degree` pairs of a slack and
+        # a multiplier adds mu to the duality gap on average, and dividing by tau makes it relative.
         scaled_rate, tau = z[:-1], float(z[-1])
         duality_gap = mu * barrier_degree / tau
         if duality_gap > EXTRACTION_GAP:
@@ -105,9 +110,10 @@ def solve_relaxation(
             # The certificate stores an embedding for every leaf, so these must be small.
             variance = (points * points).sum(axis=0)
             points = points[:, variance > RANK_TOLERANCE * variance.max()]
+        # The Rayleigh quotient of the embedding is a sum of one contribution per selected edge.
         contribution = edge_contributions(view, points)
         if contribution is not None:
-            bound = subproblem_bound(subproblem, contribution, points.size)
+            bound = subproblem_bound(subproblem, contribution, size=points.size)
             if bound < best.bound:
                 best.points = points
                 best.bound = bound

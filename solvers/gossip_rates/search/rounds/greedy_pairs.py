@@ -88,7 +88,9 @@ def disagreement(view: NetworkView, slots: list[list[int]]) -> float:
     if components(view.nodes, view.ends[np.concatenate(slots)]).any():
         return math.inf
 
-    # One cycle maps a state to mixing @ state + added. The gradients are relative to their mean.
+    # One cycle maps a state to mixing @ state + added. Only deviations from the mean count, so the
+    # gradients are the projection I - 1 / n that removes it. `mixing` starts as that projection
+    # too, which makes I - mixing invertible.
     gradients = np.eye(view.nodes) - 1 / view.nodes
     mixing = gradients.copy()
     added = np.zeros_like(gradients)

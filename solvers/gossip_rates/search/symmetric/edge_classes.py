@@ -47,16 +47,17 @@ def min_class_count(view: NetworkView) -> int:
     rng = np.random.default_rng(0)
     colour = np.zeros(view.nodes, dtype=np.int64)
     colour_count = 0
-    while int(colour.max()) + 1 > colour_count:
+    while int(colour.max()) + 1 > colour_count:  # Until a round adds no colour.
         colour_count = int(colour.max()) + 1
 
         # Hash the multiset of a node's neighbours as the sum of a random number for each colour.
+        # The new colour is the pair of the old colour and that hash, as two digits in base PRIME.
         node_hash = rng.integers(1, PRIME, colour_count)[colour]
         opposite_hash = node_hash[view.ends[:, ::-1]]
         neighbour_sum = np.bincount(view.ends.ravel(), opposite_hash.ravel(), view.nodes)
         colour = _compact(colour * PRIME + neighbour_sum.astype(np.int64) % PRIME)
 
-    # Count the distinct unordered pairs of end colours, each encoded as one number.
+    # Count the distinct unordered pairs of end colours, with (a, b) as a * colour_count + b.
     end_colours = np.sort(colour[view.ends], axis=1)
     return len(np.unique(end_colours @ (colour_count, 1)))
 
