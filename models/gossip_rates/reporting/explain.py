@@ -88,8 +88,12 @@ def explain(
 
 def _scales_all_rates(instance: GossipRates, field: str) -> bool:
     """Return whether all rates can rise in proportion to a field, if it alone is binding."""
+    # Selected edges are already at their maximum rates. The clocks that limit how often workers
+    # call are not among the limits checked here, so they may be binding too.
     if instance.objective == "edge_selection" or instance.budget.clock:
         return False
+
+    # A worker with its own `concurrency` keeps that limit when `budget.node` rises.
     workers = getattr(instance.topology, "workers", ())
     has_worker_overrides = any(worker.concurrency for worker in workers)
     return field == "budget.total" or (field == "budget.node" and not has_worker_overrides)

@@ -31,7 +31,8 @@ def from_table(instance: GossipRates, table: EditedTable) -> GossipPlan:
 
     calls = np.zeros(0)
     if "worker calls" in table:
-        # A plan stores the calls of each edge's first end, which a row may name as the peer.
+        # An edge's rate is the sum of the rates at which each end calls the other. A plan stores
+        # the calls of the edge's first end, which a row may name as the peer.
         worker_calls = table.numbers("worker calls", view.unit)
         is_reversed = view.ends[edge, 0] != worker
         calls = np.zeros(view.edges)

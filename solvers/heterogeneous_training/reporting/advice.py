@@ -2,7 +2,7 @@
 
 Each piece of advice solves a modified instance briefly, and returns a sentence that compares the
 throughputs. `seconds` is always the iteration time of the given plan. The searches raise
-`StoppedError` when their run is over.
+`StoppedError` when their run is over. A *pool* is one of the instance's clusters.
 """
 
 from planner.models.descriptions.shipped import lacks_bf16
@@ -50,12 +50,15 @@ def mixing_advice(
     if search.solution is None:
         return f"No plan was found on the {gpus}."
 
-    # Which measured runs correct a prediction depends on the size of the cluster, so the plan is
-    # timed again on all pools, with the FlashAttention setting that suits the plan's GPUs.
+    # If the user has measured real runs (`corrections.ran`), these scale the predicted times. Which
+    # runs apply depends on the number of GPUs in the instance, which is smaller in `alone`. For a
+    # fair comparison, the new plan is therefore timed again on the full instance. The first variant
+    # from `_preparations_for` has the FlashAttention setting that suits the plan's GPUs.
     full_view = next(instance._preparations_for(search.solution)).view
     if full_view.corrections.ran:
         search.objective = Iteration(full_view, search.solution).time
-    # The headline compares with this plan too, and need not search again.
+
+    # Cache the plan for the headline's baseline of the best pool alone, to spare it this search.
     full_view.best_alone[fast_pools] = search.solution, search.objective
 
     gain = search.objective / seconds - 1
@@ -67,8 +70,9 @@ def mixing_advice(
 def _nearby_batches(batch: int, gpus: int) -> list[int]:
     """Return global batches close to `batch` that allow more data-parallel replicas.
 
-    With replicas of 1, 2, 4, ... GPUs, the batch is rounded to a multiple of their number, until
-    that number divides the given batch.
+    The number of replicas must divide the batch. It starts at one per GPU, and is halved until it
+    divides the given batch or is odd. Each number that does not divide it suggests its nearest
+    multiple. For a batch of 512 on 56 GPUs, 56, 28, 14 and 7 replicas give 504, 504, 518 and 511.
     """
     batches = []
     replicas = gpus
@@ -96,7 +100,8 @@ def batch_advice(
     samples_per_second = view.training.global_batch / seconds
     min_gain = MIN_GAIN_FROM_IDLE_GPUS if idle else MIN_GAIN
 
-    # The batch that the most GPUs divide is the likeliest; idle GPUs justify a second search.
+    # The first candidate allows the most replicas, and so is the likeliest to be faster. The second
+    # is worth a search only if GPUs are idle.
     max_searches = 2 if idle else 1
     for batch in _nearby_batches(view.training.global_batch, view.gpus)[:max_searches]:
         training = view.training.model_copy(update={"global_batch": batch})
@@ -106,6 +111,7 @@ def batch_advice(
             # idle GPUs they stay, since more GPUs may make up for more recomputation.
             modified = narrowed(modified, competitive_fields(instance, seconds, run))
 
+        # The step time at which the new batch would gain just `min_gain` in samples per second.
         cutoff = batch / samples_per_second / (1 + min_gain)
         search = quick_search(modified, run, _STEPS, cutoff)
         if search.solution is None:

@@ -174,7 +174,12 @@ def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:
 
 
 def _flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) -> str:
-    """Return why GPUs without FlashAttention stay idle, or why the job does not use it."""
+    """Return why GPUs without FlashAttention stay idle, or why the job does not use it.
+
+    With `attention_by_gpu`, only the newer GPUs can run it, and the job is solved twice: with it on
+    those GPUs alone, and without it on all. The faster variant gives the plan, and the step time of
+    the other is in `outcome.baselines`.
+    """
     job = instance.view.training
     if not job.attention_by_gpu:
         return ""
@@ -232,6 +237,9 @@ def _socket_detail(iteration: Iteration) -> str:
     transports = iteration.transports
     networks_by_traffic = {"activations": transports.sends, "gradients": transports.reductions}
     over_tcp = [traffic for traffic, networks in networks_by_traffic.items() if SOCKET in networks]
+
+    # `is_mixed` says that the pools are joined by several NCCL networks. With a conflict, NCCL
+    # cannot be configured to use the networks that the plan assumes, so nothing is claimed.
     if not transports.is_mixed or not over_tcp or any(transports.conflicts()):
         return ""
     return f"Between pools, {joined(over_tcp)} travel over TCP."
@@ -271,6 +279,8 @@ def _baselines(
     A baseline's `plan` is a function, so that its search runs only if the comparison is shown.
     """
     baselines = []
+
+    # A plan that gives up FlashAttention to use older GPUs is compared with the one that keeps it.
     if time_on_newer_gpus := outcome.baselines.get(WITH_FLASH_ATTENTION):
         baselines.append(Baseline(name="the newer GPUs alone", value=time_on_newer_gpus))
 
@@ -280,7 +290,8 @@ def _baselines(
     if is_even and len(used_pools) == 1:  # The plan is itself an even split on one pool.
         return baselines, False
 
-    # The pool comes first and wins a tie: the best even split often leaves the other pools idle.
+    # The best even split often uses a single pool too, and then has the same time as the best pool.
+    # The pool is listed first, so that it is the one that the answer names in such a tie.
     compares_pools = len(used_pools) > 1 and not instance.search.every_cluster
     pool_plan = cache(partial(_plan_on_one_pool, instance))
     if compares_pools:
@@ -298,12 +309,17 @@ def _baselines(
         name = "the best even layer split"
         if instance.search.is_pinned:
             name += " at these degrees"
+
+        # Without a `plan`, the method `uniform` runs in full. The search of cost model 2
+        # (`prices_layouts`) takes a cutoff, so it skips the splits that the best pool beats.
         even_plan = None
         if compares_pools and instance.view.costs.prices_layouts:
             even_plan = partial(_even_split_faster_than, instance, pool_plan)
         baselines.append(Baseline(name=name, short="even split", method="uniform", plan=even_plan))
 
-    return baselines, has_layer_split and not baselines
+    # If an even split exists but there is no baseline, the split was left out for the job's size.
+    is_too_large = has_layer_split and not baselines
+    return baselines, is_too_large
 
 
 def _pool_of(plan: Plan | None) -> str:
@@ -327,7 +343,7 @@ def _even_split_faster_than(
 
 def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:
     """Return the best feasible plan found inside any one pool, or `None`."""
-    if not instance.view.costs.prices_layouts:
+    if not instance.view.costs.prices_layouts:  # Per-layer costs have a brief search of their own.
         return best_pool_plan(instance)
 
     # If the baseline finds no plan, it returns an arbitrary infeasible one.
