@@ -1,4 +1,8 @@
-"""The layer partitions of one pipeline as arrays, evaluated by the vectorised 1F1B recurrence."""
+"""The layer partitions of one pipeline as arrays, evaluated by the vectorised 1F1B recurrence.
+
+The caller gives a plan, `around`, which fixes everything but the number of layers of each stage.
+The instance must use cost model 2, which predicts the costs of a transformer `model`.
+"""
 
 import numpy as np
 
@@ -45,9 +49,13 @@ class LayerPartitions(ArrayForm):
 
         self.axes = {"stage": range(pipeline.stages)}
         self.limits = (1, view.layers)
+
+        # The entries per partition in the largest temporary array, which has a table of stage costs
+        # as large as `pipeline.fixed` for each of a stage's chunks.
         self.work_size = pipeline.chunks * pipeline.fixed.size
 
         # A partition that has been run has its measured time, which the recurrence does not know.
+        # `ran` lists the repeated runs of each plan, and the first one serves to name the plan.
         self._measured = [
             (self.array(trial.plan), evaluate(instance, trial.plan))
             for trial, *_ in view.corrections.ran.values()
@@ -87,7 +95,7 @@ class LayerPartitions(ArrayForm):
         return np.array([stage.layers for stage in plan.stages])
 
     def _layout(self, plan: PipelinePlan) -> object:
-        """Return all of a plan but its layers, with defaults filled in."""
+        """Return all of a plan but its layers, with defaults filled in; `None` on unknown clusters."""
         hosts = (host for stage in plan.stages for host in stage.hosts)
         if any(host.cluster not in self._view.index for host in hosts):
             return None

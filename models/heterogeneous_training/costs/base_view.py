@@ -41,7 +41,7 @@ class BaseView:
 
     def _constants(self, cluster: Cluster) -> Calibration:
         """Return the calibration constants of a cluster under the cost model of the instance."""
-        if self.costs.prices_layouts:
+        if self.costs.prices_layouts:  # Cost model 2, whose constants depend on the framework.
             return cluster.constants(self.training.effective_framework)
         if cluster.calibration is not None:
             return cluster.calibration
@@ -77,7 +77,8 @@ class BaseView:
                 next_free_gpu[cluster] = max(next_free_gpu[cluster], end)
                 parts.append(Part(cluster, first, replicas))
 
-            # A spread stage goes to the nodes round-robin, this many GPUs at a time.
+            # A spread stage goes to the nodes round-robin, this many GPUs at a time. In a valid
+            # plan, such a stage has only one host.
             spread = 0
             if stage.hosts[0].cluster in plan.spread:
                 layout = Degrees.of(plan).layout(self.training, stage.tensor, stage.recompute)

@@ -33,7 +33,8 @@ def tolerated_imbalance(iteration: Iteration) -> float:
     if worst_load <= 1:
         return math.inf
 
-    # Probe at the load that the plan must bear, so that the linear estimate is exact there.
+    # Probe at the load that the plan must bear, so that the linear estimate is exact there. A load
+    # of 1 would give no slope, so the usual load then takes its place.
     planned_load = view.training.effective_expert_load
     probe_load = min(planned_load if planned_load > 1 else USUAL_LOAD, worst_load)
     training = view.training.model_copy(update={"expert_load": probe_load})
@@ -43,7 +44,8 @@ def tolerated_imbalance(iteration: Iteration) -> float:
     limits = view.given.limits.model_copy(update={"memory_share": memory_share})
     probe = Iteration(view.with_fields(training=training, limits=limits), plan, simulate=False)
 
-    # A stage needs `memory` bytes at a load of 1, and `headroom` more at the probed load.
+    # A stage needs `memory` bytes at a load of 1, and `headroom` more at the probed load. Extend
+    # that line to `whole_limit`, the memory limit from which no headroom has been subtracted.
     tolerated = math.inf
     for stage in probe.stages:
         if stage.headroom > 0:
@@ -59,6 +61,8 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
     warning on even routing is left out.
     """
     tolerated = tolerated_imbalance(iteration)
+
+    # If the user gives no load, the search chooses one, and may have settled for less than usual.
     lacks_headroom = iteration.view.training.chooses_expert_load and 1 <= tolerated < USUAL_LOAD
     if lacks_headroom:
         recomputes_all = all(stage.recompute == "full" for stage in iteration.plan.stages)

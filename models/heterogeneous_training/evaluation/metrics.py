@@ -83,6 +83,8 @@ def _memory_metrics(iteration: Iteration) -> dict[str, Metric]:
     sizes = {f"memory_{name}": size for name, size in fullest.breakdown._asdict().items()}
 
     if view.training.offload != "none" or view.training.offload_weights:
+        # Offload is planned with data parallelism alone, so there is one stage, and each of its
+        # replicas is one GPU.
         gpus_on_node = max(
             min(part.replicas, view.clusters[part.cluster].gpus_per_node)
             for part in iteration.places[0].parts
@@ -100,7 +102,8 @@ def unmasked_share(view: View, model: Model) -> float:
     if view.costs.prices_layouts:
         return _flop_per_token(view, causal=True) / _flop_per_token(view, causal=False)
 
-    # The masked half of the scores costs as much as the unmasked half, `core`, per token and layer.
+    # `core` is the FLOP per token and layer of the attention scores that the causal mask keeps. The
+    # mask hides half of all scores, so the hidden ones would cost the same again.
     # The forward and the backward pass together take three times the FLOP of the forward pass.
     masked_flop = layer_flop(shape_of(model), model.sequence).core
     return float(1 - 3 * model.layers * model.sequence * masked_flop / model_flops(model))

@@ -34,6 +34,9 @@ def _could_use_larger_micro_batch(given: Fields) -> bool:
     if given.search.micro_batch or training.uses_trainer:  # These have their own list of sizes.
         return False
 
+    # The smallest added size must stay within the token limit, and the global batch must give each
+    # GPU one such micro-batch. Its activations must also fit into the largest GPU, with the model
+    # unsplit (the default `Layout`).
     gpus = sum(cluster.gpus for cluster in given.clusters)
     sample_bytes = float(model_activation_bytes(model.transformer(), Layout(), model.sequence))
     is_offered = _FIRST_ADDED_SIZE * model.sequence <= MICRO_BATCH_TOKENS

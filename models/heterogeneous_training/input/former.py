@@ -44,6 +44,7 @@ def _relevant_switches(
     model: Model, training: Training, clusters: tuple[Cluster, ...]
 ) -> Iterator[str]:
     """Yield the switches of `training` that can change the cost of this job."""
+    # These select how FSDP, the loss and the all-reduce of a tied embedding are priced.
     yield from ("as_exported", "outer_sharding", "native_loss", "embedding_exchange")
 
     # The boundaries of NVLink domains may cut a group of GPUs into unequal pieces.
@@ -54,18 +55,18 @@ def _relevant_switches(
     # `shared_nics` also prices the exchange of an embedding that two stages hold, even in one node.
     has_several_nodes = sum(cluster.nodes for cluster in clusters) > 1
     if training.uses_trainer:
-        yield "family_activations"
+        yield "family_activations"  # Activations as the model's own code saves them.
     elif has_several_nodes or model.tied or model.prediction_layers:
         yield "shared_nics"
     if has_several_nodes and not training.uses_trainer:
-        yield "shared_ring_nics"
+        yield "shared_ring_nics"  # The gradient rings of stages on one node share its NICs.
 
     if training.effective_framework == "megatron":
-        yield "reduction_queue"
+        yield "reduction_queue"  # The memory of gradient buckets that wait for their reduction.
     if training.overlap_experts and model.experts:
-        yield "paired_passes"
+        yield "paired_passes"  # The first and the last pass have no partner to overlap with.
     if training.framework == "torchtitan" and training.as_exported is not False:
-        yield "even_shards"
+        yield "even_shards"  # FSDP's shards must divide the feed-forward widths.
 
 
 def _with_nccl_performance(given: Given) -> Given:

@@ -59,6 +59,7 @@ class LayerGraph(Record):
     """Bandwidth between any two devices."""
     micro_batches: Degree
     """Micro-batches per optimizer step."""
+    # Even a chain of n layers has n + 1 cuts.
     layers: tuple[GraphLayer, ...] = Field(min_length=1, max_length=MAX_CUTS - 1)
     """The layers in topological order."""
 

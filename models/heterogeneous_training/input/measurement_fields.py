@@ -1,8 +1,16 @@
 """Input schema of a trial run: its plan, its outcome, and what it was measured on.
 
-A user writes a `Measurement` for each real run, and the loader adds its `MeasuredOn`. The *ratio*
-of a run is its measured over its predicted step time; `costs.corrections` scales the predictions of
-other plans by it. A *pool* is one of the instance's clusters, and a *digest* is a short hash.
+A user writes a `Measurement` for each real run. The *ratio* of a run is its measured over its
+predicted step time: 1.2 for a step of 12 s that was predicted at 10 s. `costs.corrections`
+multiplies the predictions of similar plans by that ratio, and those of the others by the median
+ratio of the runs.
+
+The user may later change the instance, and with it the prediction. The loader therefore adds a
+`MeasuredOn` to each run. It keeps the original prediction, and describes the hardware and the job,
+partly by *digests* (short hashes), so that one can tell whether the run still applies.
+
+An answer also gives a *likely range* for the real step time. Runs narrow that range for the plans
+that have their `conditions`.
 """
 
 from collections.abc import Mapping
@@ -36,6 +44,10 @@ class MeasuredOn(Record):
     """The step time without any measurement or margin."""
     predicted_memory: float = Field(gt=0)
     """The allocated share of the fullest GPU."""
+
+    # The next three fields concern runs across several *pools*, which are the instance's clusters.
+    # One ratio cannot show which pool was slower than predicted, so the command `planner measured`
+    # fits a speed to each. If no run waited for a pool, the runs show only that it was fast enough.
     speeds: Mapping[Name, Factor] = {}
     """Factors on the `speed` of pools, relative to each other, as `planner measured` has fitted
     them to the runs. Those of the last run across these pools apply to every plan."""
@@ -44,6 +56,9 @@ class MeasuredOn(Record):
     of the slowest pool."""
     fitted_time: StepTime | None = None
     """`predicted_time` at these `speeds`. The run's ratio then refers to it."""
+
+    # These two switches select cost formulas in which transfers compete for NICs. The ratio of a
+    # prediction without them already includes that delay, which the formulas would then add again.
     shared_nics: Correction = None
     """`training.shared_nics` of these predictions. If the instance differs, loading converts them,
     so that the run's ratio does not count the NICs a second time."""

@@ -32,6 +32,7 @@ _CORRECTIONS = ("shared_nics", "shared_ring_nics")
 
 def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
     """Return the record of a run of a well-formed plan on an instance."""
+    # The `uncorrected` view predicts without the measurements and without safety margins.
     iteration = Iteration(view.uncorrected, plan)
     stages = zip(iteration.stages, iteration.places, strict=True)
     return MeasuredOn.model_construct(
@@ -71,6 +72,7 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
         if record and _has_corrections_of(unmeasured.view.training, record):
             continue
 
+        # The first variant of the instance has FlashAttention on or off as suits the plan's GPUs.
         variant = next(unmeasured._preparations_for(run.plan))
         evaluation = evaluate(variant, run.plan)
         cause = next((x for x in evaluation.violations if x.code in _CANNOT_START), None)
@@ -96,19 +98,26 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
 def _converted(view: View, plan: PipelinePlan, record: MeasuredOn) -> MeasuredOn:
     """Return a record whose predictions follow the formulas that the instance uses.
 
-    They are scaled rather than replaced, because the instance may have changed since the run.
+    They are scaled rather than replaced, because the instance may have changed since the run. If
+    the plan now takes 11 s by the instance's formulas and 10 s by the record's, the recorded time
+    is multiplied by 1.1.
     """
     present = view.uncorrected
     recorded_training = present.training.model_copy(update=_corrections(record))
 
     def growth(speeds: Mapping[str, float]) -> float:
-        """Return the time by the instance's formulas over that by the record's, at pool speeds."""
+        """Return the time by the instance's formulas over that by the record's.
+
+        `speeds` has a factor on the speed of some clusters, by name.
+        """
         new = present.with_fields(clusters=at_speeds(present.clusters, speeds))
         old = new.with_fields(training=recorded_training)
         return float(Iteration(new, plan).time / Iteration(old, plan).time)
 
     changes = _corrections(present.training)
-    changes["predicted_time"] = record.predicted_time * growth({})
+    changes["predicted_time"] = record.predicted_time * growth(speeds={})
+
+    # `fitted_time` is a second prediction, at the cluster speeds that were fitted to the runs.
     changes["fitted_time"] = record.fitted_time
     if record.fitted_time:
         changes["fitted_time"] = record.fitted_time * growth(record.speeds)
@@ -123,7 +132,10 @@ def _impossible(
         return None
     ratio = seconds / cast("float", evaluation.objective.value)
 
-    share_of_peak = cast("float", evaluation.metrics["mfu"]) / ratio / mfu_at_peak(view)
+    # MFU is inversely proportional to the step time. Its maximum, `mfu_at_peak`, can exceed 1,
+    # because MFU refers to the 16-bit peak and counts attention scores that FlashAttention skips.
+    measured_mfu = cast("float", evaluation.metrics["mfu"]) / ratio
+    share_of_peak = measured_mfu / mfu_at_peak(view)
     if share_of_peak > 1:
         message = (
             f"a step of {seconds:g} s needs {100 * share_of_peak:.0f} % of the GPUs' peak FLOP/s"

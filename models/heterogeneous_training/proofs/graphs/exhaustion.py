@@ -8,6 +8,9 @@ A downset, or *cut*, is a set of layers that contains the inputs of all its memb
 the layers between two nested cuts. The program computes the fewest devices with which every stage
 is faster than the claimed bound. The claim holds if the graph has fewer devices than that. No code
 of the search is used.
+
+A stage holds a micro-batch in flight for each replica of itself and of the later stages. The
+program therefore builds the pipeline from its end, and tracks the sum r of these data degrees.
 """
 
 import math
@@ -72,7 +75,7 @@ def _data_degrees(
         if data * tensor > graph.devices:
             continue
 
-        effort.spend(6 + len(time_by_memory) // 100)
+        effort.spend(6 + len(time_by_memory) // 100)  # In steps of about a microsecond.
         is_fast_enough = (times + sync_seconds(graph, data) * weights) / data < value
         feasible_in_flight = in_flight[is_fast_enough]
         if len(feasible_in_flight):
