@@ -146,6 +146,8 @@ def _with_layer_moved(iteration: Iteration) -> PipelinePlan | None:
             growth = 1 + 1 / layers[index]
             if cost.memory * growth <= cost.memory_limit:
                 receivers.append((cost.work * growth, index))
+
+    # The slowest stage must keep a layer for each of its `interleave` chunks.
     if not receivers or layers[slowest] <= plan.interleave:
         return None
 
@@ -287,6 +289,8 @@ def _fullest_stage(iteration: Iteration) -> Iterator[Reason]:
     if not stage.memory:
         return
 
+    # `headroom` is reserved for uneven routing to experts. Unlike `memory_limit`, `whole_limit`
+    # still includes it.
     spare = readable(max(stage.whole_limit - stage.memory, 0), MEMORY)
     limit = readable(stage.whole_limit, MEMORY)
     field = iteration.binding_memory_limit(index)

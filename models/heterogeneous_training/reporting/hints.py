@@ -55,7 +55,8 @@ def hints(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reaso
     if idle := idle_words(instance, plan):
         yield Reason(code="gpus-idle", constraint="clusters", where="idle GPUs", message=idle)
 
-    # Interleaving needs a `model`, and at least two layers per stage.
+    # Interleaving needs a `model`, and at least two layers per stage. It gets no hint if the user
+    # has chosen its values, or has pinned `search` to a single layout.
     is_given = "interleave" in instance.search.model_fields_set or instance.search.is_pinned
     stages = len(plan.stages)
     if instance.model is None or is_given or 2 * stages > instance.model.layers:

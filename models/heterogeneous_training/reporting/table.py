@@ -156,6 +156,7 @@ def table(instance: HeterogeneousTraining, plan: AnyPlan) -> Table:
     elif isinstance(plan, GraphPlan):
         assert instance.graph is not None
         seconds, memory = stage_loads(instance.graph, plan)
+        # `layers` maps each layer to its variant, so this counts the layers of each variant.
         mixes = [_counted_names(stage.layers.values()) for stage in plan.stages]
         columns = [
             Column("layers", np.array(mixes, dtype=object)),

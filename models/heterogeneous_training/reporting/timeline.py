@@ -79,10 +79,12 @@ def _bars_of_stage(iteration: Iteration, index: int) -> Iterator[_Bar]:
             group = _BACKWARD
             boundary = lane - 1
         if iteration.plan.interleave > 1:
+            # Chunks go to the stages in turn, so this numbers the chunk within its stage.
             label += f".{each.chunk // stages}"
 
         yield _Bar(lane, group, each.start, each.end, label)
         if each.arrival > each.sent:
+            # With interleaving, the boundary before stage 0 wraps around to the last lane.
             yield _Bar(boundary % (2 * stages), _TRANSFER, each.sent, each.arrival, label)
 
     start = stage.passes[-1].end

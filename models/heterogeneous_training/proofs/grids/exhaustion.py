@@ -41,6 +41,9 @@ def faster_grid(scattered: Scattered, value: float, effort: Effort) -> float | N
     # The seconds of gradients and of activations between two devices, as `[region][region]`.
     sync, send = (matrix.tolist() for matrix in pair_costs(scattered))
     fastest_send = min(map(min, send))
+
+    # Effort is counted in steps of about a microsecond. Charge for all multisets of regions before
+    # listing them, since there may be too many.
     effort.spend(100 * math.comb(len(sync) + scattered.replicas - 1, scattered.replicas))
     stages = _all_stages(sync, scattered.replicas)
 
@@ -70,6 +73,7 @@ def faster_grid(scattered: Scattered, value: float, effort: Effort) -> float | N
     states: dict[_State, float] = {((), all_devices, 0.0): 0.0}
 
     for later_stages in reversed(range(scattered.stages)):
+        # Each stage still to come adds a boundary, which takes at least `fastest_send`.
         cutoff = value - later_stages * fastest_send
         next_states: dict[_State, float] = {}
 
