@@ -60,8 +60,10 @@ def misplaced(view: View, layout: Layout, place: Place) -> str | None:
 
 def not_offered(view: View, degrees: Degrees) -> Iterator[Violation]:
     """Yield a violation for each CP, EP, sharding or loss option that `search` excludes."""
+    # `ranges` lists the values that the search tries. Its `offers_*` methods add conditions that
+    # depend on other degrees. By default, for example, expert TP is either 1 or equal to TP.
     ranges = view.ranges
-    tensor = degrees.tensors[0]
+    tensor = degrees.tensors[0]  # The smallest TP degree of any stage.
     replicas = degrees.data * degrees.context
 
     group = degrees.shard_group

@@ -24,6 +24,7 @@ def layout_stage(placed: PlacedPlan, index: int) -> StageCosts:
     layout = placed.layouts[index]
 
     # The rings that reduce the gradients; `None` if the replicas have no fabric in common.
+    # `sharing` is the number of stages whose gradients use the same links and NICs.
     rings = cost_model.rings(layout, place, placed.sharing[index])
 
     def costs_by_cluster(layout: Layout) -> list[StageCosts]:
@@ -68,6 +69,7 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
     stage_count = len(placed.places)
     depth = placed.depth(index)
 
+    # `spans` has the layer range of each chunk of the model, and chunks go to the stages in turn.
     layer_kinds = view.prices.kinds.tolist()
     chunk_parts = []
     for start, end in placed.spans[index::stage_count]:
@@ -78,6 +80,7 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
 
     if index == 0:
         chunk_parts[0].append(costs.embedding)
+        # Of the chunks in flight, at most one per micro-batch holds the embedding.
         activations += min(depth, placed.batches) * float(costs.embedding.kept)
     if index == stage_count - 1:
         chunk_parts[-1].append(costs.output)
@@ -92,9 +95,11 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
         gradients=stage_total.gradients,
         optimizer=stage_total.optimizer,
         activations=activations,
-        logits=stage_total.logits,
+        logits=stage_total.logits,  # `stage_total.buffers` includes these.
         buffers=stage_total.buffers - stage_total.logits + costs.workspace,
     )
+
+    # `handoff` is the overhead of each pass through a chunk, beside the time of its parts.
     return StageCosts(
         forward=[chunk.forward + float(costs.handoff) for chunk in chunk_totals],
         backward=[chunk.backward + float(costs.handoff) for chunk in chunk_totals],

@@ -14,8 +14,9 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 
 _MIN_STEP_SHARE = 1 / 3
-"""The share of the step time for which a pacing link must be sending. A stage between two pacing
-links computes for at most as long as it waits for each, so the slower link takes at least a third.
+"""The share of the step time for which a pacing link must be sending. At worst, a stage between two
+pacing links waits for one, computes, and waits for the other. Its computation is no longer than
+either wait, so the slower link takes at least a third of the total.
 """
 _TIE = 0.02
 """A link is reported with the slowest one if it is faster by at most this share; a tuning value."""
@@ -41,6 +42,9 @@ class _Crossing(NamedTuple):
 def _crossings(iteration: Iteration) -> Iterator[_Crossing]:
     """Yield the sends between clusters; with interleaving, the last stage sends to the first."""
     places = iteration.places
+
+    # There is a boundary after each chunk but the last. Without interleaving, that is one fewer
+    # than there are stages, and with it, every stage sends.
     sending_stages = min(len(places), len(iteration.boundaries))
 
     for stage in range(sending_stages):

@@ -37,6 +37,7 @@ def per_layer_stage(placed: PlacedPlan, index: int) -> StageCosts:
         """Return the largest total over the stage's layers, given an array for each replica."""
         return max(float(np.sum(chunk_sums(times))) for times in layer_times)
 
+    # The per-layer costs on each cluster of the stage, and their element-wise maximum.
     replicas = placed.replica_costs(index)
     worst = worst_case(replicas)
 
@@ -74,6 +75,8 @@ def per_layer_stage(placed: PlacedPlan, index: int) -> StageCosts:
         return costs
 
     # Take the ring, flat or hierarchical, that leaves the least time after overlap with the passes.
+    # `window` is the part of the backward pass that the reduction can overlap. `costs.sync` starts
+    # as infinite, and stays so if the replicas have no fabric in common.
     layer_count = plan.stages[index].layers
     forward_time = on_slowest_replica(replica.forward for replica in replicas)
     overlap_window = on_slowest_replica(replica.window for replica in replicas)

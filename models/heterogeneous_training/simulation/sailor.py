@@ -86,7 +86,7 @@ def sync(view: View, place: Place, start: Any, end: Any) -> FloatArray:
 
     seconds = np.zeros(np.shape(size))
     for source, target in hops:
-        fit = fit_of(view, (source, 1, target, 1))
+        fit = fit_of(view, (source, 1, target, 1))  # Rings use the fit for TP 1 at any TP degree.
         seconds = np.maximum(seconds, reduction(fit, size, data))
     return seconds
 
