@@ -45,7 +45,8 @@ def variants(instance: HeterogeneousTraining, method: str) -> dict[str, Heteroge
     """Return the versions of an instance that are solved separately, by name; the faster one wins.
 
     If only some GPUs run FlashAttention, the job can use it on those alone, or use all GPUs without
-    it. The result is empty if there is no such choice.
+    it. `attention_by_gpu` marks such a job. The result is empty for any other, and with
+    `every_cluster`, which forbids leaving the older GPUs out.
     """
     job = instance.training
     if job is None or not job.attention_by_gpu or instance.search.every_cluster:

@@ -46,6 +46,9 @@ def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
                 yield _conflict(name, f"this `{name}` is not planned for `{framework}`", fix)
 
     yield from _adapter_issues(recipe, model)
+
+    # `has_moving_peak` marks fine-tuning outside Megatron-LM and TorchTitan, whose peak memory is
+    # computed phase by phase.
     if model.prediction_layers and (recipe.adapter or Layout(recipe=recipe).has_moving_peak):
         message = "fine-tuning is planned without multi-token prediction"
         yield _conflict("prediction_layers", message, "Set it to 0.", record="model")
@@ -59,6 +62,7 @@ def _adapter_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
 
     if not trainable_parameters(model, recipe):
         projections = [each for kind in widths_of(model).kinds for each in kind.projections]
+        # Suggest the modules that an adapter can train, which are those that some target selects.
         paths = dict.fromkeys(each.path for each in projections if each.targets)
         fix = f"Its modules include {', '.join(paths)}."
         if adapter.named_targets is None:
@@ -99,6 +103,9 @@ def _offload_issues(recipe: Recipe) -> Iterator[Issue]:
     if offloads_state and recipe.optimizer != "adamw":
         fix = "Use `adamw`, or remove `offload`."
         yield _conflict("optimizer", f"`{recipe.optimizer}` does not run on the host", fix)
+
+    # Turning `master_weights` off asks for optimizer state in 16 bits, which DeepSpeed's offload
+    # does not keep. The field has no effect on adapters, and FSDP2 is exempt.
     if offloads_state and not (recipe.master_weights or recipe.adapter or is_fsdp):
         fix = "Remove it, or remove `offload`."
         yield _conflict("master_weights", "the host keeps the optimizer state in 32 bits", fix)

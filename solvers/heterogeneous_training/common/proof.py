@@ -74,11 +74,13 @@ def certify_bound(
     if bound <= verified:
         return answer
 
+    # The enumeration runs twice: here, and later in the verifier. So an attempt gets a quarter of
+    # the remaining time, and all attempts together get half. `MAX_STEPS` is the verifier's limit.
     max_steps: float = CHECK_STEPS
     seconds_left = run.remaining()
     if seconds_left is not None:
         max_steps = min(0.25 * seconds_left * STEPS_PER_SECOND, MAX_STEPS / 2)
-    proof_run = run.part(0.5)  # Verification will later repeat the enumeration.
+    proof_run = run.part(0.5)
 
     # The share of `max_steps` for each attempt. The first attempt is at `bound` itself, and the
     # others bisect below it. An infinite bound cannot be bisected, so it has a single attempt.
@@ -107,6 +109,7 @@ def certify_bound(
                     return answer
             value = (verified + too_hard) / 2
 
+    # `bound` itself could not be certified, so it is only reported by the solver.
     answer = replace(
         answer,
         solver="the dynamic program",

@@ -55,7 +55,8 @@ def wraparound(graph: StageGraph, stages: list[Candidates]) -> Boundaries:
     rows = np.array([(*pair, *placements.send(*pair)) for pair in product(senders, receivers)])
     edges = Edges.from_rows(rows[np.isfinite(rows).all(axis=1)])
 
-    # Only equal layers are interleaved, so the last layer's output has the size of any other.
+    # A transfer has the size of the output of the layer before `end_layer`. Only equal layers are
+    # interleaved, so the model's last layer can stand in for the last layer of any chunk.
     end_layer = np.full(len(edges.source), graph.tables.view.layers)
     busy, delay = graph.paths.boundary(len(stages) - 1, edges, end_layer)
     return Boundaries(edges.source, edges.target, busy, delay)
@@ -95,6 +96,7 @@ def candidate_durations(
     if chunks > 1:  # Every turn crosses all boundaries, except that the last does not wrap around.
         boundaries = (boundaries * chunks)[:-1]
 
+    # The depth of a stage is the number of forward passes before its first backward pass.
     stage_count = len(extra_warmup)
     depths = usual_depth(np.arange(stage_count), stage_count, chunks) + extra_warmup
     return Durations(

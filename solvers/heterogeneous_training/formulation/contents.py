@@ -44,7 +44,8 @@ def fitting_contents(
         layers = counts.sum(axis=(1, 2)).round().astype(int)
         kinds = counts.swapaxes(0, 1)
 
-        # `chunk_costs` prices whole pipelines, so every stage is given the same content.
+        # `chunk_costs` prices whole pipelines, so every stage is given the same content. It takes
+        # the layers as `[turn, stage, content, kind]`. `overflow` is the memory above the limit.
         costs = pipeline.chunk_costs(kinds[:, None].repeat(pipeline.stages, axis=1))
         fits = costs.overflow[stage] <= 0
         contents.append(Contents(layers[fits], kinds[:, fits], costs.take(fits)))
@@ -68,6 +69,7 @@ def _enumerate_contents(
 
     approximation = None
     if content_count > max_contents and mix_counts.max() > 1:
+        # The last row of the prefix sums counts the layers of each kind in the whole model.
         mean_layer = pipeline.kind_prefix_sums[-1:] / pipeline.view.layers
         mixes = [size * mean_layer for size in range(len(mixes))]
         approximation = (
