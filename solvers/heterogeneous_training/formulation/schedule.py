@@ -43,7 +43,8 @@ class Detail(NamedTuple):
     """The sizes up to which a program is exact."""
 
     passes: int
-    """Passes with a start time; each further micro-batch adds the period of the pipeline."""
+    """The most passes that get a start time. Each micro-batch beyond them adds the pipeline's time
+    per micro-batch in the steady state."""
     contents: int
     """Ways to fill the stages with unequal layers; with more, every layer counts as the mean."""
 

@@ -178,7 +178,7 @@ def _flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) -
 
     With `attention_by_gpu`, only the newer GPUs can run it, and the job is solved twice: with it on
     those GPUs alone, and without it on all. The faster variant gives the plan, and the step time of
-    the other is in `outcome.baselines`.
+    the other, if known, is in `outcome.baselines`.
     """
     job = instance.view.training
     if not job.attention_by_gpu:
