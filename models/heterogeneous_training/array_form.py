@@ -95,7 +95,7 @@ class LayerPartitions(ArrayForm):
         return np.array([stage.layers for stage in plan.stages])
 
     def _layout(self, plan: PipelinePlan) -> object:
-        """Return all of a plan but its layers, with defaults filled in; `None` on unknown clusters."""
+        """Return all of a plan but its layers, with defaults; `None` if a cluster is unknown."""
         hosts = (host for stage in plan.stages for host in stage.hosts)
         if any(host.cluster not in self._view.index for host in hosts):
             return None

@@ -10,7 +10,7 @@ The user may later change the instance, and with it the prediction. The loader t
 partly by *digests* (short hashes), so that one can tell whether the run still applies.
 
 An answer also gives a *likely range* for the real step time. Runs narrow that range for the plans
-that have their `conditions`.
+on the same hardware and in the same precision (`conditions`).
 """
 
 from collections.abc import Mapping

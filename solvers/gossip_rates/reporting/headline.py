@@ -92,7 +92,7 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
 
 def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
-    """Return the columns of the table; the first of `figures` that the plan has is the leading one.
+    """Return the columns of the table, led by the first listed figure that the plan has.
 
     Weights are ranked by the time to agree, or by the rounds if no time is known. Rates are ranked
     by that time too, but by their objective if it is a cost or if no time is known.
@@ -218,7 +218,7 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
     )
 
     # For gradient tracking, the answer advises the baseline instead of the plan, and offers no
-    # export. It does not if the plan is that baseline, or if the user has added constraints, which
+    # export. The plan stays if it is that baseline, or if the user has added constraints, which
     # Metropolis weights might violate.
     may_replace_plan = outcome.method != metropolis.method and not outcome.options.get(EXTENDED)
     if metropolis.is_advised and may_replace_plan:

@@ -72,7 +72,8 @@ def _nearby_batches(batch: int, gpus: int) -> list[int]:
 
     The number of replicas must divide the batch. It starts at one per GPU, and is halved until it
     divides the given batch or is odd. Each number that does not divide it suggests its nearest
-    multiple. For a batch of 512 on 56 GPUs, 56, 28, 14 and 7 replicas give 504, 504, 518 and 511.
+    multiple. For example, 56 GPUs allow 56, 28, 14 or 7 replicas, which round a batch of 512 to
+    504, 504, 518 and 511.
     """
     batches = []
     replicas = gpus

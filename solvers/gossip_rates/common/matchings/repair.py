@@ -73,9 +73,9 @@ def repair_rounds(
 ) -> MatchingPlan:
     """Return the schedule brought within the limits.
 
-    Its shares may sum to more than 1, and its rates may exceed a limit through rounding. It is
-    mixed with as much of the `minimum` schedule as necessary, if there is one. Any remaining excess
-    is removed by scaling.
+    The shares of `plan` may sum to more than 1, and its rates may exceed a limit through rounding.
+    It is mixed with as much of the `minimum` schedule as necessary, if there is one. Any remaining
+    excess is removed by scaling.
     """
     load = utilisations(view, plan)
     is_exceeded = load > 1 + ROUNDING
