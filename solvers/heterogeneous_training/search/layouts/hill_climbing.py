@@ -31,9 +31,9 @@ def climb_placements(search: LayoutSearch) -> None:
     if search.cluster_count == 1 or search.is_closed:
         return
 
-    # A plan whose stages are not on contiguous GPUs must beat the best plan by a margin. If the
-    # lower bound is within that margin, no such plan can win. The contiguous plans are left to a
-    # later search stage, which enumerates them.
+    # A later search stage enumerates the plans whose stages are on contiguous GPUs, so climbing is
+    # needed mainly for the others. These are accepted only if they beat the best plan by a margin,
+    # which is impossible if the lower bound is within that margin.
     is_brief = search.run.budget.is_default_effort
     if is_brief and search.objective <= search.bound * (1 + parameters.OUT_OF_SCOPE_MARGIN):
         return
@@ -59,7 +59,7 @@ def _starting_plans(search: LayoutSearch) -> list[Candidate]:
     """Return the best simulated plan of each of the fastest families, the fastest first."""
     best_of_family: dict[Degrees, Candidate] = {}
     for candidate in sorted(search.simulated.values(), key=by_time):
-        family = candidate.pipeline.degrees._replace(stages=0)
+        family = candidate.pipeline.degrees._replace(stages=0)  # The key ignores the stage count.
         best_of_family.setdefault(family, candidate)
 
     plans = list(best_of_family.values())[: parameters.CLIMB_STARTS]

@@ -26,12 +26,14 @@ _MAX_PLACEMENTS = 20
 
 def least_memory_plan(view: View) -> PipelinePlan | None:
     """Return the plan found whose fullest GPU overflows least, or `None` if none can run."""
+    # The table lists all choices of degrees, and `closest` picks the one that lacks least memory.
     nearest = closest(table_of(view))
     if nearest is None:
         return None
 
     _, degrees = nearest
-    rules = Placements(view, degrees.tensors, degrees.data * degrees.context)
+    replicas_per_stage = degrees.data * degrees.context
+    rules = Placements(view, degrees.tensors, replicas_per_stage)
     factory = PipelineFactory(view)
 
     overflows = {}
@@ -41,6 +43,7 @@ def least_memory_plan(view: View) -> PipelinePlan | None:
         pipeline = factory.build(degrees, [state.place for state in states])
         if pipeline is not None:
             layers = _partition_by_memory(pipeline)
+            # `stage_costs` takes a batch of partitions, with the shape [partition, stage].
             overflows[pipeline.plan(layers)] = pipeline.stage_costs(layers[None]).overflow.max()
 
     return min(overflows, key=overflows.__getitem__, default=None)

@@ -26,7 +26,7 @@ def in_one_cluster(instance: HeterogeneousTraining, run: Run) -> LayoutSearch:
     overall = LayoutSearch(instance, run)
     with contextlib.suppress(StoppedError):
         certify_work_bound(overall)  # This also computes the bound of each cluster alone.
-        for seconds, plan in overall.measured:
+        for seconds, plan in overall.measured:  # The plans that the user has run and timed.
             if len(plan.clusters) == 1:
                 overall.submit(plan, seconds)
         _search_each_cluster(overall)
@@ -44,6 +44,7 @@ def _search_each_cluster(overall: LayoutSearch) -> None:
     """Search each cluster alone, the most powerful first, and submit the plans to `overall`."""
     instance = overall.instance
     for cluster in sorted(instance.view.alive, key=lambda i: -_peak_flops(instance.clusters[i])):
+        # An earlier search may have left its plan and time for this cluster in the view.
         earlier_result = instance.view.best_alone.get(frozenset({cluster}))
         if earlier_result is not None:
             overall.submit(*earlier_result)

@@ -41,6 +41,7 @@ def try_spread_stages(search: LayoutSearch) -> None:
     if not search.view.search.spread_stages or not search.has_cutoff:
         return
 
+    # Spreading cannot help much if a contiguous plan already sends cheaply through all nodes.
     plan = search.solution  # `None` if the caller has only set a time to beat.
     if plan is not None and search.best_in_scope and _has_enough_nics(search, plan):
         return
@@ -70,7 +71,7 @@ def _submit_best(search: LayoutSearch, spread: LayoutSearch, cutoff: float) -> N
 
 def _certify_for_all_placements(search: LayoutSearch, spread: LayoutSearch) -> None:
     """Raise the main search's period bound, by the shortlist of the `spread` search."""
-    wants_bound = search.budget.exhaustion > 0
+    wants_bound = search.budget.exhaustion > 0  # A search for advice has no steps for a proof.
     if not wants_bound or not isinstance(search.certificate, PeriodCertificate):
         return
 
@@ -95,6 +96,7 @@ def _spread_only_where_needed(search: LayoutSearch, best: Candidate, cutoff: flo
     """Undo the spreading in each cluster where it gains too little, and return that plan."""
     cutoff = min(cutoff, best.time * (1 + parameters.OUT_OF_SCOPE_MARGIN))
     for cluster in sorted(best.pipeline.spread_clusters):
+        # A spread stage lies in a single cluster, so its first part is its only one.
         places = [
             place._replace(spread=0) if place.parts[0].cluster == cluster else place
             for place in best.pipeline.places
