@@ -57,7 +57,9 @@ class LevelSpace:
         p, q, g, o = program.shard_counts.T.astype(np.float64)
         memory = state_bytes(view, (p, q, g, o), keep) + buffer_bytes(view, (p, q, g, o), keep)
         time = time + optimizer_seconds(view, o)
-        # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
+
+        # Sharded parameters (p > 1) need a `keep` setting that the policy allows. Replicated ones
+        # are never gathered, so they are listed only with `keep` off, whatever the policy says.
         allowed = np.where(p > 1, keep in view.keeps, not keep)
 
         for index, variant in enumerate(self.variants):
@@ -69,7 +71,12 @@ class LevelSpace:
             if view.minimises_step_time:
                 compute = program.microbatches * (schedule.forward + schedule.backward)
             used = memory + schedule.activations + view.reserve
-            points = Points(used, time + compute, np.arange(len(time)), np.full(len(time), index))
+            points = Points(
+                memory=used,
+                time=time + compute,
+                plan=np.arange(len(time)),  # The row of `program.shard_counts`.
+                variant=np.full(len(time), index),
+            )
             front = merge_front(front, points.take(allowed))
         return front
 
@@ -83,6 +90,7 @@ class LevelSpace:
         microbatches = self.view.schedules[variant.schedule].microbatches
         program = LevelDP(self.view, microbatches=microbatches, keep=variant.keep)
 
+        # The front does not record which bit widths gave its time, so all are tried again.
         best_time = np.inf
         for bits in bit_choices(self.view):
             tables = program.solve(bits)
@@ -94,10 +102,13 @@ class LevelSpace:
                 best_bits = bits
         degrees = program.backtrack(best_tables, row, best_bits)  # Shape (levels, states).
 
-        # A `PlanFamily` writes the sharding of a batch, here of one plan, with its bit widths.
+        # `PlanFamily.sharding` builds the record, and chooses its fastest bit widths itself. It
+        # reads a batch of plans, in which each state's degrees are an index into `vectors`. So
+        # p, q, g and o are here such indices, as arrays of length 1.
         vectors = vectors_of(program.fanout)
         p, q, g, o = vectors.indices(degrees.T)[:, None]
-        sharding = PlanFamily(self.view).sharding(batch_of(vectors, p, q, g, o), 0, variant.keep)
+        family = PlanFamily(self.view)
+        sharding = family.sharding(batch_of(vectors, p, q, g, o), row=0, keep=variant.keep)
         return UniformPlan(sharding=sharding, schedule=variant.schedule)
 
 
@@ -114,5 +125,7 @@ def _min_communication(program: LevelDP, stop: Callable[[], bool]) -> FloatArray
 
 def _communication(program: LevelDP, tables: list[FloatArray], bits: Bits) -> FloatArray:
     """Return the seconds of transfers and quantisation, by tuple of shard counts."""
-    transfer_time = tables[-1][:, 0]  # The last table has a single column.
+    # Table l is indexed by [shard counts of the first l levels, those of the remaining levels].
+    # After the last level none remain, so that table has a single column.
+    transfer_time = tables[-1][:, 0]
     return transfer_time + program.quantisation_time(bits)

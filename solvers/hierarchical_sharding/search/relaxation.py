@@ -1,8 +1,13 @@
 """LP relaxation of the knapsack, whose duals are the Lagrange multipliers of mixed plans.
 
 A mixed plan gives each layer its own sharding. A branch fixes the schedule and the buffer sizes,
-which leaves a multiple-choice knapsack. The duals of its memory row and, with overlap, of its two
-pass rows give the best Lagrangian bound of that branch.
+which leaves a multiple-choice knapsack: each layer takes one sharding, so that the time is least
+and the state fits in memory.
+
+If communication overlaps with compute, the time F of the forward passes is a variable. Its lower
+bound is their compute time, and the row `pass_forward` says that F is at least their communication
+time. The backward passes have a row of the same kind. The duals of these two rows and of the
+`memory` row give the best Lagrangian bound of the branch.
 """
 
 from planner.models.hierarchical_sharding.proofs.lagrangian import has_overlap, state_budget
@@ -21,10 +26,13 @@ def solve_relaxation(branches: Branches, branch: Branch, run: Run) -> None:
     from planner.solvers.engines.pulp_engine import solve_pulp
 
     view = branches.view
+    # The columns of each layer class are its undominated shardings that the branch allows. Their
+    # process groups are left out, because the relaxation ignores the limit on communicators.
     classes = [
-        class_columns(options, branch_options(view, branch, options), ())
+        class_columns(options, branch_options(view, branch, options), groups=())
         for options in branches.pruned
     ]
+    # Times are divided by about the optimum, so that the solver sees an objective near 1.
     time_unit = max(branch.bound, branches.time_scale)
     program = build_knapsack(view, branch, classes, time_unit, integer=False)
     branch.is_relaxation_solved = True
@@ -36,11 +44,15 @@ def solve_relaxation(branches: Branches, branch: Branch, run: Run) -> None:
     duals = dict(zip(rows, outcome.duals.tolist(), strict=True))
     multipliers = {}
     if view.memory is not None:
-        # Undo the scaling of the row and of the objective, to get seconds per byte.
+        # More memory lowers the time, so the row's dual is at most zero, and is negated. The row
+        # counts `budget` bytes as `ROW_SCALE`, and the objective counts `time_unit` seconds as 1.
+        # Undoing both gives seconds per byte.
         budget = state_budget(view, view.schedules[branch.schedule], branch.case)
         dual = -duals["memory"] * ROW_SCALE / budget * time_unit
         multipliers["memory"] = max(0.0, dual)
     if has_overlap(view):
+        # F has the cost 1, so its row's dual lies between 0 and 1, but for the solver's tolerance.
+        # It is the weight of the pass's communication time, and the compute time has the rest.
         for name in ("forward", "backward"):
             multipliers[name] = min(1.0, max(0.0, duals[f"pass_{name}"]))
 

@@ -65,5 +65,6 @@ def pinned_fields(plan: PipelinePlan) -> dict[str, Any]:
     fields |= {name: [values[name]] for name in SHARED_CHOICES}
     fields["recompute"] = list(degrees.recomputes)
     if degrees.sharding in FSDP:
+        # A plan without a `shard_group` shards over all its DP x CP replicas.
         fields["shard_group"] = [degrees.shard_group or degrees.data * degrees.context]
     return fields

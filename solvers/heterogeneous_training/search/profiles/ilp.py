@@ -2,6 +2,10 @@
 
 A configuration fixes the parallelism degrees and the number of stages. Its stage graph lists the
 possible GPUs and layers of each stage, and the program chooses one path through that graph.
+
+The program needs a fixed order of the passes, which is that of the 1F1B schedule. To hide slow
+links, a stage may run some more forward passes before its first backward pass than 1F1B does. This
+*extra warm-up* changes the order, so each number of extra passes gets a program of its own.
 """
 
 import contextlib
@@ -38,18 +42,24 @@ class _IlpSearch(ProfileSearch):
         earlier_stages = graph.config.stages - 1
         max_extra_warmup = graph.tables.max_extra_warmup if earlier_stages else 0
         for extra in range(max_extra_warmup + 1):
-            program = stage_assignment_ilp(graph, [extra] * earlier_stages + [0], QUICK)
-            program.schedule.limit(self.objective)
+            # `QUICK` keeps the program small: beyond a certain size, its time is only an estimate.
+            extra_by_stage = [extra] * earlier_stages + [0]
+            program = stage_assignment_ilp(graph, extra_by_stage, QUICK)
+            program.schedule.limit(self.objective)  # Excludes plans slower than the best so far.
+
+            # `picks` has a list for each stage, with one binary per choice of GPUs and layers.
             if not all(program.picks):
-                continue  # Some stage has no candidate with this warm-up.
+                continue  # Some stage has no choice with this warm-up.
 
             outcome = solve_pulp(program.problem, run=self.run.part())
             self.version = outcome.version
             if outcome.has_solution:
-                # The program's objective may be approximate, so its plan is simulated.
+                # The objective may be an estimate, so the plan is simulated, without a check for
+                # interrupts. A trail is a batch of paths through the graph, here of only one.
                 trail = chosen_trail(program)
-                time = graph.paths.times(graph.suffixes(trail), lambda: None)[0]
-                self.submit(graph.plan(trail, 0), float(time))
+                stage_costs = graph.suffixes(trail)
+                time = graph.paths.times(stage_costs, tick=lambda: None)[0]
+                self.submit(graph.plan(trail, number=0), float(time))
 
 
 def solve(instance: HeterogeneousTraining, run: Run) -> tuple[Answer, str | None]:
@@ -57,7 +67,9 @@ def solve(instance: HeterogeneousTraining, run: Run) -> tuple[Answer, str | None
     search = _IlpSearch(instance, run)
     with contextlib.suppress(StoppedError):
         search.list_configs()
-        search_configs(search, [None], math.inf)
+        # This calls `search_graph` for each promising configuration. The order `None` lets the
+        # pipeline visit the clusters in any order.
+        search_configs(search, orders=[None], effort=math.inf)
         if search.solution is None:  # Branch and bound may still find a plan, or rule one out.
             exhaust_configs(search, PROOF_STEPS)
     return search.certified_answer(), search.version

@@ -60,6 +60,7 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     search = ProfileSearch(instance, run)
     search.run_stages(*STAGES)
 
+    # If no contiguous plan can beat the cutoff, the exact search has nothing left to do.
     is_exhausted = search.configs and search.contiguous_bound() >= search.cutoff
     if is_exhausted and search.stopped_by == "time":
         search.stopped_by = None  # Only a heuristic was cut short.
