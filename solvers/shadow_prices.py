@@ -5,9 +5,16 @@ solver's dual value is per unit of slack in a constraint (a row) of the scaled m
 
     price = (dual value x slack per unit of the limit + indirect effect) x objective scale.
 
-The indirect effect arises if the user's own rows or objective contain an expression that depends on
-the limit. `Limit.markers` then gives a "marker" variable for that limit, and a derivative. The
-effect is the marker's reduced cost times that derivative.
+The indirect effect arises because users can add rows or an objective of their own. Suppose that an
+added row contains a link's time, which is load / rate. More rate then loosens that row too, and not
+only the link's capacity row. The effect is found in two steps:
+
+1. The expression that users get for the link's time includes a *marker*, which is a variable fixed
+   at zero. The marker thus enters every row in which they use that time, and its reduced cost is
+   the change in the objective per extra unit of time in those rows.
+2. This is multiplied by the derivative of the time by the limit, here -time / rate.
+
+`Limit.markers` holds the marker and the derivative, by the key of the limit's row.
 """
 
 from collections import defaultdict
@@ -64,6 +71,8 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
         is_built = id(row) in built_ids
         if is_built and id(row) not in name_and_key:
             continue
+
+        # An added row that is in no family is named by its label, and has the key 0.
         name, key = name_and_key.get(id(row), (label or UNLABELLED, 0))
         limit = formulation.limits.get(name, _ROW_UNIT) if is_built else _ROW_UNIT
         unit = f"{formulation.unit} per {limit.unit}"
@@ -71,6 +80,7 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
         indirect_effect = 0.0
         if key in limit.markers:
             marker, derivative = limit.markers[key]
+            # The derivative is an expression, which is evaluated at the optimum.
             indirect_effect = reduced_costs[marker.name] * derivative.value()
 
         # A CVXPY constraint may be an array, with one dual value per entry.

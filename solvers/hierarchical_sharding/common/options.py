@@ -51,7 +51,7 @@ def why_no_mixed(view: View) -> str | None:
 def option_count(view: View) -> int:
     """Return how many shardings all classes have together."""
     if not per_layer_frameworks(view):
-        return 0
+        return 0  # No framework of the policy can shard the layers differently.
     count = sum(chain_count(layer.fanout, secondary=view.secondary) for layer in view.layers)
     if True in view.keeps:
         # Options that keep gathered parameters for the backward pass have no secondary copy.

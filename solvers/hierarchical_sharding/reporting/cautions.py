@@ -57,7 +57,8 @@ def cautions(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[Cautio
 def _misaligned_shards(layer: Layers, share: Share) -> Iterator[Caution]:
     """Yield a caution for each quantised collective whose shard length is not aligned."""
     sharding = share.sharding
-    # The sharding at the finer end of each collective.
+    # A collective converts between two shardings. The shorter shards must be aligned, so this lists
+    # the sharding with more of them: the input of an all-gather, or the output of a reduction.
     degrees = {
         "forward": sharding.parameters,
         "backward": sharding.secondary,

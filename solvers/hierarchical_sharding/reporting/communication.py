@@ -106,7 +106,7 @@ def collective_table(instance: HierarchicalSharding, plan: ShardingPlan) -> Coll
 
 def _row(call: CollectiveCall, partition: int, microbatches: int) -> CollectiveRow:
     times = microbatches if call.collective in PER_MICROBATCH else 1
-    groups = int(call.label.max()) + 1
+    groups = int(call.label.max()) + 1  # `label` gives each rank's group, numbered from 0.
     return CollectiveRow(
         layer=call.layer.name,
         layers=call.layers,
@@ -114,6 +114,7 @@ def _row(call: CollectiveCall, partition: int, microbatches: int) -> CollectiveR
         operation=call.operation,
         when=WHEN[call.collective],
         times=times,
+        # `buckets` is the number of calls into which one layer's collective is split.
         calls=times * call.layers * max(call.layer.buckets, 1),
         group=partition,
         group_size=len(call.label) // groups,

@@ -62,7 +62,10 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     view = instance.view
     shares = shares_of(view, plan)
     shardings = {share.sharding for share in shares}
+    # A framework is recommended only if the plan was chosen with the frameworks' buffers counted.
     frameworks = _frameworks(instance, plan) if view.counts_framework_memory else []
+
+    # The plan is compared with each standard sharding other than its own.
     baselines = [
         Baseline(name=words, method=method, plan=partial(fitting_plan, instance, method))
         for method, words in _BASELINES.items()
@@ -80,8 +83,9 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     if frameworks:
         decision += f", in {EXPORTED[frameworks[0]]}"
 
-        # Compare with tuned FSDP, or else with plain ZeRO-3. FSDP is left out if the step is priced
-        # for another framework that overlaps nothing (DeepSpeed), which would be unfair to it.
+        # One baseline then suffices: tuned FSDP, or else plain ZeRO-3. `exposes_fsdp` means that
+        # the instance lets compute hide none of the per-layer collectives. If that is assumed for
+        # another framework (DeepSpeed), it would be unfair to FSDP, which is then left out.
         baselines = [baseline for baseline in baselines if baseline.method == "zero3"]
         if "fsdp2" in view.frameworks or not view.exposes_fsdp:
             baselines = _tuned_fsdp(instance, plan) or baselines
@@ -159,6 +163,7 @@ def _tuned_fsdp(instance: HierarchicalSharding, plan: ShardingPlan) -> list[Base
     the given plan.
     """
     view = instance.view
+    # Plain FSDP shards all layers alike, has no secondary copy, and reshards after each forward.
     plain_view = replace(view, mixed=False, secondary=False, keeps=(False,))
     best = framework_optimum(plain_view, "fsdp2")  # A text says why there is no plan.
     if isinstance(best, str) or best.plan == plan:
@@ -223,7 +228,9 @@ def _simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time:
         if evaluation.violations or not is_as_fast:
             continue
 
-        # If the plan is itself a form of hpZ or HSDP, the standard one is not simpler.
+        # If the plan is itself a form of hpZ or HSDP, the standard one is not simpler. HSDP shards
+        # all states alike. No state has fewer shards than the secondary copy, or more than the
+        # optimizer state, so it is enough to compare these two.
         uses_hpz = any(sharding.secondary != sharding.parameters for sharding in chosen)
         is_hsdp = all(sharding.secondary == sharding.optimizer for sharding in chosen)
         if method == "hpz" and uses_hpz:
@@ -237,7 +244,11 @@ def _simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time:
 
 
 def _time_without_margin(instance: HierarchicalSharding, plan: ShardingPlan) -> float:
-    """Return a plan's time without Megatron-FSDP's margin, which unrestricted plans do not pay."""
+    """Return a plan's time in a form that can be compared with those of unrestricted plans.
+
+    The policy may add a margin to the time of plans that only Megatron-FSDP runs. Plans without a
+    limit on frameworks do not pay that margin, so it is removed here.
+    """
     policy = instance.policy.model_copy(update={"megatron_fsdp_margin": 0.0})
     return evaluate(instance.model_copy(update={"policy": policy}), plan).objective.value or 0.0
 
