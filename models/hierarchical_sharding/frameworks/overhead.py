@@ -68,6 +68,7 @@ def uniform_overheads(
             "gradients": view.gradient_bytes * view.parameters / math.prod(g),
             "optimizer": view.optimizer_bytes * view.parameters / math.prod(o),
             "kept": weights if keep else 0.0,
+            # Two units are gathered at a time: the current one and the prefetched one.
             "gather_buffer": 2 * view.parameter_bytes * unit if max(p) > 1 and not keep else 0.0,
             "scatter_buffer": view.gradient_bytes * unit if max(g) > 1 else 0.0,
             "activations": activations,

@@ -64,7 +64,9 @@ def presets_of(view: View, framework: str) -> Sequence[PrecisionPreset]:
     if not (view.counts_framework_memory and framework.startswith("deepspeed")):
         return PRESETS[framework]
 
-    # Stage 0 has no float32 gradients for a 16-bit model, and stage 1 sends them twice.
+    # With float32 gradients for a 16-bit model, only ZeRO stages 2 and 3 are allowed. DeepSpeed has
+    # no such gradients at stage 0. At stage 1 it all-reduces them, which sends twice the bytes of
+    # the reduce-scatter that the plan counts.
     has_wider_gradients = view.gradient_bytes > view.parameter_bytes
 
     presets = []

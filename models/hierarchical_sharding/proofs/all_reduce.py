@@ -25,6 +25,7 @@ def why_no_all_reduce_bound(view: View) -> str | None:
         return "the bandwidths depend on the collective"
     if view.parameter_bytes != view.gradient_bytes:
         return "parameters and gradients differ in bit width"
+    # `experts` is a class's expert-parallel degree at each level, which must be 1 throughout.
     if len({layer.experts for layer in view.layers}) != 1 or max(view.layers[0].experts) > 1:
         return "layer classes are replicated over different devices"
     return None
@@ -49,7 +50,7 @@ def all_reduce_bound(view: View) -> float | None:
     for rate, efficiency, fanout in zip(
         machine.rate, machine.efficiency, machine.fanout, strict=True
     ):
-        if efficiency.constant is not None:
+        if efficiency.constant is not None:  # Always true, as efficiency curves are refused above.
             levels.append((float(rate * efficiency.constant), fanout))
 
     # Each level passes only one of its `fanout` shards on to the next slower level.

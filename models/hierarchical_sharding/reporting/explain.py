@@ -67,8 +67,9 @@ def explain(
 def mean_received(view: View, metrics: Mapping[str, Metric]) -> FloatArray:
     """Return the bytes per step that enter a device at each level.
 
-    The evaluator lets a flat ring enter a node at one rank. NCCL's channels spread those bytes over
-    the node's devices, and the time counts all of its NICs.
+    A flat ring is one ring through all ranks of a group. The metric `device_bytes` charges all that
+    such a ring brings into a node to a single rank. In fact NCCL's channels spread those bytes over
+    the node's devices, so the node's traffic is divided by their number instead.
     """
     if view.machine.algorithm != "flat_ring":
         return np.array(metrics["device_bytes"], dtype=np.float64)

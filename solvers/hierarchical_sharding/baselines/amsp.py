@@ -61,6 +61,7 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     best = _best(np.where(fits, time, np.inf), memory) if fits.any() else int(memory.argmin())
 
     p, g, o = (vectors.vector(int(column[best])) for column in factors)
+    # AMSP does not choose bit widths, so each collective gets the first that is allowed.
     bits = Precisions.model_validate({name: view.bits(name)[0] for name in COLLECTIVES})
     sharding = Sharding(parameters=p, secondary=p, gradients=g, optimizer=o, bits=bits)
 
