@@ -104,6 +104,7 @@ class Graph(Record):
         down: set[int] = set()
         for failed in self.failed_links:
             bundle = parallel.get(frozenset((failed.a, failed.b)), [])
+            # Reversing the stable sort also puts the last of equally fast links first.
             fastest_first = sorted(bundle, key=rate_of)[::-1]
             down.update(fastest_first[: failed.links])  # Without a count, that is all of them.
 
@@ -111,5 +112,6 @@ class Graph(Record):
 
     def working_arcs(self) -> list[int]:
         """Return the positions in `arcs` of those that are not down."""
+        # A failure with a count of `links` concerns only two-way links, and leaves the arcs alone.
         down = {frozenset((edge.a, edge.b)) for edge in self.failed_links if edge.links is None}
         return [at for at, arc in enumerate(self.arcs) if {arc.source, arc.target} not in down]

@@ -3,6 +3,8 @@
 A host with one cable to a switch is folded into that switch, and its cable becomes its NIC rate,
 as on a leaf-spine fabric. Any other host becomes two nodes: one that only sends and one that only
 receives. Algorithms and proofs on the resulting network therefore need to know nothing of hosts.
+
+Arrays are described as value[index]: for example, node[vertex] holds the node of each vertex.
 """
 
 from dataclasses import dataclass

@@ -63,6 +63,8 @@ def compile_rails(topology: LeafSpine | Graph, hosts: HostNetwork | None = None)
         leaves = len(topology.leaf_names())
     else:
         assert hosts is not None
+        # On a graph, a host's leaf is the vertex at which its traffic starts. For a host with one
+        # cable, that is its switch.
         leaf = hosts.start[hosts.node]
         leaves = hosts.network.nodes
 
@@ -96,6 +98,7 @@ def _listed_servers(
         if len(ports) == rails:
             rail[ports] = np.arange(rails)
         else:
+            # `server_ports` also has each unlisted host as a server. Such a host is on no rail.
             is_partial[ports] = name in topology.servers
 
     # A leaf belongs to the rail that most of its ports are on.

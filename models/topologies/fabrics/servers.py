@@ -86,7 +86,10 @@ def job_servers(servers: Mapping[str, Sized], traffic: TrainingTraffic) -> tuple
 def job_ports(
     servers: Mapping[str, IntArray], traffic: TrainingTraffic
 ) -> tuple[tuple[str, ...], IntArray]:
-    """Return the servers that a job may use, and host[server, rail]; `nodes` may be fewer."""
+    """Return the servers that a job may use, and the host at each [server, rail] among them.
+
+    The job need not use them all, as `traffic.nodes` may be smaller than their number.
+    """
     names = job_servers(servers, traffic)
     return names, np.array([servers[name] for name in names], dtype=np.int64)
 

@@ -28,7 +28,7 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
     NICs are on one leaf.
     """
     place = f'cluster.fabrics["{nic.fabric}"]'
-    extra = fabric.model_extra or {}
+    extra = fabric.model_extra or {}  # The user's keys that `Fabric` itself does not declare.
     if derived := extra.keys() & {"hosts", "nic_rate"}:
         key = min(derived)
         fix = f"Remove it, or write it in the instance as `topology.{key}`."
@@ -51,6 +51,8 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
     ports = _ports(pools, nic.fabric, has_rails)
     group_of = _groups(ports, len(leaves) // rails, fabric, place)
 
+    # Group g has `rails` neighbouring leaves, from leaf g x rails on. With rails, a node's k-th NIC
+    # is on the k-th of them. Without, `rails` is 1, and the group is a single leaf.
     names_by_leaf: dict[int, list[str]] = defaultdict(list)
     for pool in cluster.selected:
         for host in pool.host_names:
