@@ -52,8 +52,10 @@ def reassign_groups(
 
     # In the placement [L, nodes, groups per node], nodes act as GPUs and groups as experts.
     start = np.array([_current_assignment(layer) for layer in group_counts(placed, nodes, groups)])
-    is_move = ~holds(start, groups)
+    is_move = ~holds(start, groups)  # [L, nodes, groups]: the node does not start with the group.
     rules = Constraints(speed=speed, allowed=np.ones_like(is_move), is_move=is_move)
+
+    # A move must lower its layer's peak load by at least `price` tokens.
     price = GROUP_PRICE * forecast.mean.sum(axis=1).mean() / speed.sum()
     state = Neighbourhood(forecast.of_groups(groups), rules, start)
     assignment = descend(state, max_moves=max_moves, price=price)
@@ -100,6 +102,9 @@ def _repair_nodes(placed: IntArray, is_member: BoolArray, loads: FloatArray) -> 
     expert_order = np.lexsort((-loads, ~is_missing))
     is_first_replica = occurrences(slots) == 0
     slot_order = np.lexsort((is_first_replica, ~is_vacant))
+
+    # A node with m missing experts puts the first m of `expert_order` into the first m slots of
+    # `slot_order`. So it has a pair (node, rank) for each rank from 0 to m - 1.
     node, rank = np.nonzero(np.arange(experts) < is_missing.sum(axis=1, keepdims=True))
     slots[node, slot_order[node, rank]] = expert_order[node, rank]
     is_vacant[node, slot_order[node, rank]] = False
@@ -109,6 +114,7 @@ def _repair_nodes(placed: IntArray, is_member: BoolArray, loads: FloatArray) -> 
         node = np.flatnonzero(is_vacant.any(axis=1))
         slot = is_vacant[node].argmax(axis=1)
         node_slots = slots[node]
+        # From [node, slot of a GPU, GPU], take the c experts of the GPU that has the vacant slot.
         on_same_gpu = node_slots.reshape(len(node), -1, gpus)[np.arange(len(node)), :, slot % gpus]
 
         priority = loads[node] / np.maximum(tally(node_slots, experts), 1)

@@ -43,6 +43,7 @@ def question(instance: HierarchicalSharding) -> Iterator[tuple[str, str]]:
     yield "plans", f"data parallelism only, {_frameworks(view)}"
     yield "assumed", "; ".join(_assumptions(instance, view, written))
 
+    # The margin applies only if costs depend on the framework; `priced_frameworks` is empty if not.
     if view.megatron_margin and "megatron_fsdp" in view.priced_frameworks:
         plans = "A ZeRO-2 or ZeRO-3 plan that only Megatron-FSDP runs"
         yield "", Aside(f"{plans} is charged {100 * view.megatron_margin:g} % more time.")
@@ -128,7 +129,7 @@ def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> It
     """Yield a phrase each on overlap, on the switches, and on how activations were estimated."""
     if not view.minimises_step_time:
         yield "only communication counts"
-    elif view.exposes_fsdp:
+    elif view.exposes_fsdp:  # Overlap is on, but none of the per-layer collectives' time is hidden.
         yield "FSDP's and ZeRO-3's collectives do not overlap with compute"
     else:
         yield _OVERLAPS[instance.training.overlap]
@@ -139,6 +140,8 @@ def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> It
     # Activations are estimated only for a `batch` in which the user has not written them.
     if not instance.training.batch or instance._is_written("training.batch.activations"):
         return
+
+    # The view has `separate_output` if the model was given by name or by its architecture.
     framework = given_at(written, "job.framework")
     has_default_loss = not any(map(instance._is_written, ("job.loss", "job.loss_chunks")))
     if framework is None:

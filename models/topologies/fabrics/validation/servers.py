@@ -40,7 +40,8 @@ def _check_ports(topology: LeafSpine | Graph, hosts: Naming) -> Iterator[Issue]:
             message = f"`{server}` names both a server and a host that is not one of its ports"
             yield Issue(code="name-repeated", loc=loc, message=message, fix="Rename one of them.")
 
-        # Extra ports are an error only if the usual server has them too.
+        # A server with more ports than rails is an error only if the usual server has too many as
+        # well. Otherwise it is an exception, which a job leaves out by default.
         if rails is not None and min(len(ports), usual) > rails.count:
             message = f"`{server}` has {len(ports)} ports, but `rails.count` is {rails.count}"
             fix = "Raise `rails.count`, or leave storage ports out of the server."

@@ -19,6 +19,7 @@ def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
     for at, link in enumerate(fabric.failed_links):
         yield from _among(("failed_links", at, "plane"), link.plane, planes.count if planes else 0)
 
+    # Rails are irregular if `servers` lists each server's ports. The leaves then need no pattern.
     if not fabric.has_irregular_rails:
         yield from _check_rails(fabric)
     if planes is not None:
@@ -34,6 +35,7 @@ def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
 
 def _route_count(fabric: LeafSpine) -> int:
     """Return the number of paths between two hosts."""
+    # A path chooses a spine, one of the parallel links up to it, and one of those down from it.
     routes = len(fabric.spine_names()) * fabric.parallel_links**2
     if fabric.planes is not None:
         routes *= fabric.planes.count
