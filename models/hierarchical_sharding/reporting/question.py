@@ -141,9 +141,9 @@ def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> It
     if not instance.training.batch or instance._is_written("training.batch.activations"):
         return
 
-    # The view has `separate_output` if the model was given by name or by its architecture.
     framework = given_at(written, "job.framework")
     has_default_loss = not any(map(instance._is_written, ("job.loss", "job.loss_chunks")))
+    # `separate_output` is on by default for a model that is given by name or by its architecture.
     if framework is None:
         yield "the activation memory of unfused kernels (see `job.framework`)"
     elif has_default_loss and view.separate_output and framework in _LOSSES:

@@ -45,7 +45,7 @@ class _IlpSearch(ProfileSearch):
             # `QUICK` keeps the program small: beyond a certain size, its time is only an estimate.
             extra_by_stage = [extra] * earlier_stages + [0]
             program = stage_assignment_ilp(graph, extra_by_stage, QUICK)
-            program.schedule.limit(self.objective)  # Excludes plans slower than the best so far.
+            program.schedule.limit(self.objective)  # An exact program excludes slower plans.
 
             # `picks` has a list for each stage, with one binary per choice of GPUs and layers.
             if not all(program.picks):
