@@ -2,15 +2,19 @@
 
 Tuned ECMP is ECMP with a well-chosen number of queue pairs per connection (`Tuning`). It needs only
 an NCCL variable, whereas a plan needs routes in the switches or control over paths. The plan is
-therefore advised only if it gains 5 %, for the whole workload or for one job.
+therefore advised only if it gains 5 %, for the whole workload or for one job. Tuned ECMP is
+weighted (`is_weighted`) if hashing in proportion to the links' bandwidths is faster than a uniform
+hash, and `Tuning.plain` then holds the times of the uniform hash.
 
 Each function here returns a changed copy of the answer's `Headline`, called `summary`: its
 decision, its remark below the table, or the exports that deploy it. The export `frr-policy` holds
 the routes for the switches, and `nccl-env` the number of queue pairs.
 
-A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins.
+A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins. A plan may
+pin only some flows, and leave the others to ECMP with its own number of queue pairs (`uses_ecmp`).
+
 A gain is the time of ECMP over that of the plan, and `NEGLIGIBLE_RATIO` is the threshold of 5 %.
-Times are compared with their start-up time, which no routing changes.
+Both times include the start-up time, which no routing changes.
 """
 
 from dataclasses import replace
@@ -64,21 +68,29 @@ def against_ecmp(
     """Return the summary with tuned ECMP as its baseline, and with the advice that follows."""
     tuning = tune_queue_pairs(instance)
     if tuning is not None and uses_ecmp(plan):
-        # Otherwise the routes would be credited with the gain of the plan's further queue pairs.
+        # The plan may use more queue pairs than tuned ECMP. If these speed up ECMP too, it gets
+        # the same number, so that the comparison shows only what the routes gain.
         tuning = with_count_if_faster(instance, tuning, plan.queue_pairs)
 
     rows = [*summary.details, *job_rows(instance, outcome, tuning)]
+
+    # On a fabric with planes, stock NCCL stripes each flow over all ports of its NIC. `under_nccl`
+    # is a different instance only if the plan chooses the ports instead, and then an unsplit flow
+    # uses just one of them.
     overrides_nccl_ports = instance.under_nccl is not instance
     if overrides_nccl_ports and instance.view.splitting == "whole":
         rows.append(("planes", ONE_PORT))
-    if tuning is None:
+    if tuning is None:  # There are too many flows to sample ECMP.
         return replace(summary, details=rows, is_too_large=True)
 
+    # `tuning.limit` says why larger numbers of queue pairs were not tried. That matters only if the
+    # chosen number is the largest one tried, which is the largest key of `tuning.times`.
     if tuning.limit and tuning.count == max(tuning.times):
         tried = f"No more than {counted(tuning.count, 'queue pair')} per connection"
         rows.append(("tuning", Aside(f"{tried}: {tuning.limit}.")))
     summary = replace(summary, details=rows)
 
+    # InfiniBand has no ECMP, so the random paths that were sampled stand for static routes.
     if instance.is_infiniband:
         static = Baseline(
             name="random static routes",
@@ -87,6 +99,8 @@ def against_ecmp(
             value=tuning.time,
         )
         return on_infiniband(replace(summary, baselines=[static]), outcome)
+
+    # A plan hashes uniformly. Without pins it is thus tuned ECMP itself, unless that has weights.
     if uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan):
         return _as_tuned_ecmp(instance, summary, outcome, tuning)
 
@@ -163,6 +177,8 @@ def _with_advice(
 
     is_worthwhile = gain >= NEGLIGIBLE_RATIO or bool(instance.pin)  # ECMP cannot keep the pins.
     is_faster = tuning.time > outcome.value * FULL_UTILISATION  # By more than rounding error.
+
+    # The remark `SMALL_GAIN` below offers `nccl-env` alone, but weighted ECMP needs weights too.
     if tuning.is_weighted and not is_worthwhile:
         return _advising_ecmp(instance, plan, summary, tuning)
 
@@ -182,6 +198,8 @@ def _with_advice(
     # The plan gives every flow its paths.
     if is_worthwhile:
         return _with_deployment(instance, plan, summary, tuning)
+    # With `may_hash`, the user asked for routes per target or ECMP. The switches can then load the
+    # plan, so both exports are offered even for a small gain.
     if instance.view.may_hash and is_faster:
         return replace(_with_remark(summary, SMALL_GAIN), exports=["frr-policy", "nccl-env"])
     return _advising_ecmp(instance, plan, summary, tuning)
@@ -233,23 +251,27 @@ def _with_deployment(
     """Name the export that deploys a plan without hashed flows, or what to deploy instead."""
     # Only plans on two tiers can be exported as routes.
     if not isinstance(plan, FabricPlan) or instance.topology.kind != "leaf_spine":
-        if instance.pin:
+        if instance.pin:  # Tuned ECMP is no substitute, as it cannot keep the pins.
             return _if_paths_can_be_chosen(summary, "Stock NCCL cannot follow the plan.")
         instruction = _lower_first(_ecmp_instruction(tuning))
         remark = f"With stock NCCL, which cannot follow the plan, {instruction}."
         return replace(_if_paths_can_be_chosen(summary, remark), exports=["nccl-env"])
+
+    # Switches can follow the plan if it has one next hop per target. A `per_target` plan has that
+    # by construction. Any other is checked flow by flow, unless there are too many flows.
     if flow_count(instance) > MAX_TRACED_FLOWS and not instance.view.per_target:
         return summary
 
-    # Switches can follow the plan if it has one next hop per target.
     try:
         if instance.view.per_target or not len(next_hops(instance.view, plan).conflicts):
             return replace(summary, exports=["frr-policy"])
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return summary
 
-    # If no target can be left to ECMP, loadable routes would keep every flow unsplit. They are not
-    # worth suggesting if tuned ECMP is within 5 % of the lower bound for unsplit flows.
+    # This plan cannot be loaded, so the last remark suggests solving again for routes per target.
+    # If `why_not_hashed` gives a reason why no target may be left to ECMP, those routes would keep
+    # every flow unsplit. They are then not worth suggesting if tuned ECMP is within 5 % of the
+    # lower bound for unsplit flows.
     must_pin_all_targets = bool(instance.why_not_hashed(instance.view))
     if must_pin_all_targets:
         unsplit = replace(instance.view, splitting="whole")

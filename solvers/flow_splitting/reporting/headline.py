@@ -9,6 +9,10 @@ deferred to the function `Headline.refined`.
 
 The objective is the transfer time. The total time adds the start-up time, which no routing changes.
 A row is a (label, text) below the table. Only `planner explain` shows a text that is an `Aside`.
+
+ECMP occurs in two forms. A plan for which `uses_ecmp` holds leaves some flows to hashing, and its
+objective is a mean over many hashes. The method `ecmp` can instead return the paths of one random
+sample. The objective is then that sample's time, and the mean is in `outcome.baselines`.
 """
 
 from dataclasses import replace
@@ -47,7 +51,8 @@ from planner.solvers.headline import LOWER, Baseline, Figures, Headline, Outcome
 
 def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
     """Return the decision, the notes and rows of the answer, and the baseline to compare with."""
-    if not is_hashed(instance.view):  # The objective is a utilisation, not a time.
+    # `is_hashed` is false for aggregate demands on a graph, whose objective is a utilisation.
+    if not is_hashed(instance.view):
         return _on_graph(instance, plan, outcome)
 
     is_tuned = outcome.options.get("method") == "ecmp_tuned"
@@ -58,6 +63,7 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         details=_time_rows(instance, plan, outcome),
         overview=_overview(instance, plan, outcome),
         exports=["nccl-env" if uses_ecmp(plan) or is_tuned else "plan-csv"],
+        # Flows that are left to ECMP need their queue pairs set, whatever else is exported.
         needed_exports=["nccl-env"] if uses_ecmp(plan) else [],
     )
 
@@ -74,10 +80,11 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         compared = replace(with_jobs, baselines=[static])
         return on_infiniband(compared, outcome) if instance.topology.protocol == "ib" else compared
 
-    if outcome.method == "ecmp":
+    if outcome.method == "ecmp":  # The plan is the baseline itself.
         return with_jobs
 
-    # The user added constraints to the formulation. Only exports that pin the paths keep them.
+    # `EXTENDED` marks a result for which the user added constraints to the formulation. ECMP would
+    # ignore them, so it is no baseline, and only exports that pin the paths are offered.
     if outcome.options.get(EXTENDED):
         return replace(summary, exports=["frr-policy", "plan-csv"])
     return replace(with_jobs, refined=lambda: against_ecmp(instance, plan, summary, outcome))
@@ -103,6 +110,8 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
     if not size:
         return replace(time_figures, is_share=instance.workload.is_steady)
 
+    # The bandwidth is the first figure. The second is the time from which it is computed: the total
+    # time if there is a start-up time, and otherwise the objective.
     second: str | None = outcome.objective
     if startup:
         second = total_time.name
@@ -197,6 +206,8 @@ def _one_path(instance: FlowSplitting) -> str:
 def _plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
     """Return the note on the plan's row: whether it is a sample or a mean, and what it covers."""
     notes = []
+
+    # The figures are computed from the mean. Without any, the table shows the sample's own time.
     if _is_one_sample(plan, outcome) and not figures(instance, plan, outcome).figures:
         mean = format_time(instance, _mean_transfer(plan, outcome))
         notes.append(f"one random sample; {mean} on average")
@@ -220,7 +231,7 @@ def _bound_note(instance: FlowSplitting, plan: FlowPlan) -> str:
     A baseline need not keep them, and may then beat the bound.
     """
     view = instance.view
-    if uses_ecmp(plan):
+    if uses_ecmp(plan):  # Hashed queue pairs spread a flow, so the bound must allow any split.
         return "with perfect splitting"
 
     restrictions = []
@@ -257,12 +268,15 @@ def _overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list
 
     # A link can tie as the busiest without limiting the optimum; `explain` names those that do.
     bottleneck = f"the links; none is busier than {metrics['busiest_link']}"
+
+    # `FULL_UTILISATION` is 1 plus a tolerance for rounding error.
     is_limited_by_servers = (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value
     if is_limited_by_servers:
         remedy = "more spines" if view.fabric else "faster links between switches"
         bottleneck = f"{host_limit(view, view.steps)}; {remedy} would not help"
     rows.append(("bottleneck", bottleneck))
 
+    # A plan with one next hop per target is meant to be loaded into the switches as routes.
     if view.per_target and outcome.method != "ecmp":
         rows.append(("spraying", "if your switches spray packets, you do not need this plan"))
     if view.fabric is not None:

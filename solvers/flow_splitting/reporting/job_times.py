@@ -38,7 +38,7 @@ def job_times(instance: FlowSplitting, outcome: Outcome, tuning: Tuning | None) 
     if not transfer_times:
         return []
 
-    startups = job_startups(instance)
+    startups = job_startups(instance)  # An array by job, so the sums below are element-wise.
     planned = (transfer_times + startups).tolist()
     hashed = [None] * len(planned)
     if tuning is not None and tuning.job_times is not None:

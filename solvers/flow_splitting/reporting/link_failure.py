@@ -54,18 +54,25 @@ def failure_report(
     def sentence(queue_pairs: int, intact_time: float, *, is_pinned: bool) -> str:
         name = "Plan" if is_pinned else "ECMP"
         setting = f"NCCL_IB_QPS_PER_CONNECTION={queue_pairs}"
+
+        # NCCL opens one or more connections per flow, and each of their queue pairs is hashed.
         subflows = [queue_pairs * connections for connections in nccl_connections(instance)]
         failed = after_failure(subflows, is_pinned=is_pinned)
         return f"{name} with {setting}: {format_time(instance, intact_time)}; {failed}."
 
+    # Tuned ECMP may weight its hash by bandwidth. Failures are sampled with a uniform hash, so the
+    # intact time must be that of the unweighted variant, `plain`.
     tuning = tune_queue_pairs(instance)
-    if tuning is not None:  # The failures are sampled with a uniform hash.
+    if tuning is not None:
         tuning = tuning.plain
 
     if uses_ecmp(plan):
         lines = ["The plan leaves flows to ECMP, so the job needs the export `nccl-env` too."]
         lines.append(sentence(plan.queue_pairs, time, is_pinned=True))
     else:
+        # This plan hashes no flow until a link fails, so its intact time is the same with any
+        # number of queue pairs. The time after a failure is given for one, and for the tuned
+        # number.
         single = after_failure([1] * len(instance.view.steps), is_pinned=True)
         lines = [f"Plan, one connection per flow: {format_time(instance, time)}; {single}."]
         if tuning is not None:
@@ -94,12 +101,16 @@ def worst_failure(
     link_load, hashed_subflows = failures.intact_loads()
     links = _links_by_risk(failures.fabric, link_load)
 
+    # The work limit pays for `total_samples`. These are divided among the riskiest links, which are
+    # as many as can get about `MIN_SAMPLES` each.
     total_samples = 1 + MAX_WORK // failures.work_per_sample(hashed_subflows)
     tried = links[: 1 + total_samples // MIN_SAMPLES]
     samples_per_link = min(MAX_SAMPLES, total_samples // len(tried))
     worst = max(tried, key=lambda link: failures.mean_time(link, samples_per_link))
 
-    # The largest of many noisy means is too high, so that link is sampled afresh.
+    # The largest of many noisy means is too high, so that link is sampled afresh, with a quarter
+    # as many samples as the whole search could afford. The search used sample numbers below
+    # `MAX_SAMPLES`, so the new samples are independent of it.
     final_samples = min(MAX_SAMPLES, 1 + total_samples // 4)
     return failures.mean_time(worst, final_samples, first_sample=MAX_SAMPLES), len(tried)
 
@@ -132,6 +143,7 @@ class _FailureSampler:
         load = np.zeros(len(routes.rate))
         hashed_subflows = 0
         for step, pinned, count in zip(self._view.steps, self._pinned, self._subflows, strict=True):
+            # `Forwarding` keeps the pinned paths that work, and hashes every other flow.
             intact = Forwarding(Routes(self.fabric, step.flows), pinned, self._next_hops, count)
             load += step.repeat * intact.mean_loads()
             hashed_subflows += int(intact.subflows.sum())
@@ -174,6 +186,8 @@ class _FailureSampler:
                 link_times = forwarding.times(samples, first_sample)
             else:
                 link_times = Sampler(failed_view, step).times(count, samples, self._rng)
+
+            # No sample finishes before the NICs do.
             step_times = link_times.clip(min=nic_time(self._view, step) or 0.0)
             total += step.repeat * step_times.mean()
         return total

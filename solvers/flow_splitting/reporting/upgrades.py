@@ -39,7 +39,7 @@ def with_upgrades(
     def rate(value: float) -> str:
         return f"{value:.3g}" if instance.is_normalised else readable(value, LINK_RATE)
 
-    # One more name is no longer than "1 other link".
+    # If only one link would be left over, it is named too, instead of writing "1 other link".
     listed = links if len(links) <= MAX_NAMED_LINKS + 1 else links[:MAX_NAMED_LINKS]
     named = ["`{}`-`{}`".format(*ends(link)) for link in listed]
     if len(links) > len(listed):
@@ -57,7 +57,8 @@ def with_upgrades(
         change = f"{sufficient_rate(instance, link)}, for {missing} more traffic"
         rows.append((f"upgrade {' - '.join(ends(link))}", Aside(change)))
     if instance.view.splitting != "free":
-        # These rates have no margin, and a search that cannot split freely may miss this routing.
+        # The new rates just suffice for this routing. Without free splitting, a new search on the
+        # upgraded network may not find it again, and so may still overload a link.
         reuse = "Keep this routing by solving with `--previous` and this result."
         rows.append(("after upgrading", Aside(reuse)))
     return replace(summary, decision=decision, reason=reason, details=[*summary.details, *rows])
