@@ -28,9 +28,9 @@ MIN_FLOWS = 20_000
 MAX_RETRIES = 4
 """Higher targets that are tried if the first is missed."""
 FIRST_INCREASE = 1e-9
-"""First relative increase of a target in which some leaf or pair cannot carry its flows.
+"""Relative amount by which a target is raised if a leaf or a pair cannot carry its flows in time.
 
-It is tiny because the cause may be rounding error, and doubles with every further attempt."""
+It starts tiny, because the cause may be rounding error, and doubles with every further attempt."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:
@@ -38,6 +38,9 @@ def refuses(instance: FlowSplitting) -> str | None:
     view = instance.view
     if view.fabric is None:
         return "it assigns flows to the spines of a leaf-spine fabric, and this topology is a graph"
+
+    # If a flow has no path, `solve` returns the proof of that. Freely splittable flows go to the
+    # LP. Neither case needs the conditions below.
     if is_infeasible(instance) or view.splitting == "free":
         return None
 
@@ -74,10 +77,17 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 
 def _bisect_without_lp(state: LinearState) -> float:
-    """Submit a first plan; return the first target found in which each leaf and pair can fit."""
+    """Submit a first plan, and return the target time for which it was built.
+
+    The plan is built without LPs, so it is immediate, but it may miss that target by far.
+    """
+    # Bisection splits no flow here, even if equal splits are allowed, so it starts from the lower
+    # bound for unsplit flows.
     target = best_simple_proof(replace(state.view, splitting="whole"), state.step).value
     increase = FIRST_INCREASE
     while True:
+        # The result is `None` as long as some leaf or pair lacks the capacity for its flows. Any
+        # other result is accepted, since the state has no plan yet.
         subflows = state.rounder.unsplit_by_bisection(target, state.run, skip_lp=True)
         if state.submit_subflows(subflows):
             return target

@@ -27,13 +27,19 @@ def search_by_lp(view: View, run: Run) -> StagedSearch[LinearState]:
     for state in search.states:
         state.gap = LP_TOLERANCE
         state.submit_bound(state.lp.lower_bound)
-        state.submit_subflows(state.rounder.initial_subflows(state.lp.shared_by_rate(run), run))
+        proportional = state.lp.shared_by_rate(run)
+        state.submit_subflows(state.rounder.initial_subflows(proportional, run))
 
     if any(state.lp.is_large for state in search.states):
-        # A stopped bisection finishes without LPs, which may take as long as this first plan did.
+        # A bisection that reaches the time limit must still route all flows. It does so without
+        # LPs, which may take as long as this first plan did. Adding that time to `run.reserve`
+        # makes the search stop so much earlier.
         run.reserve += run.elapsed() - start
 
     search.report()
+
+    # The stages run on every step with traffic between leaves. That includes steps which already
+    # meet their bound, because an equally fast plan may have fewer subflows.
     search.run_stages(LP_STAGES, where=lambda state: len(state.best.flow) > 0)
     return search
 
@@ -52,6 +58,8 @@ def bisect_spines(state: LinearState) -> None:
 
 def split_by_lp_shares(state: LinearState) -> None:
     """Use the fractional solution as it is, if no rounding has reached its time."""
+    # The latest LP solution is of use only if its shares finish within its time (`is_reached`). It
+    # may give a subflow for every leaf pair and spine (`columns`), so their number is limited.
     fractional = state.fractional
     if fractional is None or not fractional.is_reached or state.rounder.columns > MAX_FINAL_SHARES:
         return

@@ -36,6 +36,8 @@ def refuses(view: View) -> str | None:
     """Return why the method does not support a step, or `None`."""
     if view.network is None:
         return "it plans general graphs; use `lpt` for leaf-spine fabrics"
+    # This form of plan has only the amounts on the arcs. It is used for an all-to-all whose flows
+    # are not listed.
     if view.plan_form == "amounts":
         return "it routes flow by flow; set `splitting` to `whole` to list those of an all-to-all"
     flows = len(view.steps[0].traffic)
@@ -50,7 +52,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return infeasible
 
     run = _without_limit_if_small(instance.view, run)
-    return solve_steps(instance.view, run, lambda _: (route_on_shortest_paths, route_greedily))
+    stages = (route_on_shortest_paths, route_greedily)
+    return solve_steps(instance.view, run, stages_for=lambda _: stages)
 
 
 def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
@@ -65,8 +68,9 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     search.run_stages([route_quickly])
     search.report()
 
-    # Splittable flows reach their least excess traffic and latency by an LP, which is left to the
-    # method's worker process.
+    # On a WAN that is overloaded or has latencies (`has_path_costs`), plans of equal utilisation
+    # are ranked by their traffic above the links' rates, and then by latency. For splittable flows
+    # that takes an LP, which is left to the method itself, as is any step that misses its bound.
     needs_lp = instance.view.splitting == "free" and any(map(has_path_costs, search.states))
     if search.open_steps() or needs_lp:
         return None
@@ -84,6 +88,7 @@ def route_greedily(state: GraphState) -> None:
 
 def route_quickly(state: GraphState) -> None:
     """Submit the best unsplit routing that takes only a few tenths of a second."""
+    # A Clos network has a dedicated heuristic, whose latest result the state keeps for reuse.
     if clos_of(state.view) is not None:
         clos_routing = state.clos_routing
         if clos_routing is None:
@@ -96,6 +101,8 @@ def route_quickly(state: GraphState) -> None:
 
     is_small = len(state.flows) * len(state.network.rate) <= MAX_QUICK_WORK
     if is_small and not state.is_closed:
+        # Route greedily, and then move flows off the busiest arc until the bound is met, no flow
+        # can move, or the time is up.
         routing = SinglePathRouting(state.network, state.flows)
         routing.place_longest_first(state.run)
         routing.relieve(state.bound, state.run.part(seconds=REROUTING_SECONDS))
@@ -105,7 +112,8 @@ def route_quickly(state: GraphState) -> None:
 def _without_limit_if_small(view: View, run: Run) -> Run:
     """Return the run, without its time limit if greedy routing takes negligible time.
 
-    Loading may use up a short limit, and plain shortest paths can have twice the utilisation.
+    Loading the instance may use up a short time limit. The answer would then be plain shortest
+    paths, which can have twice the utilisation of greedy routing.
     """
     if view.network is None or run.remaining() is None:
         return run

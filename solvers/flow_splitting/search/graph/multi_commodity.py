@@ -43,7 +43,7 @@ def refuses(view: View) -> str | None:
         return "it splits flows freely; use `exact_paths` for unsplittable flows"
 
     # The tables have a row for each sending node, and one for each flow with a pinned path.
-    flows = view.steps[0].flows
+    flows = view.steps[0].flows  # `in_any_step` passes a view of one step at a time.
     entries = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
     if flows.pins is not None:
         entries += len(flows.pins.hops) * network.nodes
@@ -60,7 +60,9 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return infeasible
 
     gap = max(CONTINUOUS, run.budget.gap)
-    return solve_steps(instance.view, run, lambda _: FLOW_STAGES, SUBFLOW_STAGES, gap)
+    return solve_steps(
+        instance.view, run, stages_for=lambda _: FLOW_STAGES, subflow_stages=SUBFLOW_STAGES, gap=gap
+    )
 
 
 def split_on_clos(state: GraphState) -> None:
@@ -74,10 +76,15 @@ def minimise_subflows_by_milp(state: GraphState) -> None:
     """Reduce the subflows of a small optimal solution of the LP."""
     view = state.view
     plan = state.best
+
+    # The MILP improves a plan of paths that meets its bound (`is_closed`). It may take candidate
+    # paths from the master LP, which exists only if column generation has run.
     if state.master is None or not state.is_closed or not isinstance(plan, ExplicitPathsPlan):
         return
 
-    # A WAN has no queue pairs, so its default search spends no time on saving a few subflows.
+    # A WAN (a graph without hosts) has no queue pairs, so its default search spends no time on
+    # saving a few subflows. With overload or latencies (`has_path_costs`), the next stage chooses
+    # among the optimal routings instead.
     is_default_wan_search = view.hosts is None and state.run.budget.is_default_effort
     if is_default_wan_search or has_path_costs(state):
         return
@@ -86,10 +93,13 @@ def minimise_subflows_by_milp(state: GraphState) -> None:
     if view.plan_form == "amounts" or view.pins is not None:
         return
 
+    # Each subflow is one choice of a path for a flow, and the MILP accepts only so many choices.
     max_subflows = MAX_PATH_CHOICES if state.clos_routing is None else MAX_CLOS_MILP_SUBFLOWS
     if len(plan.flow) > max_subflows:
         return
 
+    # `subflow_bound` is a lower bound on the subflows of any plan with this utilisation. It also
+    # counts the flows that stay within a node, which the plan does not list.
     flows = state.flows
     flows_within_a_node = len(flows) - len(flows.crosses)
     min_subflows = subflow_bound(view, state.objective) - flows_within_a_node

@@ -40,6 +40,8 @@ def refuses(instance: FlowSplitting) -> str | None:
     """Return why the construction is not known to be optimal here, or `None`."""
     view = instance.view
     reason = cannot_list(instance)
+
+    # If a flow has no path, the answer is the proof of that, so the steps need no check.
     if reason is not None or view.fabric is None or is_infeasible(instance):
         return reason
 
@@ -55,7 +57,7 @@ def why_unsupported(view: View, fabric: Fabric, step: Step) -> str | None:
         return None
 
     flows = as_identical_flows(fabric, step.traffic, count_pairs(step.traffic, fabric.leaves))
-    if isinstance(flows, str):
+    if isinstance(flows, str):  # The reason why the flows or the spines are not uniform.
         return flows
     if not flows.uniform.has_equal_leaves:
         return "the leaves differ in speed"
@@ -83,19 +85,26 @@ def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     if not crosses_fabric(step.traffic):
         return no_subflows()
 
+    # `flow` holds the flow numbers sorted by leaf pair, and `matchings` refers to flows by their
+    # position in it. Likewise, it refers to slots by their position in `slots`, the working ones.
     pairs, flow = group_by_pair(step.flows, fabric.leaves)
     identical = as_identical_flows(fabric, step.flows, pairs)
     assert isinstance(identical, IdenticalFlows)
     matchings = decompose(identical, _optimal_time(view, step, identical))
 
+    # The flows `matchings.unsplit` already have a slot each, in `matchings.slot`.
     slots = identical.uniform.slot
     unsplit_size = np.full(len(matchings.unsplit), identical.size)
     unsplit = on_slots(fabric, flow[matchings.unsplit], slots[matchings.slot], unsplit_size)
     if not matchings.colours:
         return concatenate_by_flow([unsplit])
 
-    # Each matching is split like one flow of size 1, and all its flows copy the pieces.
+    # The other flows, `matchings.split`, form `colours` matchings. A matching has at most one flow
+    # at each leaf, so it is packed like a single flow of size 1 into the capacity that each slot
+    # has left. A piece is the share of one matching (colour) on one slot.
     piece_colour, piece_slot, piece_share = split_unit_flows(matchings.colours, matchings.capacity)
+
+    # Each split flow gets one subflow for every piece of its colour.
     position, piece = np.nonzero(matchings.colour[:, None] == piece_colour)
     split_flow = flow[matchings.split[position]]
     split = on_slots(
