@@ -5,6 +5,8 @@ server, and no routing changes it. The link time, theta, is the largest load / r
 link. A step is link-bound if theta is the larger. `explain` names the hosts or links behind these
 times, and says how much faster hardware could save. Times within the relative tolerance
 `COMBINATORIAL` count as equal.
+
+NICs occur on a switched fabric, and on a graph with hosts. Only the latter has `view.hosts`.
 """
 
 import itertools
@@ -83,6 +85,8 @@ def _causes(
     # A graph without hosts has one step, whose time is the objective.
     step_times = evaluation.metrics.get("step_times", [evaluation.objective.value])
     times = np.array(step_times, dtype=np.float64).tolist()
+
+    # A certificate has one proof per step. Without it, `zip_longest` gives each step `None`.
     proofs = certificate.steps if isinstance(certificate, BoundsCertificate) else ()
 
     steps_by_cause: dict[tuple[str, str], list[_LinkBoundStep]] = {}
@@ -91,8 +95,9 @@ def _causes(
             continue
 
         # `find_cause` seeks a cut: a set of links whose unavoidable traffic needs the given time.
-        # With ECMP, hash collisions can make a step slower than any cut accounts for. The cut is
-        # then sought for the step's proven lower bound instead of its actual time.
+        # If the plan may leave flows to ECMP (`may_hash`), hash collisions can make a step slower
+        # than any cut accounts for. The cut is then sought for the step's proven lower bound
+        # instead of its actual time.
         time_to_explain = proof.value if view.may_hash and proof else time
         cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:
@@ -152,10 +157,13 @@ def _nic_reason(instance: FlowSplitting, time: float, theta: float, nic: float) 
         return Reason(code="busiest", constraint=field, where="servers", message=message)
 
     hosts = _busiest_hosts(instance)
-    if view.hosts is not None:  # A graph with hosts.
+    if view.hosts is not None:
+        # On a graph, the solver may fill the links up to the NIC time. The link time thus does not
+        # show what faster NICs would save, and no saving is stated.
         message = f"The NICs need {needed} for the transfer, under any routing."
         message += _slower_than_median(instance, hosts)
     else:
+        # With faster NICs, the fabric links or the links within servers would be the next limit.
         saving = _saving(view, time, max(theta, within_servers))
         message = f"The NICs need {needed} for the transfer.{saving}"
 
@@ -169,6 +177,7 @@ def _nic_reason(instance: FlowSplitting, time: float, theta: float, nic: float) 
         return Reason(code="busiest", constraint="topology.host_rates", where=host, message=message)
 
     where = hosts[0] if len(hosts) == 1 else "NICs"
+    # On a graph, the rate of a NIC is that of its cable, which is one of `topology.links`.
     field = "nic_rate" if isinstance(topology, LeafSpine) else "links"
     return Reason(code="busiest", constraint=f"topology.{field}", where=where, message=message)
 

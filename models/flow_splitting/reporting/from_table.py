@@ -57,6 +57,7 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
     if view.network is not None:
         return _on_graph(instance, view.network, table, labels, step)
 
+    # Striped flows use all planes equally, so on two tiers their table has spines and no paths.
     has_two_tiers = instance.topology.kind == "leaf_spine"
     if view.is_striped and has_two_tiers and "path" in table and len(table):
         fix = "Solve again, or set `planes.striped: false` to score these paths."
@@ -87,6 +88,7 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
         subflows["spine"] = table.positions("spine", labels.spines)
         return ExplicitPlan.model_validate(_merge_duplicates(subflows, size))
 
+    # The paths are checked before rows are merged, while each subflow still matches its row.
     subflows["spine"], subflows["core"] = _switches(table, labels)
     _check_paths(instance, table, TieredPlan.model_validate({**subflows, "size": size}))
     return TieredPlan.model_validate(_merge_duplicates(subflows, size))
@@ -199,7 +201,9 @@ def _on_graph(
     if "path" not in table:
         links = zip(table.texts("link from"), table.texts("link to"), strict=True)
         return AggregatedArcsPlan(
-            # A host may be two nodes of one name. The first sends, and the second only receives.
+            # So that no path leads through a host, it may be divided into a sending and a receiving
+            # node of the same name. The receiving nodes come last, so removing repeated names keeps
+            # the numbers of the senders.
             source=table.positions("source", list(dict.fromkeys(labels.ends))),
             arc=np.array([arc_of(row, "link to", ends) for row, ends in enumerate(links)]),
             size=size,

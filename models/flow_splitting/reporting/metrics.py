@@ -32,7 +32,10 @@ def _jobs(instance: FlowSplitting) -> Sequence[str]:
 
 
 def _parts_of_only_step(instance: FlowSplitting, parts: float) -> float | None:
-    """Return a limit on all subflows as one per step, which it is only with a single step."""
+    """Return the `limits.parts_per_step` that limits the total number of subflows to `parts`.
+
+    With several steps, a limit per step is not a limit on the total, so the result is `None`.
+    """
     return parts if len(instance.view.steps) == 1 else None
 
 
@@ -40,6 +43,13 @@ def _time(meaning: str, label: str | None = None, *, is_main: bool = False) -> M
     return Measure(meaning=meaning, label=label, unit=DURATION, unit_on=_time_unit, is_main=is_main)
 
 
+# Besides its text and unit, a `Measure` has these optional fields:
+# - `is_main`: `planner solve` shows the metric, and not only `planner evaluate`.
+# - `limit`: the value at full capacity, which plots mark.
+# - `limit_field`: the input field through which a study limits the metric.
+# - `breaks_ties`: the metric is a second objective, among plans that tie in the first.
+# - `extends`: the metric adds to the named one, which is shown alone if the two are equal.
+# - `follows`: the best plan for the named objectives also has the best value of this metric.
 METRICS = {
     "completion_time": _time(
         "Time until the last flow completes, summed over steps, without start-up.", "transfer time"

@@ -31,7 +31,7 @@ from planner.models.topologies.fabrics.servers import server_ports
 
 MAX_DESCRIBED_JOBS = 3
 _PAYLOAD_RATES = ("topology.nic_rate", "topology.link_rate", "topology.spine_groups")
-"""Fields whose values the efficiency of a `cluster` does not scale."""
+"""Fields in which the user writes payload rates directly, even if there is a `cluster`."""
 
 SPLITTING = {
     "free": "flows may be split in any proportion",
@@ -49,6 +49,8 @@ def question_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
     yield "traffic", _traffic(instance, assumed)
 
     routing = _routing(instance)
+    # `per_target` means one next hop per target NIC. Routing that the user has neither restricted
+    # nor chosen is a default, and so counts as an assumption.
     is_restricted = instance.view.per_target or instance.limits.parts_per_flow
     if is_restricted or instance._is_written("workload.splitting"):
         yield "routing", routing
@@ -67,6 +69,7 @@ def question_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
 
 def _payload_share(instance: FlowSplitting) -> float | None:
     """Return the factor on the line rates of a `cluster`; `None` if the user gave payload rates."""
+    # `_written` is the input as the user wrote it, before the topology was derived from it.
     written = (instance._written or {}).get("cluster")
     if written is None or any(map(instance._is_written, _PAYLOAD_RATES)):
         return None
@@ -223,7 +226,8 @@ def _ranks_and_algorithm(
     servers = rank_ports(collective, topology) if collective.per_nic else []
     if len(servers) <= 1:
         return ranks, f"a single {algorithm}"
-    copies = counted(channel_ports(servers, topology).shape[1], algorithm)
+    _, channel_count = channel_ports(servers, topology).shape  # By [server, channel].
+    copies = counted(channel_count, algorithm)
     members = "NVLink domains" if topology.domains else "servers"
     return ranks, f"{copies} over {len(servers):,} {members}, one per NIC"
 

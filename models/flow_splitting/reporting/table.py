@@ -83,7 +83,8 @@ def _within_racks(instance: FlowSplitting) -> str:
     """Return a note on the number of flows that use no spine; empty if there are none."""
     view = instance.view
     if view.fabric is not None and view.fabric.port is not None:
-        return ""  # With planes, these flows choose a port, and so have rows.
+        # Only a fabric with planes has `port`. There, these flows choose a port, and so have rows.
+        return ""
     local = sum(len(step.traffic) - _count_crossing(step.traffic) for step in view.steps)
     return f"Flows within a rack count as subflows but have no row: {local:,}" if local else ""
 
@@ -254,7 +255,8 @@ def _pair_spines(
 
     # Under `rotation`, flow t of the n from leaf i to leaf j takes the spine
     # (t + n ((j - i) mod L)) mod s, where s is the number of spines. Here i and j count only the L
-    # leaves that have ranks.
+    # leaves that have ranks. Before the reduction mod s, the flows that one leaf sends thus have
+    # consecutive numbers, as do those that it receives, which spreads them evenly over the spines.
     ranks_per_leaf = traffic.ranks_per_leaf(fabric.leaves)
     leaf_index = np.cumsum(ranks_per_leaf > 0) - 1
     i = leaf_index[traffic.leaf[source]]
