@@ -28,18 +28,24 @@ def _may_overload(instance: "GossipRates") -> bool:
 
     If so, `budget.bandwidth` is switched on by default.
     """
+    # Without a message size, rates do not translate into bytes. In rounds of matchings, each worker
+    # has only one exchange at a time.
     budget = instance.budget
     if instance.message_size is None or budget.matching:
         return False
 
-    # A worker with one exchange at a time cannot overload its links or its NIC.
+    # A worker with one exchange at a time cannot overload its links or its NIC. `budget.node` is
+    # the default number of concurrent exchanges, and is unlimited if not given. A worker without a
+    # number of its own is covered by that default, so it counts as 0 in the maximum.
     workers = getattr(instance.topology, "workers", ())
     concurrencies = [budget.node or math.inf, *(worker.concurrency or 0 for worker in workers)]
     if max(concurrencies) <= 1:
         return False
 
     if any(worker.nic_rate for worker in workers):
-        # A NIC's rate is a capacity limit, which can change the default objective tested below.
+        # A NIC's rate should apply whatever the budgets are. Limiting it can change the default
+        # objective from `fewest_messages` to `gradient_rate` (see `_with_objective`), so the
+        # objective is tested below on a copy that has the limit switched on.
         instance = instance.model_copy(update={"budget": Budget(bandwidth=True)})
     elif budget.link or not (budget.total or budget.node or budget.clock):
         # Either each link is limited already, or the user has given no budget to tighten.
@@ -64,7 +70,7 @@ class GossipRates(Fields):
     _defaults = (
         Default(
             path="budget.bandwidth",
-            value=lambda instance: _may_overload(instance) or None,
+            value=lambda instance: _may_overload(instance) or None,  # `None` leaves it unset.
             meaning="rates that fit the links and NICs",
             matters=lambda _: False,  # `gossip-over-capacity` warns of an actual overload.
         ),
@@ -98,6 +104,8 @@ class GossipRates(Fields):
         if self.algorithm != "gradient_tracking" or self.min_eigenvalue is not None:
             return view
 
+        # With an eigenvalue near -1, gradient tracking would need tiny learning rates. So no
+        # eigenvalue may be smaller than the smallest one of the standard Metropolis weights.
         metropolis = metropolis_spectrum(view.nodes, view.ends[view.usable])
         return replace(view, min_eigenvalue=metropolis.smallest)
 

@@ -25,7 +25,9 @@ def all_reduce_times(instance: GossipRates) -> dict[str, float]:
     if size is None or view.max_edges is not None or view.edges < n * (n - 1) // 2:
         return {}
 
-    # In a ring a NIC sends and receives at once; a link does so only if there are two workers.
+    # Each edge is limited by the slower NIC of its two ends. In a ring a NIC sends and receives at
+    # once, which halves its rate under half duplex. A link carries both directions only if there
+    # are just two workers.
     nic_rate = by_worker(instance.topology, "nic_rate", NO_LIMIT)[view.ends].min(axis=1)
     nic_sharing = 2 if instance.duplex == "half" else 1
     link_sharing = nic_sharing if n == 2 else 1
@@ -39,7 +41,8 @@ def all_reduce_times(instance: GossipRates) -> dict[str, float]:
     chunk_time[i, j] = chunk_time[j, i] = view.latency + size / n / ring_bandwidth
     message_time[i, j] = message_time[j, i] = view.latency + size / tree_bandwidth
 
-    # A forbidden edge takes longer than any all-reduce that avoids it.
+    # A forbidden edge takes longer than any all-reduce that avoids it, since that has at most
+    # 2 (n - 1) steps.
     too_long = 4 * n * float(max(chunk_time.max(), message_time.max()))
     i, j = view.ends[~view.usable].T
     chunk_time[i, j] = chunk_time[j, i] = too_long

@@ -1,8 +1,13 @@
 """Objective and feasibility of a stack of plans, by batched dense eigenvalues and inverses.
 
-A plan has one exchange rate or mixing weight per edge. Weights (the `SYNCHRONOUS` objectives) are
-scored by the spectral radius of their error matrix. Rates are scored by the eigenvalues of their
-Laplacian, and for the `ACCELERATED` objectives also by the largest effective resistance of an edge.
+A plan has one exchange rate or mixing weight per edge, and L is its Laplacian on the n nodes.
+
+Weights (the `SYNCHRONOUS` objectives) define the mixing matrix W = I - L. They are scored by the
+spectral radius of the error matrix W - 11^T / n. That has the eigenvalues of W, except that the
+eigenvalue 1 of the constant vector becomes 0.
+
+Rates are scored by the eigenvalues of L, and for the `ACCELERATED` objectives also by the largest
+effective resistance of an edge.
 """
 
 import numpy as np
@@ -33,21 +38,25 @@ def score(view: NetworkView, rate: FloatArray, calls: FloatArray) -> tuple[Score
     """Return the scores of plans, and a mask of the plans that are too ill-conditioned to score.
 
     `rate` has the shape (plans, edges). `calls` is the part of each rate that the edge's first end
-    initiates, and is read only if workers have clocks. The value is NaN for an ill-conditioned
-    plan, and for rates that are negative or disconnect the network.
+    initiates. It is read only if workers have clocks, which limit how often each may call a peer.
+    The value is NaN for an ill-conditioned plan, and for rates that are negative or disconnect the
+    network.
     """
     if view.objective in SYNCHRONOUS:
         eigenvalues = np.linalg.eigvalsh(error_matrix(view.nodes, view.ends, rate))
         value = abs(eigenvalues).max(axis=1)
         has_value = np.ones(len(rate), dtype=bool)
 
-        # The eigenvalue nearest to 0 belongs to the constant vector, and does not count. If it is
-        # the first of the ascending eigenvalues, the second is the smallest. Shapes are (plans, 1).
+        # A constraint may limit the smallest eigenvalue of W. The eigenvalue nearest to 0 belongs
+        # to the constant vector, and does not count. If it is the first of the ascending
+        # eigenvalues, the second is therefore the smallest. Shapes are (plans, 1).
         is_constant_first = abs(eigenvalues).argmin(axis=1, keepdims=True) == 0
         smallest = np.where(is_constant_first, eigenvalues[:, 1:2], eigenvalues[:, :1])
         constraints = list(weight_constraints(view, rate, smallest))
     else:
-        # As in `evaluate`, only the total resistance counts the rates of forbidden edges.
+        # A plan with a rate on a forbidden edge is infeasible, but its value must still agree with
+        # that of `evaluate`. There, the total resistance includes such an edge, and the other
+        # objectives leave it out.
         counted_rate = rate if view.objective == "total_resistance" else rate * view.usable
         has_value = (rate >= 0).all(axis=1) & _is_connected(view, counted_rate > 0)
         value = np.full(len(rate), np.nan)
@@ -78,12 +87,14 @@ def _objective(view: NetworkView, rate: FloatArray, cost: FloatArray) -> FloatAr
     is_well_conditioned = eigenvalues[:, 0] * MAX_CONDITION > eigenvalues[:, -1]
     eigenvalues[~is_well_conditioned] = np.nan
     if view.objective == "total_resistance":
+        # The effective resistances of all pairs of nodes sum to n times the trace of L^+.
         return np.asarray(view.nodes * (1 / eigenvalues).sum(axis=1))
 
     connectivity = eigenvalues[:, 0].astype(float)
     if view.objective not in ACCELERATED or not is_well_conditioned.any():
         return np.asarray(connectivity)
 
+    # The effective resistance of the edge (i, j) is the quadratic form of L^+ at e_i - e_j.
     inverse = pseudo_inverse(view.nodes, view.ends, rate[is_well_conditioned])
     resistance = np.full(len(rate), np.nan)
     resistance[is_well_conditioned] = edge_forms(inverse, view.ends[view.usable]).max(axis=1)

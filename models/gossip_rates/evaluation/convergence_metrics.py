@@ -1,8 +1,9 @@
 """Convergence metrics beyond the spectral gap: exact decay rates and effective neighbours.
 
-The decay rates are those of the mean squared error under plain and accelerated gossip. The number
-of effective neighbours says how many workers' exact mean would reduce noise as much as the gossip.
-All are informative only, and need dense linear algebra, so large graphs go without them.
+The decay rates are those of the mean squared error under plain and accelerated gossip. A network
+has k effective neighbours if gossip reduces the noise of a worker as much as exact averaging among
+k workers would. All are informative only, and need dense linear algebra, so large graphs go without
+them.
 
 L is the Laplacian of the exchange rates on n nodes, and lambda_2 its second smallest eigenvalue.
 """
@@ -55,7 +56,8 @@ def convergence_metrics(
             lambda: plain_decay(nodes, ends, used_rate).rate
         )
     if nodes <= MAX_ACCELERATED_NODES and resistance is not None:
-        constants = A2cid2Constants(1 / connectivity, resistance / 2)
+        # These two constants set the momentum of the accelerated algorithm, A2CiD2.
+        constants = A2cid2Constants(chi1=1 / connectivity, chi2=resistance / 2)
         metrics["accelerated_rate"] = _optional_metric(
             lambda: accelerated_decay(nodes, ends, used_rate, constants).rate
         )
@@ -74,6 +76,7 @@ def _optional_metric(compute: Callable[[], float]) -> float | None:
 
 def mixing_step(nodes: int, ends: IntArray, rate: FloatArray) -> float:
     """Return the largest h for which no row of W = I - h L has a negative diagonal."""
+    # The diagonal of L: the sum of the rates of the edges at each node.
     load = np.bincount(ends.ravel(), np.repeat(rate, 2), nodes)
     return 1 / float(load.max())
 

@@ -1,8 +1,9 @@
 """The sets of slow links that a plan for `gradient_rate` may leave out, and their subgraphs.
 
 The momentum of accelerated gossip is set by the largest effective resistance of any link, even one
-that is hardly used. Dropping links of normal speed also raises the objective, but not the speed of
-training, so they are kept.
+that is hardly used. A slow link can have a large resistance, so dropping it can raise the
+objective. Dropping a link of normal speed can do that too, but does not speed up training, so such
+links are kept.
 
 A link's interval is the shortest mean time between its exchanges that the budgets allow. A link is
 slow if its interval is several times that of the links which suffice to connect the network. Sets
@@ -31,6 +32,7 @@ NAMED_EDGES = 3
 
 def slow_sets(view: NetworkView) -> list[BoolArray]:
     """Return nested sets (m,) of slow links, the smallest first; the rest stays connected."""
+    # No link is dropped if exchanges run in synchronous rounds of equal length (`is_matching`).
     if view.objective != "gradient_rate" or view.is_matching or not view.usable.any():
         return []
 
@@ -42,7 +44,9 @@ def slow_sets(view: NetworkView) -> list[BoolArray]:
 
     connecting_interval = connecting_time(view, interval)
     thresholds = [slowdown * connecting_interval for slowdown in SLOWDOWNS]
-    # A further threshold lets a plan drop only the very slowest links, and keep other slow ones.
+
+    # A further threshold lets a plan drop only the very slowest links, those within a factor of 2
+    # of the slowest, and keep other slow ones. The maximum keeps the thresholds descending.
     slowest = interval[view.usable].max()
     thresholds.insert(0, max(slowest / 2, thresholds[0]))
 
@@ -64,6 +68,7 @@ def connecting_time(view: NetworkView, seconds: FloatArray) -> float:
     levels = np.unique(seconds[view.usable]).tolist()
 
     def connects(limit: float) -> bool:
+        # Components are numbered from 0, so all numbers are 0 if the network is connected.
         return not components(view.nodes, view.ends[view.usable & (seconds <= limit)]).any()
 
     first_connecting = bisect.bisect_left(levels, True, hi=len(levels) - 1, key=connects)
