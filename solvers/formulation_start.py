@@ -24,7 +24,8 @@ from planner.solvers.formulation import Agreement, Formulation
 _AGREEMENT_SHARE = 0.5
 """Share of the remaining time for step 1; a tuning value."""
 _SETUP_FACTOR = 4
-"""The time for which step 3 cannot be interrupted, as a multiple of step 2's; a tuning value."""
+"""Step 3 begins with a set-up that cannot be interrupted. Its duration is estimated as this
+multiple of the duration of step 2; a tuning value."""
 
 
 def solve_from(
@@ -70,12 +71,14 @@ def solve_from(
     # Without time for step 3, the start is the result. Its bound holds only for the fixed values.
     best = replace(start, status=Status.UNKNOWN, bound=None, stopped_by=run.stopping() or "time")
     setup_seconds = _SETUP_FACTOR * (run.elapsed() - completion_began)
-    if not run.part().lacks(setup_seconds):
+    has_time_for_setup = not run.part().lacks(setup_seconds)
+    if has_time_for_setup:
         best = solve(model, run, report, start.values)
     if start.objective is None:
         return best, []
 
-    # CP-SAT may return a solution that is worse than its complete hint.
+    # Fall back on the start if step 3 found nothing, or something worse, which CP-SAT may return
+    # even with a complete hint. Multiplied by `sign`, a larger objective is worse.
     sign = _objective_sign(model, is_cp=is_cp)
     if best.objective is None or sign * best.objective > sign * start.objective:
         best = replace(best, status=Status.FEASIBLE, objective=start.objective, values=start.values)

@@ -61,7 +61,11 @@ def find_issues(
 def _lists_all_flows(
     topology: LeafSpine | Graph, workload: Workload, *, is_valid_topology: bool
 ) -> bool:
-    """Return whether an all-to-all has to be listed flow by flow, which limits its ranks."""
+    """Return whether an all-to-all has to be listed flow by flow, which limits its ranks.
+
+    Otherwise it is stored as just its ranks, and its loads follow from their number at each switch.
+    """
+    # The fluid simulation needs every single flow, and so do rails, a fat-tree and planes.
     if workload.fluid or topology.rails or isinstance(topology, FatTree):
         return True
     if isinstance(topology, LeafSpine):
@@ -86,6 +90,7 @@ def _check_jobs(
             fix = "Rename one of them."
             yield Issue(code="name-repeated", loc=(*loc, "name"), message=message, fix=fix)
 
+        # `alone` is the job as a workload, and `forms` lists the fields that give its traffic.
         if len(job.alone().forms()) != 1:
             message = "give exactly one of `flows`, `flow_table`, `collective` and `training`"
             yield Issue(code="one-of", loc=loc, message=message, fix="Give each job one of them.")

@@ -104,6 +104,7 @@ def node_loads(view: NetworkView, rate: FloatArray) -> FloatArray:
 
 def nic_loads(view: NetworkView, rate: FloatArray) -> FloatArray:
     """Return the utilisation of each node's NIC, shape (..., n); 0 where it is no limit."""
+    # `nic_time` (n,) is the time for which one exchange occupies each node's NIC.
     return node_sums(view.nodes, view.ends, rate) * (0 if view.nic_time is None else view.nic_time)
 
 

@@ -97,7 +97,7 @@ def total_resistance(view: NetworkView, rate: FloatArray) -> float | None:
     `None` if the network is disconnected, or too costly to factorise.
     """
     used = view.ends[rate > 0]
-    if components(view.nodes, used).max() > 0:
+    if components(view.nodes, used).max() > 0:  # Components are numbered from 0.
         return None
     if not resistances_tractable(view.nodes, used, rate[rate > 0]):
         return None

@@ -48,6 +48,7 @@ def spectrum(nodes: int, ends: IntArray, weight: FloatArray, *, dense: bool = Fa
     from scipy.linalg import eigvalsh
     from scipy.sparse.linalg import eigsh
 
+    # With a negative weight, L may be indefinite, which the sparse branch does not allow for.
     if dense or nodes <= FULL_SPECTRUM_NODES or (weight < 0).any():
         values = eigvalsh(error_matrix(nodes, ends, weight))
         # The error matrix maps the constant vector to zero, so remove the eigenvalue nearest to 0.
@@ -65,10 +66,11 @@ def spectrum(nodes: int, ends: IntArray, weight: FloatArray, *, dense: bool = Fa
 
     rounds = None
     if radius < 1 - rounding:
-        # After t rounds, the mean squared error is the mean of decay^t. Bisection finds the first
-        # t that meets the target.
+        # After t rounds, the mean squared error is the mean of decay^t. A large graph may lack the
+        # inner eigenvalues, so it takes the worst case, in which all error decays with the radius.
         decay = values**2 if nodes <= FULL_SPECTRUM_NODES else np.array([radius**2])
-        # The key is false before that t, and true from it on.
+
+        # Bisection finds the first t that meets the target: the key is false before it.
         rounds = bisect.bisect(range(2**62), False, key=lambda t: np.mean(decay**t) <= TARGET_ERROR)
     return Spectrum(float(values[0]), radius, rounds)
 
