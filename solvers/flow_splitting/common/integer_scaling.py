@@ -64,8 +64,9 @@ def to_integers(values: FloatArray) -> ScaledValues:
             number = np.array([int(value / unit) for value in rational], dtype=np.int64)
             return ScaledValues(number[inverse], unit, 0.0)
 
-    # The largest value becomes `MAX_SCALED_VALUE`, and the smallest has the largest relative error.
-    # The factor below 1 keeps the division from rounding up to an integer.
+    # The largest value becomes `MAX_SCALED_VALUE`. Each value loses up to one unit, so the relative
+    # error is largest for the smallest, `number[0]`. The factor below 1 keeps the division from
+    # rounding up to an integer.
     unit = Fraction(float(distinct[-1])) / MAX_SCALED_VALUE
     number = np.floor(distinct / float(unit) * (1 - 1e-15)).astype(np.int64)
     return ScaledValues(number[inverse], unit, 1.0 / max(int(number[0]), 1))
@@ -92,7 +93,10 @@ def find_scale(classes: FlowClasses, fabric: Fabric) -> IntegerScale | None:
     if total_size * multiple >= MAX_LINEAR_SUM:
         return None
 
+    # A link needs the time (load * size.unit) / (rate * rate.unit), where load and rate are the
+    # integers. The model counts it as load * multiple / rate, so this is the remaining factor.
     unit = float(size.unit / (rate.unit * multiple))
+
     # Rounding sizes down keeps bounds valid. Rounding rates down lengthens times by a factor of up
     # to 1 + error, so bounds are shrunk; the error is doubled as a margin.
     shrink = 1.0 / (1.0 + 2.0 * rate.error)

@@ -44,6 +44,9 @@ def link_slots(fabric: Fabric, route: IntArray) -> tuple[IntArray, IntArray]:
     """Return the uplink and the downlink of two-tier routes, each as spine * lanes + lane."""
     if fabric.lanes == 1:
         return route, route
+
+    # The route is up_lane * (spines * lanes) + downlink. The uplink has the same spine as the
+    # downlink, so only the lane is exchanged.
     up_lane, downlink = np.divmod(route, fabric.spines * fabric.lanes)
     down_lane = downlink % fabric.lanes
     return downlink - down_lane + up_lane, downlink

@@ -4,6 +4,9 @@ A host has n equal flows to one destination leaf, and s working paths to it. Wit
 flows stay unsplit, and each of the other r is split into s / gcd(r, s) equal subflows. All are
 assigned to the paths round-robin, regardless of rates. A leaf that is itself a source acts as one
 host.
+
+For example, with n = 6 flows and s = 4 paths, four flows take one path each. The other r = 2 are
+split into halves, so that every path carries 1.5 flows.
 """
 
 from typing import NamedTuple
@@ -86,8 +89,11 @@ def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     is_working = pair_rates(fabric, pairs) > 0
     slots = np.argsort(~is_working, axis=1, kind="stable")
 
-    # The n, s and r of the rule, for each flow. The last r flows of a group are split.
+    # `spans(first, count)` concatenates ranges of count[i] integers from first[i]. It returns the i
+    # of each integer, and the integers. Here these are each flow's group and its rank within it.
     group, rank_in_group = spans(np.zeros_like(groups.length), groups.length)
+
+    # The n, s and r of the rule, for each flow. The last r flows of a group are split.
     n = groups.length[group]
     s = is_working.sum(axis=1)[pair]
     r = n % s

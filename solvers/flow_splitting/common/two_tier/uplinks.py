@@ -21,7 +21,7 @@ class Uplinks:
     """The usable uplinks of pairs of leaves."""
 
     kind: IntArray
-    """The row of `link` for each of the given pairs."""
+    """The row of `link` for each of the given pairs, which stands for the kinds of both leaves."""
     link: NDArray[np.integer]
     """Uplink[kind, choice]. Each row begins with the usable uplinks, in ascending order."""
     choices: IntArray
@@ -38,7 +38,7 @@ def find_uplinks(
     """Return the uplinks of each source leaf from which its target leaf is reachable.
 
     With `same_lane`, the downlink must be the same one of the parallel links. That disconnects no
-    pair, because working lanes are numbered first.
+    pair: working lanes are numbered first, so lane 0 works wherever any lane does.
     """
     # Both masks are by [leaf, spine, lane].
     leads_up = np.greater(fabric.up, 0)
