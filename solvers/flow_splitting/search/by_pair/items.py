@@ -105,5 +105,6 @@ def _is_fractional(
     """Mark the amounts that are no positive multiple of the size of their pair's first item."""
     pairs, first_item = np.unique(item_pair, return_index=True)
     ratio = amount / items.size[first_item][np.searchsorted(pairs, amount_pair)]
+    # The second condition excludes ratios that round to 0.
     is_multiple = (np.abs(ratio - np.round(ratio)) < _INTEGER_TOLERANCE) & (ratio > 0.5)
     return np.logical_not(is_multiple)

@@ -45,6 +45,7 @@ class LinearState(FabricState):
             source, target = np.nonzero(demand)
             no_host = np.full(len(source), -1)
             self.flows = Flows(source, target, demand[source, target], no_host, no_host)
+            # Rates are by [leaf, spine, lane]. Each bundle becomes one lane with its total rate.
             self.fabric = replace(
                 fabric, up=fabric.up_total[..., None], down=fabric.down_total[..., None]
             )
@@ -63,7 +64,7 @@ class LinearState(FabricState):
     def relax(self, solve: Callable[[Run], FractionalSolution]) -> FractionalSolution:
         """Call one of the solvers of `lp`, submit its proof, and return its solution."""
         self.fractional = solve(self.run)
-        self.backends |= self.fractional.backends
+        self.backends |= self.fractional.backends  # The versions of the libraries used.
         self.submit_proof(self.fractional.proof)
         return self.fractional
 

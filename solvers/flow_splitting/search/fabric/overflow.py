@@ -50,6 +50,7 @@ def separate_overflow(routes: Routes, unsplit: Routed, time: float) -> tuple[Rou
         size = np.where(fits, flows.size, 0.0)[order]
 
         # The load of a link up to and including each flow is a running sum that restarts per link.
+        # `rank_by` counts the earlier flows on the same link, which locates the link's first flow.
         running_sum = np.cumsum(size)
         first_on_link = np.arange(len(order)) - rank_by(link[order])
         load = running_sum - (running_sum - size)[first_on_link]
@@ -66,7 +67,8 @@ def _place_overflow(
 
     placed = []
     for flow, size in zip(overflow.flow, overflow.size, strict=True):
-        links = routes.every(np.array([flow]))[:, 0]  # Link[tier, route].
+        # `every` returns link[tier, flow, route], so for this one flow `links` is [tier, route].
+        links = routes.every(np.array([flow]))[:, 0]
         is_available = routes.rate[links].min(axis=0) > 0
         fits_unsplit = free_capacity[links].min(axis=0).max() * FIT_FACTOR >= size
         count = 1 if fits_unsplit else min(subflows_per_flow, int(is_available.sum()))

@@ -33,8 +33,10 @@ def split_round_robin(fabric: Fabric, flows: Flows, bound: float) -> Routed:
     size = flows.size[flow]
     source, target = flows.source[flow], flows.target[flow]
     uplinks = find_uplinks(fabric, source, target, same_lane=True)
-    path_count = uplinks.choices[uplinks.kind]
+    path_count = uplinks.choices[uplinks.kind]  # The number of working paths of each flow.
 
+    # A subflow should take only a small share of the bound on the fastest link. The second term
+    # raises that size where splitting would otherwise add more than `MAX_SPLITS` subflows.
     max_subflow_size = max(
         MAX_SUBFLOW_SHARE * bound * float(fabric.up.max()), float(size.sum()) / MAX_SPLITS
     )

@@ -56,7 +56,7 @@ def _count_choices_up_to(fabric: Fabric, step: Step, max_choices: int) -> int:
 
     # Grouping is slow, and the first few flows may already exceed the limit.
     flows = step.flows
-    lower_bound = count_choices(group_flows(flows, max_choices), fabric)
+    lower_bound = count_choices(group_flows(flows, limit=max_choices), fabric)
     if lower_bound > max_choices:
         return lower_bound
 
