@@ -41,6 +41,7 @@ class LeafPairs:
 
 def group_by_pair(flows: Flows, leaves: int) -> tuple[LeafPairs, IntArray]:
     """Return the pairs, and the flow numbers sorted stably by pair."""
+    # `flows.crosses` holds the numbers of the flows that leave their leaf.
     key = flows.source[flows.crosses] * leaves + flows.target[flows.crosses]
     order = np.argsort(key, kind="stable")
     return _pairs(np.bincount(key), leaves), flows.crosses[order]
