@@ -2,8 +2,8 @@
 
 The decay rates are those of the mean squared error under plain and accelerated gossip. A network
 has k effective neighbours if gossip reduces the noise of a worker as much as exact averaging among
-k workers would. All are informative only, and need dense linear algebra, so large graphs go without
-them.
+k workers would. All three metrics are informative only, and need dense linear algebra, so large
+graphs go without them.
 
 L is the Laplacian of the exchange rates on n nodes, and lambda_2 its second smallest eigenvalue.
 """

@@ -33,7 +33,7 @@ def search_by_lp(view: View, run: Run) -> StagedSearch[LinearState]:
     if any(state.lp.is_large for state in search.states):
         # A bisection that reaches the time limit must still route all flows. It does so without
         # LPs, which may take as long as this first plan did. Adding that time to `run.reserve`
-        # makes the search stop so much earlier.
+        # makes the search stop earlier by the same amount.
         run.reserve += run.elapsed() - start
 
     search.report()
