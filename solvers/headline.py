@@ -110,6 +110,9 @@ class Figures:
     """The name of the figure that the answer's table shows beside the first."""
     convert_second: Callable[[float], float] | None = None
     """Converts an objective to the second figure, if that is possible."""
+    figure_bound: Callable[[str], float | None] | None = None
+    """Returns a bound on the figure of this name. The table uses it if the plan is not optimal,
+    and the bound on the objective cannot be converted."""
     headings: Mapping[str, str] = field(default_factory=dict)
     """Column headings by figure name, where the table needs plainer words than the label."""
     is_share: bool = False

@@ -157,9 +157,9 @@ def _stability_notes(mixing: Spectrum, metropolis: Spectrum) -> tuple[str, ...]:
     if not 0 < share < MIN_STABLE_SHARE:
         return ()
     return (
-        "Average after the gradient step, x <- W (x - lr g). The order x <- W x - lr g is stable "
-        f"only up to {share:.2g} times the learning rate of Metropolis weights. A larger "
-        "`min_eigenvalue` allows a higher learning rate.",
+        "Average after the gradient step: x <- W (x - lr g). If you average before it, the highest "
+        f"stable learning rate is only {share:.2g} times that with Metropolis weights, unless you "
+        "raise `min_eigenvalue`.",
     )
 
 

@@ -37,6 +37,8 @@ class Comparison:
     """The best first."""
     headings: Mapping[str, str]
     """As `Figures.headings`."""
+    is_figure_bound: bool
+    """Whether `best` comes from `Figures.figure_bound`, and not from the result's bound."""
 
 
 class _Line(NamedTuple):
@@ -61,8 +63,11 @@ def comparison_of(result: ResultRecord) -> Comparison | None:
     for practice in practices_of(performance, headline_parts(result))[:MAX_BASELINES]:
         values = (practice.value, *(practice.others.get(each.name) for each in second))
         baselines.append((practice, values))
-    best = _converted_bound(result, declared, figures)
-    return Comparison(figures, best, tuple(baselines), declared.headings)
+
+    converted = _converted_bound(result, declared, figures)
+    best = converted or _figure_bounds(result, declared, figures)
+    is_figure_bound = converted is None and best is not None
+    return Comparison(figures, best, tuple(baselines), declared.headings, is_figure_bound)
 
 
 def practices_of(performance: Performance, parts: Headline | None = None) -> list[Practice]:
@@ -124,6 +129,25 @@ def _converted_bound(
     return None if values[0] is None else tuple(values)
 
 
+def _figure_bounds(
+    result: ResultRecord, declared: Figures, figures: tuple[Figure, ...]
+) -> Values | None:
+    """Return the problem's own bound on each figure, if it has one on the first."""
+    # These bounds are seldom reached, so they would make an optimal plan seem to have a gap.
+    if declared.figure_bound is None or result.is_optimal:
+        return None
+
+    values: list[float | None] = []
+    for figure in figures:
+        bound = declared.figure_bound(figure.name)
+        if bound is not None and figure.value is not None:
+            # A figure that is estimated by sampling can pass a bound on its expected value.
+            weaker = min if figure.sense == "min" else max
+            bound = weaker(bound, figure.value)
+        values.append(bound)
+    return None if values[0] is None else tuple(values)
+
+
 def _baseline_lines(comparison: Comparison) -> Iterator[_Line]:
     figure, *others = comparison.figures
     for position, (practice, values) in enumerate(comparison.baselines):
@@ -181,7 +205,10 @@ def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
         sign * (practice.value - best) > CONTINUOUS * abs(best)
         for practice, _ in comparison.baselines
     )
-    note = _validity(result, is_beaten=is_beaten)
+    if comparison.is_figure_bound:
+        note = "may be out of reach"
+    else:
+        note = _validity(result, is_beaten=is_beaten)
 
     if not result.is_optimal and (most := _at_most(best, figure.value)):
         return f"at most {most} better; {note}"

@@ -210,8 +210,8 @@ def test_explain_gives_the_solve_that_tests_one_more_qubit():
 def test_the_answer_says_that_a_rejection_is_not_proved():
     data = contended()
     note = answer_of(pl.solve(data)).comparison.note
-    assert "its period in this timetable" in note
-    assert "Others might serve more." in note
+    assert "at the interval chosen here" in note
+    assert "Other choices might serve more." in note
     data["workload"]["demands"][1] = {"from": 0, "to": 2, "fidelity": 0.999, "rate": "100 Hz"}
     assert "might serve more" not in answer_of(pl.solve(data)).comparison.note
 

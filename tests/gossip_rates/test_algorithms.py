@@ -237,7 +237,7 @@ def test_decentralised_sgd_says_which_order_of_steps_is_stable():
     """On a ring of 12, 1 + lambda_min is 2 - 8 / (4 + lambda_2), against 2 / 3 for Metropolis."""
     ring = {"kind": "family", "family": "cycle", "size": [12]}
     data = {"problem": "gossip_rates", "topology": ring, "algorithm": "dsgd"}
-    assert "stable only up to 0.19 times" in " ".join(pl.solve(data).provenance.notes)
+    assert "stable learning rate is only 0.19 times" in " ".join(pl.solve(data).provenance.notes)
     limited = pl.solve(data | {"min_eigenvalue": -0.5})
     assert "stable" not in " ".join(limited.provenance.notes)
 

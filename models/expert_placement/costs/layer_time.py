@@ -99,7 +99,7 @@ def layer_times(
     for layer in np.flatnonzero(routing.loads.any(axis=1)).tolist():
         # [PASSES, G, c]: the step's tokens for a slot's expert, and the chance that one of these
         # tokens is in the pass and goes to this slot.
-        steps = _sampled_steps(routing.by_step(layer), routed_per_pass)
+        steps = sampled_steps(routing.by_step(layer), routed_per_pass)
         counts = steps[:, placed[layer]]
         chance = np.minimum(routed_per_pass / steps.sum(axis=1)[:, None, None] * shares[layer], 1)
 
@@ -116,37 +116,7 @@ def layer_times(
     return times
 
 
-def balanced_layer_time(view: View, routing: Routing) -> float:
-    """Return the mean seconds of a layer if its work were divided perfectly in every pass.
-
-    No placement is faster, for these reasons:
-
-    1. A GPU takes its `kernel_time` divided by its speed. The slowest one thus takes at least the
-       mean `kernel_time` of the GPUs divided by their mean speed.
-    2. `kernel_time` is convex, so its mean is at least its value for the mean work, that is, for
-       the mean numbers of tokens and of active replicas.
-    3. Replicas cannot lower the mean work: if an expert gets a token, one of them is active.
-    """
-    pass_tokens = view.fields.workload.tokens_per_pass or 0
-    routed_per_pass = pass_tokens * (view.model.experts_per_token or 0)
-    shared_experts = view.model.shared_experts or 0
-
-    # The mean work of a GPU includes the shared experts, as in `layer_times`.
-    routed_tokens = routed_per_pass / view.gpus
-    tokens = np.array(routed_tokens + shared_experts * pass_tokens / view.gpus)
-
-    total = 0.0
-    for layer in np.flatnonzero(routing.loads.any(axis=1)).tolist():
-        steps = _sampled_steps(routing.by_step(layer), routed_per_pass)  # [PASSES, E]
-        chance = np.minimum(routed_per_pass / steps.sum(axis=1, keepdims=True), 1)
-        active_experts = (1 - (1 - chance) ** steps).sum(axis=1)  # [PASSES]
-
-        seconds = kernel_time(view, active_experts / view.gpus + shared_experts, tokens)
-        total += float(seconds.mean() / view.speed.mean()) + exchange_time(view, routed_tokens)
-    return total / view.layers
-
-
-def _sampled_steps(steps: FloatArray, routed_per_pass: int) -> FloatArray:
+def sampled_steps(steps: FloatArray, routed_per_pass: int) -> FloatArray:
     """Return [PASSES, E]: for each pass, the token counts of the step that it is drawn from."""
     steps = steps[steps.any(axis=1)]
 

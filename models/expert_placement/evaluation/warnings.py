@@ -263,7 +263,7 @@ def _spread_groups(view: View, plan: Placement) -> Iterator[PlanWarning]:
 
     basis = "traced"
     if view.profile.trace is None:
-        basis = "estimated, as if each token chose from half of the groups"
+        basis = "estimated"
     if planned > NOTABLE_RATIO * grouped:
         yield PlanWarning(
             code="expert-groups-ignored",

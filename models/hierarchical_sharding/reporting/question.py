@@ -145,6 +145,6 @@ def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> It
     has_default_loss = not any(map(instance._is_written, ("job.loss", "job.loss_chunks")))
     # `separate_output` is on by default for a model that is given by name or by its architecture.
     if framework is None:
-        yield "the activation memory of unfused kernels (see `job.framework`)"
+        yield "no fused kernels, which would save activation memory (see `job.framework`)"
     elif has_default_loss and view.separate_output and framework in _LOSSES:
         yield _LOSSES[framework]

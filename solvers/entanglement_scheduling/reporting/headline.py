@@ -407,11 +407,11 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
 
     # A baseline that serves nothing is listed only after another one.
     if not plain.reservations:
-        cause = "too few communication qubits for any demand to keep its own"
+        cause = "each demand would need communication qubits of its own"
         if parts.baselines:
             return replace(parts, baselines=[*parts.baselines, replace(baseline, note=cause)])
         if outcome.value:
-            return _with_remark(parts, f"Plain reservations serve none: there are {cause}.")
+            return _with_remark(parts, f"Plain reservations serve none: {cause}.")
         return parts
 
     if parts.is_too_large:
@@ -470,15 +470,13 @@ def _caveats(view: View, admitted: int, outcome: Outcome) -> Iterator[str]:
         yield f"Rates count attempts: {attempts:.4g} per second deliver {pairs:.3g} pairs."
 
     may_admit_more = outcome.bound_scope and not view.is_rigid and admitted < len(view.demands)
-    if may_admit_more and demand_values(view).sum() > NOTABLE_GAP * outcome.value:
-        # If rates count delivered pairs, the periods are a choice too, and the bound fixes them.
+    if may_admit_more:
+        restriction = "uses one of the protocols that the planner tried"
         if view.instance.limits.periods:
-            yield (
-                "The bound assumes that each demand repeats with its period in this timetable, and "
-                "uses one of the protocols that were tried. Others might serve more."
-            )
-        else:
-            yield "Other protocols might serve more."
+            restriction = f"repeats at the interval chosen here, and {restriction}"
+        yield f"The bound assumes that each demand {restriction}."
+    if may_admit_more and demand_values(view).sum() > NOTABLE_GAP * outcome.value:
+        yield "Other choices might serve more."
 
 
 def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> Figures:

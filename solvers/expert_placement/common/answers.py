@@ -24,9 +24,6 @@ from planner.solvers.engines.threads import blas_threads
 from planner.solvers.expert_placement.common.pins import GroupAssignmentError
 
 NO_GROUP_ASSIGNMENT = "No plan was found that keeps both `pin` and `limits.groups_on_nodes`."
-LOOSE = "The bound assumes a new placement for every step, so it may be out of reach."
-NOTICEABLE_GAP = 1e-4
-"""Relative gap above which an answer for `step_load` gets the note `LOOSE`."""
 
 
 def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, Run], Answer]:
@@ -43,12 +40,6 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
             except GroupAssignmentError:
                 answer = Answer(notes=(NO_GROUP_ASSIGNMENT,))
 
-        # Without a certificate there is no bound to comment on, and infinity suppresses the note.
-        certified_bound = getattr(answer.certificate, "bound", float("inf"))
-        bound = max(certified_bound, answer.solver_bound or 0.0)
-        has_gap = (answer.objective or 0.0) > bound * (1 + NOTICEABLE_GAP)
-        if instance.view.sums_steps and has_gap:
-            answer = replace(answer, notes=(*answer.notes, LOOSE))
         return replace(answer, stopped_by=run.stopping() or answer.stopped_by)
 
     return entry

@@ -24,7 +24,6 @@ from dataclasses import replace
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, counted, readable
-from planner.models.expert_placement.costs.layer_time import balanced_layer_time
 from planner.models.expert_placement.costs.objectives import (
     layer_costs,
     moves,
@@ -53,6 +52,8 @@ from planner.solvers.headline import Baseline, Headline, Outcome, joined
 
 NOTABLE_SAVING = 0.02
 """Share of a layer's time that dropping the spare slots must save to be shown; a tuning value."""
+NOTICEABLE_GAP = 1e-4
+"""Relative gap above which the answer says that a bound may be out of reach."""
 
 _UNTESTED = "This holds for these loads only; record more steps to test it."
 _NO_TRIAL = "This holds for these loads only; the plan was not tested on held-out steps."
@@ -78,8 +79,9 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         baselines=baselines,
         against=CURRENT.name if outcome.metrics.get("moves") else None,
         comparative=COMPARATIVES[deciding_figure],
-        remark=f"{_perfect_balance_remark(view, plan, outcome)} {remark}".strip(),
+        remark=remark,
         plan_note=plan_note,
+        bound_note=_bound_note(view, outcome),
         improvement=f"lower the {_objective_in_words(view, test_view, outcome)}",
         details=[*_fewer_slots_row(view, plan, outcome), *_trial_row(view, test_view)],
     )
@@ -95,6 +97,12 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
     if quoted.exempt:  # It lists the limits that the baseline violates.
         return replace(headline, gain=f"{headline.gain}, which violates your limits")
     return headline
+
+
+def _bound_note(view: View, outcome: Outcome) -> str:
+    """Return a caution if the bound sums steps, for each of which it assumes a new placement."""
+    has_gap = outcome.bound is not None and outcome.value > outcome.bound * (1 + NOTICEABLE_GAP)
+    return "but may be out of reach" if view.sums_steps and has_gap else ""
 
 
 def _objective_in_words(view: View, test_view: View, outcome: Outcome) -> str:
@@ -113,20 +121,6 @@ def _objective_in_words(view: View, test_view: View, outcome: Outcome) -> str:
     elif test_view.evaluation is not None:  # Only the trial plan holds steps out.
         words += f" over all {view.profile.step_count:,} steps"
     return words
-
-
-def _perfect_balance_remark(view: View, plan: Placement, outcome: Outcome) -> str:
-    """Return how much faster any plan could be, which the bound on the load does not tell."""
-    if "layer_time" not in outcome.metrics or view.gpus == 1:
-        return ""
-
-    test_view, placed, shares = scored_placement(view, plan)
-    plan_time = score("layer_time", test_view, placed, shares)
-    balanced_time = balanced_layer_time(test_view, test_view.evaluation or test_view.profile)
-
-    # Rounded up, so that the limit is not understated.
-    percent = max(math.ceil(100 * (plan_time / balanced_time - 1)), 1)
-    return f"In the table's time per layer, even perfect balance would gain at most {percent} %."
 
 
 def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator[Baseline]:

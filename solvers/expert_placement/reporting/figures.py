@@ -8,10 +8,13 @@ there are any. For traffic objectives, the figure is the objective itself.
 A *condition* is a setting that two plans must share for their figures to be comparable.
 """
 
+from functools import partial
+
 from planner.models.base.performance import Condition, Figure
 from planner.models.base.readable import counted
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
+from planner.models.expert_placement.proofs.figure_bounds import min_layer_time, min_max_to_mean
 from planner.models.expert_placement.view import View
 from planner.solvers.expert_placement.reporting.rivals import score, scored_placement
 from planner.solvers.headline import Figures, Outcome
@@ -68,9 +71,20 @@ def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Fig
         figures=[*measured, "memory_per_gpu"],
         convert=objective_to_figure if is_proportional else None,
         second=measured[1].name if is_timed else None,
+        figure_bound=partial(_figure_bound, test_view),
         headings=_HEADINGS,
         conditions=conditions,
     )
+
+
+def _figure_bound(test_view: View, name: str) -> float | None:
+    """Return a lower bound on a figure, on the steps on which the plans are compared."""
+    routing = test_view.evaluation or test_view.profile
+    if name == "layer_time":
+        return min_layer_time(test_view, routing)
+    if name == "max_to_mean":
+        return min_max_to_mean(test_view, routing)
+    return None
 
 
 def figure_names(outcome: Outcome) -> list[str]:

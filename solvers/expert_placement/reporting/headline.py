@@ -77,7 +77,8 @@ def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tu
     replicas = by_expert(plan.by_gpu(view), view.experts) - 1
     replicated = np.count_nonzero(replicas)
     if replicated:
-        yield "replicated", f"{replicated:,} of the {replicas.size:,} experts of all layers"
+        per_layer = f"{replicated / view.layers:.3g} of the {view.experts:,} experts of a layer"
+        yield "replicated", per_layer if view.layers == 1 else f"{per_layer}, on average"
     if replicas.max() > 1:
         layer, expert = divmod(int(replicas.argmax()), view.experts)
         text = f"Expert {expert} of MoE layer {layer} has the most replicas: {replicas.max()}."

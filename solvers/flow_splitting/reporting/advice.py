@@ -316,14 +316,19 @@ def flow_count(instance: FlowSplitting) -> int:
     return sum(len(step.traffic) for step in instance.view.steps)
 
 
-def routed_flows(instance: FlowSplitting) -> str:
-    """Return the flows that need a path: `128 flows`, or `the 64 flows between leaves`."""
+def local_flow_count(instance: FlowSplitting) -> int:
+    """Return the number of flows that stay within a leaf of a fabric; 0 on a graph."""
     view = instance.view
     if view.fabric is None:
-        return counted_flows(instance)
+        return 0
+    return flow_count(instance) - sum(crossing_count(step.traffic) for step in view.steps)
 
-    crossing = sum(crossing_count(step.traffic) for step in view.steps)
-    if crossing in (0, flow_count(instance)):
+
+def routed_flows(instance: FlowSplitting) -> str:
+    """Return the flows that need a path: `128 flows`, or `the 64 flows between leaves`."""
+    local = local_flow_count(instance)
+    crossing = flow_count(instance) - local
+    if not local or not crossing:
         return counted_flows(instance)
     return f"the {counted(crossing, 'flow')} between leaves"
 

@@ -39,6 +39,7 @@ from planner.solvers.flow_splitting.reporting.advice import (
     SPRAYING,
     against_ecmp,
     flow_count,
+    local_flow_count,
     on_infiniband,
     pinned_flows,
     routed_flows,
@@ -194,7 +195,8 @@ def _decision(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
         return f"Spread {routed} over {'many paths' if instance.view.network else 'the spines'}"
     if split_flows:
         max_subflows = outcome.metrics["max_parts"]
-        splitting = f"splitting {split_flows:,.0f} into up to {max_subflows:.0f} subflows"
+        subflows = "two" if max_subflows == 2 else f"up to {max_subflows:.0f}"
+        splitting = f"splitting {split_flows:,.0f} of them into {subflows} subflows"
         return f"Pin {routed} to paths, {splitting}"
     return f"Pin {routed} to {_one_path(instance)}"
 
@@ -264,10 +266,12 @@ def _overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list
     metrics = outcome.metrics
     rows = []
     if metrics["split_flows"] and metrics["parts"] is not None and not uses_ecmp(plan):
-        rows.append(("subflows", f"{metrics['parts']:,.0f} in all, each on one path"))
+        # The metric also counts the flows within a leaf, each of which is one subflow.
+        subflows = metrics["parts"] - local_flow_count(instance)
+        rows.append(("subflows", f"{subflows:,.0f} in all, each on one path"))
 
     # A link can tie as the busiest without limiting the optimum; `explain` names those that do.
-    bottleneck = f"the links; none is busier than {metrics['busiest_link']}"
+    bottleneck = f"the links, of which {metrics['busiest_link']} is among the busiest"
 
     # `FULL_UTILISATION` is 1 plus a tolerance for rounding error.
     is_limited_by_servers = (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value

@@ -51,6 +51,7 @@ MAX_EDGES = 20_000
 _TIME = "consensus_time"
 _ROUNDS = "rounds_to_1e-6"
 
+_ROUND_LENGTH = "The search does not try to shorten the rounds by leaving out links."
 _AGREEMENT = "the workers agree {difference} than with {baseline}"
 _COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
 """The objectives that are compared instead of the time to agree."""
@@ -78,7 +79,8 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
     # A user who names a training `algorithm` asks about training, but the table compares only the
     # averaging. Plain Metropolis weights are the baseline itself, and claim no gain.
     if instance.algorithm and outcome.method != "metropolis_hastings":
-        parts = replace(parts, remark="The table is about averaging only; training may gain less.")
+        remark = f"{parts.remark} The table is about averaging only; training may gain less."
+        parts = replace(parts, remark=remark.strip())
 
     if any(overload_warnings(instance, rate)):
         reason = "they exceed the stated bandwidths"
@@ -211,6 +213,7 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         decision=f"Average over {_links(instance, plan.rate)}, with weights of {_span(plan.rate)}",
         baselines=[metropolis] if is_comparable else [],
         gain=_AGREEMENT,
+        remark=_ROUND_LENGTH if seconds else "",
         improvement="converge faster per round",
         # The error falls as factor^rounds, so the speed of convergence is -log(factor).
         improvement_scale=lambda factor: -math.log(factor),

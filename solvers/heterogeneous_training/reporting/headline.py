@@ -21,7 +21,7 @@ from planner.models.heterogeneous_training.input.machines import needs_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan
-from planner.models.heterogeneous_training.search_space.placements import used_nodes
+from planner.models.heterogeneous_training.search_space.placements import SCOPE, used_nodes
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.pacing import border_nodes, pacing_links
 from planner.models.heterogeneous_training.simulation.transports import SOCKET
@@ -86,6 +86,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         failures={"memory-over-limit": "does not fit in memory"},
         remark=" ".join(filter(None, remarks)),
         plan_note="measured" if outcome.metrics.get("time_source") == "measured" else "",
+        scope_note="if each stage takes adjacent GPUs" if outcome.bound_scope == SCOPE else "",
         bound_note="at these degrees" if instance.search.is_pinned else "",
         details=[(label, text) for label, text in details.items() if text],
         exports=[instance.launch_format],
@@ -225,10 +226,10 @@ def _slow_link_detail(iteration: Iteration, step_time: float) -> str:
     pairs = dict.fromkeys(tuple(sorted((link.sender, link.receiver))) for link in links)
     if len(pairs) == 1:
         ((a, b),) = pairs
-        cause = f"The link between `{a}` and `{b}` sets the pace: its sends take {share}."
+        cause = f"The link between `{a}` and `{b}` slows the pipeline: its sends take {share}."
     else:
         names = joined([f"`{a}`-`{b}`" for a, b in pairs])
-        cause = f"The links {names} set the pace: the sends on each take {share}."
+        cause = f"The links {names} slow the pipeline: the sends on each take {share}."
     return f"{cause} To see what faster links gain, solve again with them."
 
 

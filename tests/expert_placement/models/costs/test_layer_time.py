@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.models.expert_placement.costs.layer_time import balanced_layer_time, kernel_time
+from planner.models.expert_placement.costs.layer_time import kernel_time
 from planner.models.expert_placement.reporting.question import question
 from planner.results.comparison import comparison_table
 from planner.results.performance import headline_parts
@@ -49,40 +49,6 @@ def test_a_recorded_pass_by_hand(timed):
     assert timed(loads, 33, topology={"speeds": [1, 0.5]})[0] == pytest.approx(2 * 47)
     with_shared, _ = timed(loads, 33, model={"shared_experts": 1})
     assert with_shared == pytest.approx(22 + math.hypot(30, 15 + 16.5))
-
-
-def test_perfect_balance_by_hand(make):
-    # Three of four experts are active, so each GPU reads 1.5 and computes 16.5 tokens.
-    workload = {"loads": [[18, 0, 10, 5]], "tokens_per_pass": 33, "held_back": 0}
-    instance = make({"gpus": 2} | RATES, workload, model=MODEL)
-    expected = 22 + math.hypot(15, 16.5) + 26 + 8.25 / 0.485
-    view = instance.view
-    assert 1e6 * balanced_layer_time(view, view.profile) == pytest.approx(expected)
-
-    # This placement takes 22 + 25 + 26 + 9 / 0.485 microseconds, which is 4.9 % longer.
-    result = pl.evaluate(instance, {"kind": "placement", "experts": [[0, 1, 2, 3]]})
-    assert "even perfect balance would gain at most 5 %." in comparison_table(result).note
-
-
-@pytest.mark.parametrize("seed", range(25))
-def test_no_placement_is_faster_than_perfect_balance(make, seed):
-    rng = np.random.default_rng(seed)
-    gpus = int(rng.choice([2, 4]))
-    experts = 2 * gpus
-    topology = {"gpus": gpus, "speeds": rng.choice([1, 1, 0.5], gpus).tolist()} | RATES
-    workload = {
-        "loads": rng.integers(0, 50, (3, 2, experts)).tolist(),
-        "tokens_per_pass": int(rng.choice([4, 64, 4096])),
-        "held_back": 0,
-    }
-    model = MODEL | {"shared_experts": int(rng.integers(2))}
-    limits = {"slots_per_gpu": int(rng.choice([2, 3]))}
-    instance = make(topology, workload, model=model, limits=limits)
-
-    view = instance.view
-    balanced = balanced_layer_time(view, view.profile)
-    for method in ("quick", "eplb"):
-        assert pl.solve(instance, method).metrics["layer_time"] >= balanced
 
 
 @pytest.mark.parametrize(("runtime", "sent"), [("dispatch_combine", 8), ("hierarchical", 6)])
@@ -161,7 +127,7 @@ def test_the_published_exchange():
 def test_the_headline_gives_the_time_of_eplb():
     data = deepseek([np.arange(256) + 0.5], 65536)
     own, eplb = (pl.solve(data, method) for method in ("contiguous", "eplb"))
-    rows = comparison_table(own).rows
+    rows = [row for row in comparison_table(own).rows if row[0] != "best possible"]
     assert own.headline.endswith("1.9x slower than EPLB.")
     for row, result in zip(rows, (own, eplb), strict=True):
         assert row[1] == f"{1e3 * result.metrics['layer_time']:.1f} ms"

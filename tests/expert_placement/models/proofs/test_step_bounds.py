@@ -11,10 +11,10 @@ from planner.models.expert_placement.costs.objectives import moves
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.proofs import peaks
 from planner.models.expert_placement.proofs.certificate import PeakCertificate, ShortageCertificate
+from planner.results.performance import headline_parts
 from planner.solvers.contract import Run, first_fit
 from planner.solvers.expert_placement import METHODS
 from planner.solvers.expert_placement.common import shares
-from planner.solvers.expert_placement.common.answers import LOOSE
 from planner.solvers.expert_placement.common.symmetry import relabelled
 
 TWO_WINDOWS = [[[100, 80, 10, 10]], [[10, 10, 120, 60]]]
@@ -27,15 +27,16 @@ def test_two_windows_are_proved_without_a_solver(make):
     result = pl.solve(instance)
     assert (result.status, result.value, result.bound) == ("optimal", 110 + 130, 240)
     assert check_certificate(instance, result.certificate).bounds == {"step_load": 240}
-    assert LOOSE not in result.provenance.notes
+    assert not headline_parts(result).bound_note
 
 
 @pytest.mark.exhaustive
 def test_a_gap_is_explained_unless_the_solver_closes_it(make):
     instance = make(2, {"loads": ALL_PAIRS}, "step_load")
     searched, exact = (pl.solve(instance, name) for name in ("balance", "packing"))
-    assert (searched.value, searched.bound, searched.provenance.notes.count(LOOSE)) == (80, 60, 1)
-    assert (exact.status, exact.value, exact.provenance.notes.count(LOOSE)) == ("optimal", 80, 0)
+    assert (searched.value, searched.bound) == (80, 60)
+    assert headline_parts(searched).bound_note == "but may be out of reach"
+    assert (exact.status, exact.value, headline_parts(exact).bound_note) == ("optimal", 80, "")
 
 
 @pytest.mark.parametrize("claim", [{"bound": 80}, {"bound": 81, "exhausted": [81]}])

@@ -140,8 +140,8 @@ def test_latency_sets_the_pace_only_where_sends_block(interleave, sets_the_pace)
 @pytest.mark.parametrize(
     ("trunks", "words"),
     [
-        ((0.1, 0.1), "The links `s0`-`s1` and `s1`-`s2` set the pace"),
-        ((1, 0.1), "The link between `s1` and `s2` sets the pace"),
+        ((0.1, 0.1), "The links `s0`-`s1` and `s1`-`s2` slow the pipeline"),
+        ((1, 0.1), "The link between `s1` and `s2` slows the pipeline"),
         ((100, 100), None),
     ],
 )

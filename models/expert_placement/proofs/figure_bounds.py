@@ -1,0 +1,66 @@
+"""Lower bounds on the time per layer and on the max/mean load of any placement.
+
+The certificate of a result bounds the objective on the steps from which the plan was made. An
+answer compares plans on held-out steps, and by their time. The functions here bound those two
+figures, for any given steps. They hold even for a placement that knows these steps in advance.
+
+Both rest on the counting bound of `peaks.py`, applied to the experts' mean loads. A placement is
+the same in all steps, so the mean of its peak loads is at least the peak of its mean loads.
+"""
+
+import numpy as np
+
+from planner.models.expert_placement.costs.layer_time import (
+    exchange_time,
+    kernel_time,
+    sampled_steps,
+)
+from planner.models.expert_placement.input.routing import Routing
+from planner.models.expert_placement.proofs.peaks import counting_bound
+from planner.models.expert_placement.view import View
+
+
+def min_max_to_mean(view: View, routing: Routing) -> float:
+    """Return a lower bound on the peak over the mean load, both summed over layers and steps."""
+    peak_load = counting_bound(view, routing.loads, view.speed).sum()
+    mean_load = routing.loads.sum() / view.speed.sum()
+    return float(peak_load / (mean_load or 1.0))
+
+
+def min_layer_time(view: View, routing: Routing) -> float:
+    """Return a lower bound on the expected seconds of the average layer in `layer_times`.
+
+    `kernel_time` is convex, so a GPU's mean time is at least the time of its mean work. A pass
+    waits for its slowest GPU, which gives two bounds: the time of the mean work of all GPUs, and
+    that of the tokens on the busiest GPU.
+    """
+    pass_tokens = view.fields.workload.tokens_per_pass or 0
+    routed_per_pass = pass_tokens * (view.model.experts_per_token or 0)
+
+    # The expected tokens [layers, E] and active experts [layers] of a pass. Replicas cannot lower
+    # the active count: if an expert gets a token, then one of its replicas is active.
+    used_layers = np.flatnonzero(routing.loads.any(axis=1))
+    tokens = np.zeros((len(used_layers), view.experts))
+    active = np.zeros(len(used_layers))
+    for row, layer in enumerate(used_layers.tolist()):
+        steps = sampled_steps(routing.by_step(layer), routed_per_pass)  # [passes, E]
+        chance_in_pass = np.minimum(routed_per_pass / steps.sum(axis=1, keepdims=True), 1)
+        tokens[row] = (steps * chance_in_pass).mean(axis=0)
+        active[row] = (1 - (1 - chance_in_pass) ** steps).sum(axis=1).mean()
+
+    # The mean work of a GPU, which includes the shared experts on its own tokens.
+    shared_experts = view.model.shared_experts or 0
+    mean_active = active / view.gpus + shared_experts
+    mean_tokens = (tokens.sum(axis=1) + shared_experts * pass_tokens) / view.gpus
+    balanced_time = kernel_time(view, mean_active, mean_tokens) / view.speed.mean()
+
+    # The peak is tokens over speed. The busiest GPU takes least time if it is the fastest one, and
+    # has fewest tokens if it is the slowest. How many experts it reads is unknown.
+    peak = counting_bound(view, tokens, view.speed)
+    top_speed = view.speed.max()
+    busiest_time = kernel_time(view, np.zeros_like(peak), peak * top_speed) / top_speed
+    most_received = np.maximum(peak * view.speed.min(), routed_per_pass / view.gpus)
+
+    expert_seconds = np.maximum(balanced_time, busiest_time).sum()
+    exchange_seconds = sum(exchange_time(view, count) for count in most_received.tolist())
+    return float(expert_seconds + exchange_seconds) / view.layers

@@ -1,0 +1,89 @@
+"""Bounds on the time per layer and the max/mean load, by hand and against every placement."""
+
+import math
+from itertools import combinations, product
+
+import numpy as np
+import pytest
+
+import planner as pl
+from planner.models.expert_placement.costs.layer_time import layer_times
+from planner.models.expert_placement.proofs.figure_bounds import min_layer_time, min_max_to_mean
+from planner.results.comparison import comparison_table
+
+MODEL = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1}
+RATES = {"gpu_compute": "6 TFLOP/s", "gpu_memory_bandwidth": "600 GB/s", "gpu_bandwidth": "4 GB/s"}
+"""A token takes 1 us of arithmetic and 1 us on the link; an expert is read in 10 us."""
+
+
+def one_pass(make, loads):
+    workload = {"loads": [loads], "tokens_per_pass": sum(loads), "held_back": 0}
+    return make({"gpus": 2} | RATES, workload, model=MODEL)
+
+
+def rows_of(result):
+    return {label: cells for label, *cells in comparison_table(result).rows}
+
+
+@pytest.mark.parametrize(
+    ("loads", "peak", "kernel_microseconds"),
+    [
+        # Each GPU reads 1.5 of the three active experts, and computes 16.5 tokens.
+        ([18, 0, 10, 5], 18, math.hypot(15, 16.5)),
+        # The hot expert's GPU also holds a second expert.
+        ([900, 10, 20, 30], 910, 910),
+    ],
+)
+def test_bounds_by_hand(make, loads, peak, kernel_microseconds):
+    view = one_pass(make, loads).view
+    expected = 22 + kernel_microseconds + 26 + peak / 2 / 0.485
+    assert 1e6 * min_layer_time(view, view.profile) == pytest.approx(expected)
+    assert min_max_to_mean(view, view.profile) == pytest.approx(2 * peak / sum(loads))
+
+
+def test_the_table_shows_the_bounds_unless_the_plan_is_optimal(make):
+    """Experts 0 and 2 take 22 + hypot(20, 28) + 26 + 14 / 0.485 = 111.3 us; the bound is 88.9."""
+    instance = one_pass(make, [18, 0, 10, 5])
+    given = pl.evaluate(instance, {"kind": "placement", "experts": [[0, 2, 1, 3]]})
+    assert rows_of(given)["best possible"] == [
+        "88.9 us",
+        "1.09",
+        "at most 21 % better; may be out of reach",
+    ]
+
+    solved = pl.solve(instance)
+    assert solved.is_optimal
+    assert "best possible" not in rows_of(solved)
+
+
+def test_the_bounds_are_for_the_held_out_steps(make):
+    """The planned step can be balanced, but in the last one an expert has 90 of 100 tokens."""
+    workload = {"loads": [[[25, 25, 20, 30]], [[90, 0, 5, 5]]], "held_back": 0.5}
+    result = pl.evaluate(make(2, workload), {"kind": "placement", "experts": [[0, 2, 1, 3]]})
+    assert rows_of(result)["this plan"][0] == "1.90"
+    assert rows_of(result)["best possible"][0] == "1.80"
+
+
+@pytest.mark.parametrize("seed", range(25))
+def test_no_placement_beats_the_bounds(make, seed):
+    rng = np.random.default_rng(seed)
+    speeds = rng.choice([1, 1, 0.5], 2)
+    slots = int(rng.choice([2, 3]))
+    loads = (100 * rng.exponential(size=(3, 1, 4)) ** 2).round() + 1  # [step, layer, expert]
+    workload = {"loads": loads.tolist(), "held_back": 0}
+    workload["tokens_per_pass"] = int(rng.choice([4, 64, 4096]))
+    model = MODEL | {"shared_experts": int(rng.integers(2))}
+    topology = {"gpus": 2, "speeds": speeds.tolist()} | RATES
+    view = make(topology, workload, model=model, limits={"slots_per_gpu": slots}).view
+
+    times, balances = [], []
+    for placement in product(combinations(range(4), slots), repeat=2):
+        placed = np.array(placement)
+        replicas = np.bincount(placed.ravel(), minlength=4)
+        if replicas.all():
+            times.append(layer_times(view, view.profile, placed[None], None).mean)
+            gpu_loads = (loads[:, 0] / replicas)[:, placed].sum(axis=2) / speeds
+            balances.append(gpu_loads.max(axis=1).sum() / (loads.sum() / speeds.sum()))
+
+    assert min_layer_time(view, view.profile) <= min(times)
+    assert min_max_to_mean(view, view.profile) <= min(balances) * (1 + 1e-12)
