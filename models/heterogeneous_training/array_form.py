@@ -10,7 +10,7 @@ from planner.models.heterogeneous_training.evaluate import evaluate, has_short_s
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan
-from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 
 
 class LayerPartitions(ArrayForm):

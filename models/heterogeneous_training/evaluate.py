@@ -20,7 +20,7 @@ from planner.models.costs.layout import Layout
 from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
 from planner.models.heterogeneous_training.costs.graph import evaluate_graph
 from planner.models.heterogeneous_training.costs.grid import evaluate_grid
-from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.evaluation.metrics import model_metrics, plan_metrics
 from planner.models.heterogeneous_training.evaluation.run_cost import run_metrics
 from planner.models.heterogeneous_training.evaluation.violations import (

@@ -35,8 +35,9 @@ from planner.models.heterogeneous_training.costs.layers import (
     measured_costs,
     predicted_costs,
 )
-from planner.models.heterogeneous_training.costs.network import Place, Send
+from planner.models.heterogeneous_training.costs.network import Send
 from planner.models.heterogeneous_training.costs.part_costs import PartCostModel
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
 from planner.models.heterogeneous_training.input.fields import RECOMPUTE, Fields, Recompute

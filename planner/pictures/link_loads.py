@@ -30,7 +30,7 @@ from planner.pictures.style import SHARE, sentences, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.baselines import ecmp
+from planner.solvers.flow_splitting.baselines import ecmp, ecmp_sampling
 from planner.solvers.flow_splitting.baselines.equal_split import best_igp
 from planner.solvers.flow_splitting.baselines.hop_by_hop import HashedHops
 from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
@@ -218,7 +218,9 @@ def _hashed(instance: FlowSplitting, step: int, name: str) -> Routing | None:
     if subflows > MAX_SUBFLOWS:
         return None
     flows = context.steps[step].flows
-    paths = ecmp.Sampler(context.view, context.steps[step], is_weighted=tuning.is_weighted).hashed
+    paths = ecmp_sampling.Sampler(
+        context.view, context.steps[step], is_weighted=tuning.is_weighted
+    ).hashed
 
     def sample(seed: int) -> Links:
         rng = np.random.default_rng(seed)
@@ -229,7 +231,7 @@ def _hashed(instance: FlowSplitting, step: int, name: str) -> Routing | None:
         elif isinstance(paths, Routes):
             loads = paths.loads(random_routes(paths, rng, per_flow))
         else:
-            routed = ecmp.draw_plan(replace(paths, subflows=per_flow), rng)
+            routed = ecmp_sampling.draw_plan(replace(paths, subflows=per_flow), rng)
             loads = Routes(context.fabric, flows).loads(routed)
         return Links(context, step, loads)
 

@@ -8,7 +8,7 @@ import numpy as np
 
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import counted
-from planner.models.heterogeneous_training.costs.network import clusters_of, facing, stage_pairs
+from planner.models.heterogeneous_training.costs.places import clusters_of, facing, stage_pairs
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.plan import chunk_layers
 from planner.models.heterogeneous_training.simulation.iteration import Iteration

@@ -15,7 +15,7 @@ from benchmarks.support import mi250
 from benchmarks.support.training_fit import mi250_entry
 from planner.models.descriptions.hardware import look_up
 from planner.models.descriptions.shipped import shipped_table
-from planner.models.heterogeneous_training.costs.network import Part, Place
+from planner.models.heterogeneous_training.costs.places import Part, Place
 
 NICS = [{"fabric": "hsn", "profile": "Slingshot-200", "count": 4, "efficiency": 1}]
 IDEAL = {

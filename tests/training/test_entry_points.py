@@ -17,7 +17,7 @@ from planner.api.training.narrowed import is_narrowed
 from planner.api.training.stored import summary_of
 from planner.cli.verbs.train import command
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.service import intake
 from planner.service.bodies import SolveBody
 from planner.service.settings import Settings

@@ -30,7 +30,7 @@ from benchmarks.support.driver import DATA, Case, Figure
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
-from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 
 RUNS = DATA / "heterogeneous_training"
 CLASSES = (

@@ -8,7 +8,7 @@ import functools
 
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
-from planner.models.heterogeneous_training.costs.network import Part, Place
+from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.costs.rules import cost_rules
 from planner.models.heterogeneous_training.costs.spreading import SpreadNetwork
 from planner.models.heterogeneous_training.input.fields import Fields

@@ -27,7 +27,7 @@ from planner.models.base.instance import digest
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
 from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
-from planner.models.heterogeneous_training.costs.network import Place, clusters_of
+from planner.models.heterogeneous_training.costs.places import Place, clusters_of
 from planner.models.heterogeneous_training.input.fields import Limits
 from planner.models.heterogeneous_training.input.machines import Cluster
 from planner.models.heterogeneous_training.input.measurement_fields import MeasuredOn

@@ -6,7 +6,8 @@ between stages. Rates are in bytes per second (B/s), and most costs in seconds p
 A stage has several data-parallel *replicas*, each a tensor-parallel group of `tensor` GPUs. The
 GPUs of an NVLink *domain* (usually one node) communicate directly. All other traffic uses NICs, on
 the fastest *fabric* (a network, such as InfiniBand) that all the clusters involved share. A *trunk*
-is the link between two clusters, and all transfers across it share its bandwidth.
+is the link between two clusters, and all transfers across it share its bandwidth. A `Place` is the
+GPUs of a stage, and has one `Part` for each cluster in which the stage has replicas.
 
 Each tensor rank has its own ring through the replicas. A ring enters and leaves each node once, so
 the rings of a node's tensor ranks share its NICs. A ring runs at the rate of its slowest hop. One
@@ -27,7 +28,7 @@ import functools
 import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import combinations, pairwise
+from itertools import combinations
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -37,6 +38,12 @@ from planner.models.costs.groups import link_share, smallest_piece
 from planner.models.costs.parts import Links, Pattern
 from planner.models.costs.uplinks import Uplinks, WiredPool
 from planner.models.descriptions.hardware import LATENCY
+from planner.models.heterogeneous_training.costs.places import (
+    Part,
+    Place,
+    facing,
+    stage_pairs,
+)
 from planner.models.heterogeneous_training.input.fields import Fields, Training
 from planner.models.heterogeneous_training.input.machines import Calibration
 
@@ -44,27 +51,6 @@ OVERLAP_SLOWDOWN = 0.1256
 """Share of hidden communication by which computing slows down (Galvatron's value for A100)."""
 INSIDE = "(node)"
 """The name given as the fabric of traffic that stays inside an NVLink domain."""
-
-
-class Part(NamedTuple):
-    """Replicas of a stage with consecutive GPU numbers in one cluster."""
-
-    cluster: int
-    """The index of the cluster."""
-    first: int
-    """The number of the first GPU, within the cluster."""
-    replicas: int
-
-
-class Place(NamedTuple):
-    """The GPUs of a stage, in the order of its replicas."""
-
-    tensor: int
-    """The tensor-parallel degree, which is the number of GPUs of one replica."""
-    parts: tuple[Part, ...]
-    spread: int = 0
-    """If the stage is placed round-robin on the nodes of its one cluster, the number of GPUs that
-    go to a node at a time. It is 0 for a stage on consecutive GPUs."""
 
 
 class Hop(NamedTuple):
@@ -126,40 +112,6 @@ class Send(NamedTuple):
     latency: float
     handling: float
     fabric: str
-
-
-def clusters_of(places: Sequence[Place]) -> tuple[int, ...]:
-    """Return the clusters of some stages, in the order in which the pipeline enters them."""
-    return tuple(dict.fromkeys(part.cluster for place in places for part in place.parts))
-
-
-def stage_pairs(places: Sequence[Place], *, is_interleaved: bool) -> list[tuple[Place, Place]]:
-    """Return the two stages of each boundary; with interleaving the last leads to the first."""
-    return list(pairwise([*places, places[0]] if is_interleaved else places))
-
-
-def facing(sender: Place, receiver: Place) -> Iterator[tuple[Part, Part]]:
-    """Yield the pairs of parts, with equally many replicas, that send to each other.
-
-    Replica j of one stage sends to replica j of the next. The two stages may be divided into parts
-    at different replicas, so each pair is the overlap of a sending and a receiving part.
-    """
-    # The starts and the ends of the overlap are replica numbers within the stage.
-    source_start = 0
-    for source in sender.parts:
-        target_start = 0
-        for target in receiver.parts:
-            start = max(source_start, target_start)
-            end = min(source_start + source.replicas, target_start + target.replicas)
-            if start < end:
-                source_gpu = source.first + (start - source_start) * sender.tensor
-                target_gpu = target.first + (start - target_start) * receiver.tensor
-                yield (
-                    Part(source.cluster, source_gpu, end - start),
-                    Part(target.cluster, target_gpu, end - start),
-                )
-            target_start += target.replicas
-        source_start += source.replicas
 
 
 class Network:

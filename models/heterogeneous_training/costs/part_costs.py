@@ -23,7 +23,8 @@ from planner.models.costs.pricing import layer_kinds, model_costs
 from planner.models.heterogeneous_training.costs import network
 from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.degrees import block_gpus
-from planner.models.heterogeneous_training.costs.network import ALONE, INSIDE, Part, Place, Sharing
+from planner.models.heterogeneous_training.costs.network import ALONE, INSIDE, Sharing
+from planner.models.heterogeneous_training.costs.places import Part, Place, facing
 
 EMBEDDING, OUTPUT = -2, -1
 """The indices of the embedding and the output in an array of parts, after the kinds of layers."""
@@ -211,7 +212,7 @@ class PartCostModel:
         # Without `shared_nics`, only an exchange between clusters is priced.
         first, last = places[0], places[-1]
         is_in_one_cluster = all(
-            source.cluster == target.cluster for source, target in network.facing(first, last)
+            source.cluster == target.cluster for source, target in facing(first, last)
         )
         if is_in_one_cluster and not self.view.training.shared_nics:
             return 0.0

@@ -16,13 +16,8 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.network import (
-    Network,
-    Place,
-    Send,
-    facing,
-    stage_pairs,
-)
+from planner.models.heterogeneous_training.costs.network import Network, Send
+from planner.models.heterogeneous_training.costs.places import Place, facing, stage_pairs
 from planner.models.heterogeneous_training.input.machines import Cluster
 
 

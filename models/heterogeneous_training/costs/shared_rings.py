@@ -15,13 +15,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from planner.models.heterogeneous_training.costs.network import (
-    Network,
-    Part,
-    Place,
-    Sharing,
-    facing,
-)
+from planner.models.heterogeneous_training.costs.network import Network, Sharing
+from planner.models.heterogeneous_training.costs.places import Part, Place, facing
 from planner.models.heterogeneous_training.input.machines import Cluster
 
 

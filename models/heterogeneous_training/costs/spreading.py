@@ -22,12 +22,11 @@ from planner.models.heterogeneous_training.costs.network import (
     ALONE,
     INSIDE,
     Network,
-    Part,
-    Place,
     Ring,
     Send,
     Sharing,
 )
+from planner.models.heterogeneous_training.costs.places import Part, Place
 
 
 def spread_gpus(first: int, count: int, block: int, nodes: int, node_gpus: int) -> IntArray:

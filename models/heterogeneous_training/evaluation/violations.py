@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from planner.models.base.evaluation import Violation
 from planner.models.costs.layout import FSDP, Layout
-from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.search_space.checks import (
     impossible,

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from planner.models.base.evaluation import Violation
 from planner.models.costs.layout import FSDP, Layout
 from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
-from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.input.frameworks import broken_rules
 from planner.models.heterogeneous_training.view import View
 

@@ -1,7 +1,7 @@
 """Vectorised iteration time and memory of one stage placement, over many layer partitions.
 
-`PipelineFactory.build` takes the parallelism degrees and the GPUs of each stage, and returns a
-`PlacedPipeline`. Only the *partition*, the number of layers on each stage, is then left to choose.
+A `PlacedPipeline` has its parallelism degrees and the GPUs of each stage; the module `factory`
+builds it. Only the *partition*, the number of layers on each stage, is then left to choose.
 A stage's costs are linear in its number of layers of each kind, so `stage_costs` evaluates a batch
 of partitions by one matrix product. `path_bounds` bounds their times by critical paths, and
 `simulate` runs the plain or interleaved 1F1B schedule (Narayanan et al. 2021).
@@ -27,17 +27,14 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
-from planner.models.costs.parts import PartCosts
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.costs.network import ALONE, Place, Sharing
-from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
+from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.costs.recurrence import finish_times, usual_depth
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan, Stage
-from planner.models.heterogeneous_training.search_space.checks import misplaced, unsupported
-from planner.models.heterogeneous_training.search_space.placements import has_consecutive_ranks
 from planner.models.heterogeneous_training.view import View
 
-_METRICS = FORWARD, BACKWARD, SYNC, UPDATE, RESIDENT, ACTIVATIONS = range(6)
+METRICS = FORWARD, BACKWARD, SYNC, UPDATE, RESIDENT, ACTIVATIONS = range(6)
 """The times of both passes, of gradient synchronisation and of the optimizer step, then the bytes
 of state and buffers, and the bytes per micro-batch in flight."""
 _PASSES = slice(FORWARD, BACKWARD + 1)
@@ -46,7 +43,7 @@ _TIMES = slice(FORWARD, UPDATE + 1)
 OVERHEAD = EMBEDDING - 1
 """A pseudo-part for the costs that every stage has once: workspace and synchronisation latency.
 Like `EMBEDDING` and `OUTPUT`, it is a negative index, from the end of the `part` axis."""
-_LAYER_KINDS = slice(0, OVERHEAD)
+LAYER_KINDS = slice(0, OVERHEAD)
 
 OUT_OF_MEMORY = 1e9
 """Penalty in seconds on the estimated time of a plan that does not fit into memory."""
@@ -82,145 +79,6 @@ class StageCosts(NamedTuple):
         return StageCosts._make(values[..., plans] for values in self)
 
 
-def _family(degrees: Degrees) -> Degrees:
-    """Return the cache key of a stage's costs, in which all counts above 1 are the same."""
-    return degrees._replace(stages=min(degrees.stages, 2), interleave=min(degrees.interleave, 2))
-
-
-def _metrics(part: PartCosts) -> tuple[float, ...]:
-    """Return the costs of a part in the order of the `metric` axis."""
-    resident = part.state + part.buffers
-    return part.forward, part.backward, part.sync, part.update, resident, part.kept
-
-
-def _windows(prefix_sums: FloatArray) -> FloatArray:
-    """Return the distinct kind counts of runs of consecutive layers, as `[length, run, kind]`."""
-    if prefix_sums.shape[1] == 1:
-        return prefix_sums[:, None]  # With one kind of layer, all runs of a length are the same.
-
-    runs_by_length = [
-        np.unique(prefix_sums[length:] - prefix_sums[: len(prefix_sums) - length], axis=0)
-        for length in range(len(prefix_sums))
-    ]
-
-    # Lengths with fewer distinct runs repeat their last one, so that the array is rectangular.
-    run_indices = np.arange(max(map(len, runs_by_length)))
-    return np.array([runs.take(run_indices, axis=0, mode="clip") for runs in runs_by_length])
-
-
-class PipelineFactory:
-    """Builds the placed pipelines of an instance, and caches the costs of their stages.
-
-    Attributes
-    ----------
-    kind_prefix_sums
-        The number of layers of each kind before each layer, as `[layer, kind]`.
-    windows
-        The kind counts that a run of consecutive layers can have, as `[length, run, kind]`.
-    cost_model_calls
-        How often the cost formulas have been evaluated; searches count this as effort.
-    """
-
-    def __init__(self, view: View) -> None:
-        self.view = view
-
-        kinds = view.prices.kinds
-        is_of_kind = kinds[:, None] == np.arange(kinds.max() + 1)
-        counts = np.cumsum(is_of_kind, axis=0)
-        self.kind_prefix_sums = np.vstack([np.zeros_like(counts[:1]), counts]).astype(float)
-        self.windows = _windows(self.kind_prefix_sums)
-
-        self.cost_model_calls = 0
-        self._cached_stage = functools.lru_cache(maxsize=65_536)(self._stage)
-        self._cached_coefficients = functools.lru_cache(maxsize=16_384)(self._coefficients)
-        self._cached_support = functools.lru_cache(maxsize=4_096)(self._supported_recomputes)
-
-    def build(
-        self, degrees: Degrees, places: Sequence[Place], extra_warmup: Sequence[int] = ()
-    ) -> "PlacedPipeline | None":
-        """Return the pipeline with a stage on each place, or `None` if it cannot run.
-
-        `extra_warmup` gives each stage's forward passes beyond the usual warm-up; by default none.
-        """
-        if self.view.search.consecutive_ranks and not has_consecutive_ranks(self.view, places):
-            return None
-
-        degrees = degrees._replace(stages=len(places))
-        family = _family(degrees)
-        coefficients = []
-        for place, sharing in zip(places, self.view.shared_rings.sharing(places), strict=True):
-            stage = self._cached_stage(family, place, sharing)
-            if stage is None:
-                return None
-            coefficients.append(stage)
-
-        # Without interleaving, the last stage sends to no other, so there is one send fewer.
-        sends = self.view.sends(places, degrees.interleave)
-        boundaries = []
-        for send, sender in zip(sends, coefficients, strict=False):
-            if send is None:  # The two stages have no fabric in common.
-                return None
-            busy = sender.sent * send.busy
-            delay = send.latency + sender.sent * send.handling
-            boundaries.append((busy, delay))
-
-        return PlacedPipeline(self, degrees, places, extra_warmup, coefficients, boundaries)
-
-    def stage(self, degrees: Degrees, place: Place) -> StageCoefficients | None:
-        """Return the costs of a stage that shares no link, or `None` if it cannot run."""
-        return self._cached_stage(_family(degrees), place, ALONE)
-
-    def _supported_recomputes(self, family: Degrees, tensor: int) -> tuple[bool, ...]:
-        """Return for each of `family.recomputes` whether the framework can run it."""
-        layouts = (family.layout(self.view.training, tensor, mode) for mode in family.recomputes)
-        return tuple(not any(unsupported(self.view, [layout])) for layout in layouts)
-
-    def _stage(self, family: Degrees, place: Place, sharing: Sharing) -> StageCoefficients | None:
-        """Return the costs of a stage on the GPUs `place`, or `None` if it cannot run there."""
-        view = self.view
-        layout = family.layout(view.training, place.tensor, family.recomputes[0])
-        if not any(self._cached_support(family, place.tensor)) or misplaced(view, layout, place):
-            return None
-
-        rings = view.prices.rings(layout, place, sharing)
-        if rings is None:  # The replicas have no fabric in common.
-            return None
-
-        # Places with the same clusters and gradient rings have the same costs.
-        clusters = tuple(sorted({part.cluster for part in place.parts}))
-        return self._cached_coefficients(family, place.tensor, clusters, rings)
-
-    def _coefficients(
-        self, family: Degrees, tensor: int, clusters: tuple[int, ...], rings: Rings
-    ) -> StageCoefficients:
-        """Evaluate the cost formulas for each recomputation on each of `clusters`."""
-        view = self.view
-        shape = len(family.recomputes), len(clusters)
-        part_count = self.kind_prefix_sums.shape[1] + len((OVERHEAD, EMBEDDING, OUTPUT))
-        parts = np.zeros((*shape, part_count, len(_METRICS)))
-        handoff = np.zeros(shape)
-
-        for choice, member in np.ndindex(shape):
-            layout = family.layout(view.training, tensor, family.recomputes[choice])
-            costs = view.prices.costs(clusters[member], layout, rings)
-            self.cost_model_calls += 1
-
-            # An unsupported recomputation is excluded by making it overflow every GPU.
-            is_supported = self._cached_support(family, tensor)[choice]
-            workspace = costs.workspace if is_supported else 2 * max(view.memory)
-
-            table = parts[choice, member]
-            table[_LAYER_KINDS] = [_metrics(layer) for layer in costs.layers]
-            table[OVERHEAD, SYNC] = costs.sync_latency
-            table[OVERHEAD, RESIDENT] = workspace
-            table[EMBEDDING] = _metrics(costs.embedding)
-            table[OUTPUT] = _metrics(costs.output)
-            handoff[choice, member] = costs.handoff
-
-        memory_limit = min(view.memory_limit(cluster, tensor) for cluster in clusters)
-        return StageCoefficients(parts, handoff, float(costs.sent), memory_limit)
-
-
 def _with_equal_cluster_axes(stages: Sequence[StageCoefficients]) -> Sequence[StageCoefficients]:
     """Pad the `cluster` axes to one length: a stage in fewer clusters repeats its last."""
     max_clusters = max(stage.handoff.shape[1] for stage in stages)
@@ -244,6 +102,10 @@ class PlacedPipeline:
 
     Attributes
     ----------
+    kind_prefix_sums
+        The number of layers of each kind before each layer, as `[layer, kind]`.
+    windows
+        The kind counts that a run of consecutive layers can have, as `[length, run, kind]`.
     stages, chunks, batches
         The number of stages, of chunks per stage, and of micro-batches per iteration.
     blocks_sends
@@ -263,16 +125,18 @@ class PlacedPipeline:
 
     def __init__(
         self,
-        factory: PipelineFactory,
+        view: View,
+        kind_prefix_sums: FloatArray,
+        windows: FloatArray,
         degrees: Degrees,
         places: Sequence[Place],
         extra_warmup: Sequence[int],
         coefficients: Sequence[StageCoefficients],
         boundaries: Sequence[tuple[float, float]],
     ) -> None:
-        self.view = factory.view
-        self.kind_prefix_sums = factory.kind_prefix_sums
-        self.windows = factory.windows
+        self.view = view
+        self.kind_prefix_sums = kind_prefix_sums
+        self.windows = windows
         self.degrees = degrees
         self.places = tuple(places)
         self.stages = len(places)
@@ -375,7 +239,7 @@ class PlacedPipeline:
         """Return `stage_costs`, given the layers of each chunk as `[turn, stage, plan, kind]`."""
         # The product sums over the kinds, and is `[recomputation, cluster, turn, stage, metric,
         # plan]`. `chunks` has `metric` as its first axis instead.
-        layer_costs = self.part_costs[:, :, None, :, _LAYER_KINDS]
+        layer_costs = self.part_costs[:, :, None, :, LAYER_KINDS]
         product = layer_costs.swapaxes(-1, -2) @ kind_counts.swapaxes(-1, -2)
         chunks = product.transpose(4, 0, 1, 2, 3, 5)
 
@@ -567,7 +431,7 @@ class PlacedPipeline:
         kind in an average layer. Without it, every chunk is taken to be the cheapest run of its
         length, so that the times are lower bounds.
         """
-        layer_costs = self.part_costs[:, :, :, _LAYER_KINDS]
+        layer_costs = self.part_costs[:, :, :, LAYER_KINDS]
 
         # A stage has the most layers if all others have their minimum.
         max_layers = self.view.layers - self.min_layers.sum() + self.min_layers.max()

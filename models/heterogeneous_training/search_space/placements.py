@@ -23,7 +23,8 @@ from itertools import combinations, groupby, permutations
 from typing import NamedTuple
 
 from planner.models.descriptions.vendors import mixes_vendors
-from planner.models.heterogeneous_training.costs.network import Network, Part, Place, clusters_of
+from planner.models.heterogeneous_training.costs.network import Network
+from planner.models.heterogeneous_training.costs.places import Part, Place, clusters_of
 from planner.models.heterogeneous_training.input.fields import Fields
 from planner.models.heterogeneous_training.input.machines import Calibration
 from planner.models.heterogeneous_training.view import View

@@ -8,7 +8,7 @@ the iteration time that would remain if the sends took no time.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from planner.models.heterogeneous_training.costs.network import Part, facing
+from planner.models.heterogeneous_training.costs.places import Part, facing
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View

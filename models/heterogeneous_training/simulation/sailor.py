@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.heterogeneous_training.costs.network import Place, facing
+from planner.models.heterogeneous_training.costs.places import Place, facing
 from planner.models.heterogeneous_training.view import View
 
 BUCKET = 5e8

@@ -25,8 +25,8 @@ from planner.models.costs.groups import smallest_piece
 from planner.models.costs.setting import Setting
 from planner.models.costs.traffic import Sent, boundary_bytes, stage_traffic, state_traffic
 from planner.models.heterogeneous_training.costs.layers import worst_case
-from planner.models.heterogeneous_training.costs.network import clusters_of
 from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS
+from planner.models.heterogeneous_training.costs.places import clusters_of
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.topologies.training_traffic import (
     Exchange,

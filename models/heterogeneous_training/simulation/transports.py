@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations
 
 from planner.models.descriptions.vendors import mixes_vendors
-from planner.models.heterogeneous_training.costs.network import (
+from planner.models.heterogeneous_training.costs.places import (
     Place,
     clusters_of,
     facing,

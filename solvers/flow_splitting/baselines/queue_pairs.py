@@ -22,7 +22,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plans.hashing import MIN_SAMPLES, SAMPLING_WORK, sample_count
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run, Spread
-from planner.solvers.flow_splitting.baselines import ecmp
+from planner.solvers.flow_splitting.baselines import ecmp, ecmp_sampling
 from planner.solvers.flow_splitting.common.answer import is_infeasible
 from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer, statistics
@@ -154,7 +154,7 @@ def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[in
     - The samplers are quicker, and take as many draws as `_affordable_draws` allows.
     """
     view = instance.view
-    samplers = [ecmp.Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
+    samplers = [ecmp_sampling.Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
     steps = list(zip(samplers, ecmp.nccl_connections(instance), strict=True))
     counts, limit = usable_counts(instance)
 
@@ -229,11 +229,13 @@ def _job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatA
     if plan is not None:
         return fluid.job_times(instance, plan)
 
-    steps = [(ecmp.Sampler(instance.view, step, is_weighted=is_weighted), count * connections)]
+    steps = [
+        (ecmp_sampling.Sampler(instance.view, step, is_weighted=is_weighted), count * connections)
+    ]
     rng = Run().rng("ecmp")
     times_by_sample = []
     for _ in fluid.samples_for(subflows):
-        sample, _link_times = ecmp.sample_plan(instance, steps, rng)
+        sample, _link_times = ecmp_sampling.sample_plan(instance, steps, rng)
         times_by_sample.append(fluid.job_times(instance, sample))
     return np.asarray(np.mean(times_by_sample, axis=0))
 
@@ -250,5 +252,5 @@ def _can_sample(view: View) -> bool:
         return True
 
     next_hops = view.network.nodes * len(view.network.rate) if view.network else 0
-    work = ecmp.ROUTED_WORK * sum(len(step.traffic) for step in view.steps)
+    work = ecmp_sampling.ROUTED_WORK * sum(len(step.traffic) for step in view.steps)
     return work <= MAX_WORK and len(view.steps) * next_hops <= MAX_NEXT_HOPS

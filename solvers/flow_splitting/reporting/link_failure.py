@@ -25,7 +25,8 @@ from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflow
 from planner.models.flow_splitting.plans.next_hops import next_hops
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
-from planner.solvers.flow_splitting.baselines.ecmp import Sampler, nccl_connections
+from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
+from planner.solvers.flow_splitting.baselines.ecmp_sampling import Sampler
 from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
 
 # The limits below are tuning values.

@@ -18,7 +18,7 @@ from itertools import product
 import numpy as np
 
 from planner.models.base.errors import StoppedError
-from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph

@@ -27,7 +27,7 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_grap
     StageGraphBuilder,
 )
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
-from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.view import Configuration, View
 from planner.solvers.engines.names import name_variables

@@ -40,8 +40,9 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.costs.layout import Layout
 from planner.models.costs.parts import ModelCosts, Ring
 from planner.models.heterogeneous_training.costs.degrees import block_gpus
-from planner.models.heterogeneous_training.costs.network import INSIDE, Part, Place
+from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
+from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.search_space.families import (
     Families,
     Style,

@@ -18,15 +18,12 @@ from collections.abc import Iterator
 from itertools import combinations_with_replacement
 
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.layouts.partitions import partitions_below
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
-from planner.models.heterogeneous_training.search_space.pipeline import (
-    Candidate,
-    PipelineFactory,
-    PlacedPipeline,
-)
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
+from planner.models.heterogeneous_training.search_space.pipeline import Candidate, PlacedPipeline
 from planner.models.heterogeneous_training.search_space.placements import Placements, PlacementState
 from planner.models.heterogeneous_training.view import View
 

@@ -24,13 +24,13 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
-from planner.models.heterogeneous_training.costs.network import Part, Place, stage_pairs
+from planner.models.heterogeneous_training.costs.places import Part, Place, stage_pairs
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.pipeline import (
     BACKWARD,
     FORWARD,
     OVERHEAD,
     SYNC,
-    PipelineFactory,
 )
 from planner.models.heterogeneous_training.search_space.placements import spreading_error
 from planner.models.heterogeneous_training.view import View

@@ -13,10 +13,8 @@ from planner.models.base.arrays import IntArray
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.layouts.infeasibility import closest
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
-from planner.models.heterogeneous_training.search_space.pipeline import (
-    PipelineFactory,
-    PlacedPipeline,
-)
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
+from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
 from planner.models.heterogeneous_training.search_space.placements import Placements, PlacementState
 from planner.models.heterogeneous_training.view import View
 

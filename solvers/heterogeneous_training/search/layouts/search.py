@@ -39,11 +39,11 @@ from planner.models.heterogeneous_training.proofs.certificate import (
 from planner.models.heterogeneous_training.proofs.layouts.exhaustion import COST_MODEL_STEPS
 from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable
 from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.families import Configurations
 from planner.models.heterogeneous_training.search_space.pipeline import (
     OUT_OF_MEMORY,
     Candidate,
-    PipelineFactory,
     PlacedPipeline,
 )
 from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement

@@ -14,7 +14,7 @@ simulated one for each configuration (choice of parallelism degrees).
 from collections.abc import Iterator, Sequence
 
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.costs.network import Place, clusters_of
+from planner.models.heterogeneous_training.costs.places import Place, clusters_of
 from planner.models.heterogeneous_training.search_space.checks import not_offered
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.models.heterogeneous_training.search_space.placements import (

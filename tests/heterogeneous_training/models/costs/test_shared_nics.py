@@ -9,7 +9,7 @@ from narrow_search import NARROW
 from repeats import repeated
 
 import planner as pl
-from planner.models.heterogeneous_training.costs.network import Part, Place
+from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.evaluation.line_rate import line_rate_seconds
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan

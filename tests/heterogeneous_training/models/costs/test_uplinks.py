@@ -17,8 +17,8 @@ from planner.models.costs import groups
 from planner.models.costs.compute import Device
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import widths_of
-from planner.models.heterogeneous_training.costs.network import Part, Place
 from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS
+from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.traffic import gpu_traffic, training_traffic

@@ -9,7 +9,7 @@ from repeats import repeated
 
 import planner as pl
 from planner.models.heterogeneous_training import check_certificate, evaluate
-from planner.models.heterogeneous_training.costs.network import Part, Place
+from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.proofs.certificate import (
     ExhaustionCertificate,
     PeriodCertificate,
@@ -18,7 +18,7 @@ from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.layouts.exhaustion import fastest_plan
 from planner.models.heterogeneous_training.proofs.layouts.period import is_open
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
-from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 from planner.models.heterogeneous_training.variants.enumeration import optimum, plans_of
 from planner.models.heterogeneous_training.view import Configuration

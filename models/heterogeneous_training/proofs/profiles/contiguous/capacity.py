@@ -24,7 +24,8 @@ micro-batch through all layers and back.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.network import Part, Place, exposed_sync
+from planner.models.heterogeneous_training.costs.network import exposed_sync
+from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
     layer_seconds,
     runners_of,
