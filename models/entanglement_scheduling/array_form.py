@@ -24,6 +24,7 @@ from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.costs.loss_network import equilibrium
 from planner.models.entanglement_scheduling.costs.reservations import (
     candidates_of,
@@ -33,10 +34,7 @@ from planner.models.entanglement_scheduling.costs.reservations import (
 )
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluate import evaluate
-from planner.models.entanglement_scheduling.evaluation.allocation import (
-    COMMUNICATION_POOLS,
-    peak_occupation,
-)
+from planner.models.entanglement_scheduling.evaluation.allocation import peak_occupation
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Violation
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.evaluation.allocation import (
-    COMMUNICATION_POOLS,
     allocation_metrics,
     budget_violations,
     peak_occupation,

@@ -28,6 +28,11 @@ from planner.models.entanglement_scheduling.input.link_settings import (
 )
 from planner.models.entanglement_scheduling.input.topology import Graph
 
+COMMUNICATION_POOLS = slice(0, None, 2)
+"""Selects each node's communication qubits from an array by pool; those of node v are pool 2v."""
+STORAGE_POOLS = slice(1, None, 2)
+"""Selects each node's storage qubits; those of node v are pool 2v + 1."""
+
 SWAP_MESSAGES = 3
 """A repeater asks both ends, has their replies, and sends them the outcome."""
 

@@ -21,7 +21,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
-from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS, Network
 from planner.models.entanglement_scheduling.compiled.shape import (
     Shape,
     max_lanes,
@@ -92,7 +92,7 @@ def _affordable_lanes(shape: Shape, network: Network) -> int:
     # Each node's capacity includes all spare qubits of the budget, since any one node could get
     # them. `affords` checks that they suffice for all nodes together. It takes the use of
     # communication qubits by node, and these are the pools with even indices.
-    lane_use = peak_use(shape, len(network.capacity))[::2]
+    lane_use = peak_use(shape, len(network.capacity))[COMMUNICATION_POOLS]
 
     # Bisect for the first count that is too large. If that is 4, say, its index in 1, 2, ... is 3,
     # which is also the largest affordable count.

@@ -14,7 +14,11 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Metric, Violation
-from planner.models.entanglement_scheduling.compiled.network import apportion
+from planner.models.entanglement_scheduling.compiled.network import (
+    COMMUNICATION_POOLS,
+    STORAGE_POOLS,
+    apportion,
+)
 from planner.models.entanglement_scheduling.evaluation.pool_limits import occupations
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
 from planner.models.entanglement_scheduling.view import View
@@ -27,9 +31,6 @@ VIOLATIONS = {
 }
 MAX_PHASES = 64
 """Most starts within a period that `budget_to_admit` tries. A tuning value."""
-
-COMMUNICATION_POOLS = slice(0, None, 2)
-STORAGE_POOLS = slice(1, None, 2)
 
 
 def peak_occupation(view: View, timetable: Timetable, pools: int) -> IntArray:

@@ -17,6 +17,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import SpentError
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
 from planner.models.entanglement_scheduling.evaluation.scope import (
     OFFERED,
@@ -188,8 +189,9 @@ class _StartTimeSearch:
             new_usage = usage + self._usage_by_start(mode)[start % view.hyperperiod]
             peak = new_usage.max(axis=1)
             # If a budget has `spare` qubits, some distribution of them must cover the peak use of
-            # the communication qubits, which are the even pools.
-            is_affordable = not view.network.spare or view.network.affords(peak[::2])
+            # the communication qubits.
+            network = view.network
+            is_affordable = not network.spare or network.affords(peak[COMMUNICATION_POOLS])
             if is_affordable and (peak <= view.capacity).all():
                 yield from self._placements(mode, is_first, [*starts, start], new_usage)
 

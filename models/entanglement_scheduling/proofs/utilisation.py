@@ -22,6 +22,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import lower, upper
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
 from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
 from planner.models.entanglement_scheduling.view import View
@@ -117,8 +118,8 @@ def capacity_value(view: View, duals: FloatArray) -> FloatArray:
     # even indices. `view.capacity` counts all of them in each such pool. The bound must hold for
     # every distribution, and sum_q y_q C_q is greatest if all go to the pool of the largest dual.
     capacity = view.capacity.copy()
-    capacity[::2] -= view.network.spare
-    capacity[2 * np.argmax(duals[::2])] += view.network.spare
+    capacity[COMMUNICATION_POOLS] -= view.network.spare
+    capacity[2 * np.argmax(duals[COMMUNICATION_POOLS])] += view.network.spare
     return duals * capacity
 
 

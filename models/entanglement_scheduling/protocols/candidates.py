@@ -22,7 +22,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
-from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS, Network
 from planner.models.entanglement_scheduling.compiled.shape import Shape, max_lanes, peak_use
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
@@ -128,7 +128,7 @@ def _within_budget(
     return [
         candidate
         for candidate in candidates
-        if network.affords(peak_use(candidate.shape, pools)[::2])
+        if network.affords(peak_use(candidate.shape, pools)[COMMUNICATION_POOLS])
     ]
 
 

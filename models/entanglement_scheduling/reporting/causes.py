@@ -16,6 +16,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Reason
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.costs.reservations import (
     candidates_of,
     memories_held,
@@ -59,7 +60,7 @@ def mean_use(view: View, plan: EntanglementPlan | ReservationPlan) -> FloatArray
     if isinstance(plan, ReservationPlan):
         for each in plan.reservations:
             # Reservations hold only communication qubits, which are the even pools.
-            use[each.demand, ::2] += memories_held(view, [each])
+            use[each.demand, COMMUNICATION_POOLS] += memories_held(view, [each])
     elif (rows := parse_plan(view, plan).rows) is not None:
         # A timetable has one row per admitted demand, and repeats after the hyperperiod.
         held = rows.held  # The intervals in which one qubit is held.

@@ -25,7 +25,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Metric
-from planner.models.base.grouping import rank_by, sum_by
+from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.plan import (
@@ -198,7 +198,8 @@ class FluidSimulation:
 
 def _link_sums(links: IntArray, speed: FloatArray, link_count: int) -> FloatArray:
     """Return the total speed[link] of subflows with the given links[hop, subflow]."""
-    return sum_by(links.ravel(), np.tile(speed, len(links)), link_count)
+    sums = np.bincount(links.ravel(), np.tile(speed, len(links)), link_count)
+    return sums.astype(np.float64, copy=False)
 
 
 def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:
@@ -229,9 +230,9 @@ def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:
         fixed_speed = min_share[is_fixed]
         speed[active[is_fixed]] = fixed_speed
 
-        fixed_links = links.compress(is_fixed, axis=1).ravel()
-        residual -= np.bincount(fixed_links, np.tile(fixed_speed, len(links)), len(rate))
-        users -= np.bincount(fixed_links, minlength=len(rate))
+        fixed_links = links.compress(is_fixed, axis=1)
+        residual -= _link_sums(fixed_links, fixed_speed, len(rate))
+        users -= np.bincount(fixed_links.ravel(), minlength=len(rate))
         active = active[~is_fixed]
         links = links.compress(~is_fixed, axis=1)
     return speed

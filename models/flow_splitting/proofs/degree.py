@@ -61,9 +61,11 @@ def _terms(traffic: Traffic) -> int:
 def _fabric_degree(fabric: Fabric, traffic: Traffic) -> float:
     """Return the largest load / capacity of a leaf's uplinks or downlinks, or of a leaf pair."""
     demand = leaf_demand(traffic, fabric.leaves)  # [source leaf, target leaf]
-    send_time = _ratio(demand.sum(axis=1), fabric.up_total.sum(axis=1)).max(initial=0.0)
-    receive_time = _ratio(demand.sum(axis=0), fabric.down_total.sum(axis=1)).max(initial=0.0)
-    pair_time = _ratio(demand, pair_cuts(fabric)).max(initial=0.0)
+    up_capacity = fabric.up_total.sum(axis=1)
+    down_capacity = fabric.down_total.sum(axis=1)
+    send_time = load_over_rate(demand.sum(axis=1), up_capacity).max(initial=0.0)
+    receive_time = load_over_rate(demand.sum(axis=0), down_capacity).max(initial=0.0)
+    pair_time = load_over_rate(demand, pair_cuts(fabric)).max(initial=0.0)
 
     # The sums run over the flows, the leaves, and the links of one leaf.
     terms = _terms(traffic) + fabric.leaves + fabric.spines * fabric.lanes
@@ -77,7 +79,7 @@ def _tier_degree(routes: Routes) -> float:
         # A flow that skips this tier of links has the end -1, and goes to a bin that is dropped.
         load = sum_by(end + 1, routes.flows.size, len(rates) + 1)[1:]
         capacity = rates.reshape(len(rates), -1).sum(axis=1)
-        time = max(time, float(_ratio(load, capacity).max()))
+        time = max(time, float(load_over_rate(load, capacity).max()))
     return lower(time, _terms(routes.flows) + routes.count)
 
 
@@ -85,12 +87,14 @@ def _graph_degree(network: ArcNetwork, traffic: Flows) -> float:
     """Return the largest load / capacity of a node's outgoing or incoming arcs."""
     source, target, size = traffic.crossing
     nodes = network.nodes
-    send_times = _ratio(sum_by(source, size, nodes), sum_by(network.tail, network.rate, nodes))
-    receive_times = _ratio(sum_by(target, size, nodes), sum_by(network.head, network.rate, nodes))
+    out_capacity = sum_by(network.tail, network.rate, nodes)
+    in_capacity = sum_by(network.head, network.rate, nodes)
+    send_times = load_over_rate(sum_by(source, size, nodes), out_capacity)
+    receive_times = load_over_rate(sum_by(target, size, nodes), in_capacity)
     time = float(np.max([send_times, receive_times], initial=0.0))
     return lower(time, _terms(traffic) + len(network.rate))
 
 
-def _ratio(amount: FloatArray, rate: FloatArray) -> FloatArray:
-    """Return amount / rate, or 0 if the rate is 0; `reachability` handles disconnected flows."""
-    return np.divide(amount, rate, out=np.zeros_like(amount), where=rate > 0)
+def load_over_rate(load: FloatArray, rate: FloatArray) -> FloatArray:
+    """Return load / rate, or 0 if the rate is 0; `reachability` handles disconnected flows."""
+    return np.divide(load, rate, out=np.zeros_like(load), where=rate > 0)

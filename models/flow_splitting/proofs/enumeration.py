@@ -28,7 +28,7 @@ from planner.models.base.rounding import COMBINATORIAL, lower
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Pins, Step, leaf_demand
-from planner.models.flow_splitting.proofs.degree import degree_bound
+from planner.models.flow_splitting.proofs.degree import degree_bound, load_over_rate
 from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
@@ -225,13 +225,9 @@ def _proportional_time(fabric: Fabric, step: Step) -> float:
         return math.inf
     amounts = demand[:, :, None] * path_rate / np.where(pair_rate > 0, pair_rate, 1.0)
 
-    def busiest(load: FloatArray, rate: FloatArray) -> float:
-        times = np.divide(load, rate, out=np.zeros_like(load), where=rate > 0)
-        return float(times.max(initial=0.0))
-
-    up_time = busiest(amounts.sum(axis=1), fabric.up_total)
-    down_time = busiest(amounts.sum(axis=0), fabric.down_total)
-    return max(up_time, down_time)
+    up_time = load_over_rate(amounts.sum(axis=1), fabric.up_total).max(initial=0.0)
+    down_time = load_over_rate(amounts.sum(axis=0), fabric.down_total).max(initial=0.0)
+    return float(max(up_time, down_time))
 
 
 class _Links:

@@ -130,6 +130,7 @@ def min_rates_reason(instance: GossipRates, proof: LeastCertificate) -> Reason:
     view = instance.view
     names = instance.topology.names()
     node = proof.node
+    nic_utilisation = nic_loads(view, view.min_rate)
 
     if len(proof.members):
         count = len(proof.members)
@@ -138,10 +139,10 @@ def min_rates_reason(instance: GossipRates, proof: LeastCertificate) -> Reason:
         field = "budget.matching"
         demand = f"{exchanges:.6g} exchanges at a time among these {count} workers"
         limit = f"a round allows at most {(count - 1) / 2:g}"
-    elif node is not None and nic_loads(view, view.min_rate)[node] > 1:
+    elif node is not None and nic_utilisation[node] > 1:
         where = f"node {names[node]}"
         field = "nic_rate"
-        demand = f"a utilisation of {nic_loads(view, view.min_rate)[node]:.6g} of this worker's NIC"
+        demand = f"a utilisation of {nic_utilisation[node]:.6g} of this worker's NIC"
         limit = "the limit is 1"
     elif node is not None and view.concurrency is not None:
         where = f"node {names[node]}"

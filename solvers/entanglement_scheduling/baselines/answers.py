@@ -13,6 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import PreemptedPlan
 from planner.models.entanglement_scheduling.proofs.certificate import (
@@ -178,7 +179,6 @@ def general_certificate(view: View, certificate: Certificate | None) -> Certific
         value = dual_bound(view, duals, (), no_clique_duals, alternatives_of(view))
         return UtilisationCertificate(value=value, price=duals, clique_price=no_clique_duals)
 
-    # Pools with even numbers are the communication qubits of the nodes.
-    by_node = duals[::2].copy()
+    by_node = duals[COMMUNICATION_POOLS].copy()
     bound = node_use_bound(view, by_node)
     return None if bound is None else NodeUseCertificate(value=bound, price=by_node)

@@ -32,6 +32,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.proofs.certificate import (
     ChainCertificate,
     ConflictCertificate,
@@ -233,7 +234,7 @@ def solve_pool_lp(
 
     # Column w_v has a 1 in row 2v, the communication pool of node v.
     nodes = len(view.network.names)
-    withheld = sparse.eye_array(matrix.shape[0], 2 * nodes, format="csc")[:, ::2]
+    withheld = sparse.eye_array(matrix.shape[0], 2 * nodes, format="csc")[:, COMMUNICATION_POOLS]
     matrix = sparse.block_array([[matrix, withheld], [None, np.ones((1, nodes))]], format="csc")
     row_lower = np.append(row_lower, (nodes - 1) * spare)
     row_upper = np.append(row_upper, np.inf)
@@ -294,7 +295,7 @@ def _stronger_certificates(view: View, utilisation: Any) -> Iterator[Any]:
 
 def _node_use_certificates(view: View, utilisation: Any) -> Iterator[NodeUseCertificate]:
     """Yield node-use bounds for multiples of the duals of the communication qubits."""
-    duals = utilisation.price[::2]  # The even pools hold the communication qubits.
+    duals = utilisation.price[COMMUNICATION_POOLS]
     for factor in DUAL_SCALES:
         value = node_use_bound(view, factor * duals)
         if value is not None:

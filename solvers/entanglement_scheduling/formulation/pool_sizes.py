@@ -3,7 +3,7 @@
 A qubit budget lets the planner choose each node's number of communication qubits. This ILP ignores
 start times, and proposes an allocation for which a scheduler then seeks a timetable (logic-based
 Benders decomposition). Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage
-qubits, so `[::2]` selects the pools that the budget covers.
+qubits, so `COMMUNICATION_POOLS` selects the pools that the budget covers.
 
 Sets and data
     j, m    demands with period p_j, and their candidate protocols with value v_jm
@@ -29,6 +29,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.compiled.shape import peak_use
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.engines.cp_model import load_cp_model
@@ -70,7 +71,7 @@ def build_model(
         model.new_int_var(minimum, maximum, "")
         for minimum, maximum in zip(min_sizes(view), view.capacity, strict=True)
     ]
-    communication = size[::2]
+    communication = size[COMMUNICATION_POOLS]
 
     model.add(sum(communication) <= budget)  # (1)
     choices = _add_one_protocol(model, view, jobs, is_relaxed=is_relaxed)
@@ -121,7 +122,7 @@ def _add_benders_cuts(ilp: PoolModel, view: View, tried: Collection[tuple[int, .
     """(4) Require more qubits than in each tried allocation at some node that can use them."""
     # No node can use more qubits than the peaks of all protocols together.
     total_peak = sum((choice.peak for choice in ilp.choices), np.zeros_like(view.capacity))
-    usable = total_peak[::2]
+    usable = total_peak[COMMUNICATION_POOLS]
 
     for allocation in tried:
         increases = [

@@ -58,11 +58,7 @@ class _Rows(NamedTuple):
 
 
 def build_fabric_lp(
-    problem: LoadProblem,
-    reference: float,
-    *,
-    lower_bound: float = 0.0,
-    used: tuple[FloatArray, FloatArray] | None = None,
+    problem: LoadProblem, reference: float, *, lower_bound: float = 0.0
 ) -> FabricLp:
     """Assemble the LP. Its columns are the shares in the order of `problem.choices`, then the time.
 
@@ -72,14 +68,11 @@ def build_fabric_lp(
         A time above zero in the order of magnitude of the optimum.
     lower_bound
         Times below this are as good as this one (the NIC bound, say).
-    used
-        Load[leaf, spine] that is already on the uplinks, and on the downlinks. If it is given, the
-        last variable is the relative excess over `reference`, and 0 if the flows fit beside it.
     """
     from scipy.sparse import csr_matrix
 
     assignment = assignment_rows(problem)
-    capacity, links = capacity_rows(problem, reference, used)
+    capacity, links = capacity_rows(problem, reference)
 
     # Stack the capacity rows below the assignment rows, by joining them field by field.
     capacity = capacity._replace(row=capacity.row + len(assignment.lower))
@@ -102,9 +95,7 @@ def assignment_rows(problem: LoadProblem) -> _Rows:
     return _Rows(flow, np.arange(len(flow)), np.ones(len(flow)), lower=one, upper=one)
 
 
-def capacity_rows(
-    problem: LoadProblem, reference: float, used: tuple[FloatArray, FloatArray] | None
-) -> tuple[_Rows, IntArray]:
+def capacity_rows(problem: LoadProblem, reference: float) -> tuple[_Rows, IntArray]:
     """(2) No link is busy for longer than the step; also return the link of each row."""
     flow, spine = problem.choices
     shares = len(flow)
@@ -117,20 +108,13 @@ def capacity_rows(
     rate = np.concatenate([problem.up.ravel(), problem.down.ravel()])[links]
     busy_time = np.tile(problem.amount[flow], 2) / (rate[row] * reference)
 
-    # A row is: busy time - last variable <= free_time, in units of `reference`. With `used`, the
-    # free time is the share of `reference` for which the existing load leaves the link idle.
-    free_time = np.zeros(len(links))
-    if used is not None:
-        used_up, used_down = used
-        used_load = np.concatenate([used_up.ravel(), used_down.ravel()])[links]
-        free_time = np.maximum(1.0 - used_load / (rate * reference), 0.0)
-
-    # Each share is in the rows of its two links, and the time is in every row.
+    # A row is: busy time - step time <= 0, in units of `reference`. Each share is in the rows of
+    # its two links, and the step time is in every row.
     rows = _Rows(
         row=np.concatenate([row, np.arange(len(links))]),
         column=np.concatenate([np.tile(np.arange(shares), 2), np.full(len(links), shares)]),
         value=np.concatenate([busy_time, np.full(len(links), -1.0)]),
         lower=np.full(len(links), -np.inf),
-        upper=free_time,
+        upper=np.zeros(len(links)),
     )
     return rows, links

@@ -24,7 +24,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
-from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS, Network
 from planner.models.entanglement_scheduling.compiled.shape import Shape, max_lanes, peak_use
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.plan import Link, Protocol
@@ -342,7 +342,7 @@ def options_of(
     return [
         option
         for option in options
-        if network.affords(option.lanes * peak_use(option.shape, pools)[::2])
+        if network.affords(option.lanes * peak_use(option.shape, pools)[COMMUNICATION_POOLS])
     ]
 
 

@@ -1,7 +1,7 @@
 """The master step of the Benders decomposition: solves the ILP of pool sizes, and decodes it.
 
 The ILP chooses a protocol for each demand, and divides a budget of communication qubits among the
-nodes. Pool 2v is the communication qubits of node v, so `[::2]` turns pools into nodes.
+nodes. `COMMUNICATION_POOLS` selects one pool per node, that of its communication qubits.
 """
 
 import math
@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.entanglement_scheduling.compiled.network import apportion
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS, apportion
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.cpsat import solve_cpsat
@@ -60,10 +60,10 @@ def propose(
     # If the result has been tried, apportion again from the ILP's own sizes. The ILP has cuts that
     # make these differ from every allocation in `tried`.
     budget = total_budget(view)
-    allocation = apportion(min_size[::2], budget, load[::2])
+    allocation = apportion(min_size[COMMUNICATION_POOLS], budget, load[COMMUNICATION_POOLS])
     if tuple(allocation) in tried:
         sizes = np.rint([values[variable.index] for variable in communication]).astype(np.int64)
-        allocation = apportion(sizes, budget, load[::2])
+        allocation = apportion(sizes, budget, load[COMMUNICATION_POOLS])
 
     bound = math.inf if outcome.bound is None else outcome.bound
     if is_relaxed:

@@ -19,6 +19,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.protocols.fitted.options import Option
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
@@ -103,7 +104,7 @@ def pool_duals(search: AdmissionSearch) -> FloatArray:
 
     # Pools with an even index hold communication qubits, and the others storage qubits. Every
     # option uses communication qubits, so this surcharge keeps all costs positive.
-    duals[::2] += MIN_DUAL_SHARE * duals.max()
+    duals[COMMUNICATION_POOLS] += MIN_DUAL_SHARE * duals.max()
     return duals
 
 

@@ -25,7 +25,7 @@ from planner.solvers.expert_placement.search.traffic.assignments import (
     round_greedily,
     soft_assignment,
 )
-from planner.solvers.expert_placement.search.traffic.load_cap import LoadCap
+from planner.solvers.expert_placement.search.traffic.load_cap import ROUNDING_ERROR, LoadCap
 
 MAX_KICK_LAYERS = 6
 """Maximum number of consecutive layers that a kick shuffles."""
@@ -37,8 +37,6 @@ BASE_TRAFFIC = 0.1
 """Share of the mean traffic that is added to each GPU's, so that a kick can choose any GPU."""
 FINAL_SHARPNESS = 4.0
 """Inverse temperature of the last sweep of graduated assignment; the first has 1."""
-ROUNDING_ERROR = 1e-12
-"""Relative change in cost up to which two solutions count as equally good."""
 
 
 @dataclass(frozen=True, eq=False)

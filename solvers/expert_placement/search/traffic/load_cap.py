@@ -14,7 +14,7 @@ from planner.models.expert_placement.view import BoolArray
 from planner.solvers.expert_placement.common.pins import may_swap
 
 ROUNDING_ERROR = 1e-12
-"""Relative gain up to which a swap does not count as an improvement."""
+"""Relative change in cost or load up to which two solutions count as equally good."""
 
 
 @dataclass(frozen=True, eq=False)

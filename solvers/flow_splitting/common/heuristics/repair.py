@@ -83,7 +83,9 @@ def repair_overloads(
             if not len(overloaded):
                 break
 
-        _evict(routes, subflows, is_evicted, residual, min_residual, overflows, rng, run)
+        _evict(
+            routes, subflows, is_evicted, overloaded, residual, min_residual, overflows, rng, run
+        )
 
         # On a common dummy route, the evicted subflows of a flow merge into one.
         unrouted = subflows._replace(route=np.zeros_like(subflows.route))
@@ -100,20 +102,21 @@ def _evict(
     routes: Routes,
     subflows: Routed,
     is_evicted: NDArray[np.bool_],
+    overloaded: IntArray,
     residual: FloatArray,
     min_residual: FloatArray,
     overflows: FloatArray,
     rng: np.random.Generator,
     run: Run,
 ) -> None:
-    """Evict subflows until every link has at least its `min_residual`.
+    """Evict subflows until each of the `overloaded` links has at least its `min_residual`.
 
     Updates is_evicted[subflow] and residual[link] in place.
     """
     links = routes.links(subflows.flow, subflows.route)  # By [tier of the fabric, subflow].
     is_split = np.bincount(subflows.flow) > 1
 
-    for link in np.flatnonzero(residual < min_residual):
+    for link in overloaded:
         if run.stopping() is not None:
             return
 

@@ -31,7 +31,7 @@ class LoadSolution:
     """A solution of the flow LP."""
 
     value: float
-    """The time of the busiest link. For an LP with `used`, its relative excess over `reference`."""
+    """The time of the busiest link."""
     amounts: SpineAmounts
     """Amounts per pair and spine; each pair's amounts sum to what it sends."""
     up_length: FloatArray
@@ -46,8 +46,6 @@ def solve_load_lp(
     *,
     lower_bound: float = 0.0,
     vertex: bool = True,
-    used: tuple[FloatArray, FloatArray] | None = None,
-    reference: float | None = None,
 ) -> LoadSolution | None:
     """Return the optimal amounts and dual link lengths; `None` if the run stops without any.
 
@@ -59,16 +57,10 @@ def solve_load_lp(
         A time below which nothing is gained.
     vertex
         Whether to return a basic solution, unless the LP is too large for that.
-    used
-        Load[leaf, spine] that is already on the uplinks, and on the downlinks.
-    reference
-        The time by which the LP is scaled; by default, the degree bound.
     """
     from planner.solvers.engines.highs import solve_lp
 
-    program = build_fabric_lp(
-        problem, reference or problem.degree(), lower_bound=lower_bound, used=used
-    )
+    program = build_fabric_lp(problem, reference=problem.degree(), lower_bound=lower_bound)
 
     # Only the last column, the time, has a cost and a positive lower limit.
     columns = program.matrix.shape[1]
@@ -94,10 +86,8 @@ def solve_load_lp(
 
     amounts = _amounts(problem, outcome.values[:-1])
 
-    # With `used`, the last column is no time, but the share by which the busiest link exceeds
-    # `reference`. Otherwise the time is recomputed from the amounts, as the column cannot fall
-    # below `lower_bound`.
-    value = float(outcome.values[-1]) if used is not None else highest_load(problem, amounts)
+    # The time is recomputed from the amounts, as the last column cannot fall below `lower_bound`.
+    value = highest_load(problem, amounts)
     up_length, down_length = _link_lengths(problem, program, outcome.duals)
     return LoadSolution(value, amounts, up_length, down_length, outcome.backends)
 

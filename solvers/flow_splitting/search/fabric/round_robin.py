@@ -16,6 +16,7 @@ from planner.models.flow_splitting.network.routes import Routed
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.common.subflows import on_slots
+from planner.solvers.flow_splitting.common.trees import spans
 from planner.solvers.flow_splitting.common.two_tier.uplinks import find_uplinks
 
 MAX_SUBFLOW_SHARE = 0.01
@@ -41,9 +42,7 @@ def split_round_robin(fabric: Fabric, flows: Flows, bound: float) -> Routed:
     subflow_count = np.minimum(path_count, np.ceil(size / max_subflow_size).astype(np.int64))
 
     # From here on, arrays have one entry per subflow; `owner` is its position in `flow`.
-    owner = np.repeat(np.arange(len(flow)), subflow_count)
-    first_sibling = np.repeat(np.cumsum(subflow_count) - subflow_count, subflow_count)
-    rank_in_flow = np.arange(len(owner)) - first_sibling
+    owner, rank_in_flow = spans(np.zeros_like(subflow_count), subflow_count)
 
     # Subflow r of a flow's k takes path turn + floor(r paths / k), so they are evenly spaced.
     turn = _turns(fabric, source, target)[owner]

@@ -80,18 +80,6 @@ def test_floor_is_good_enough():
     assert solve_load_lp(problem, Run(), lower_bound=2 * best).value <= 2 * best * (1 + 1e-9)
 
 
-def test_residual_tells_how_far_the_time_is_exceeded():
-    """One unit on links that are half used: fits into time 1, exceeds time 0.6 by a third."""
-    problem = LoadProblem(
-        np.array([0]), np.array([1]), np.array([0.5]), np.ones((2, 1)), np.ones((2, 1))
-    )
-    used = np.array([[0.3], [0.0]]), np.array([[0.0], [0.3]])
-    fits = solve_load_lp(problem, Run(), used=used, reference=1.0)
-    late = solve_load_lp(problem, Run(), used=used, reference=0.6)
-    assert fits.value <= 1e-9
-    assert late.value == pytest.approx(0.8 / 0.6 - 1, rel=1e-6)
-
-
 def test_stopped_run_has_no_solution():
     """A run that is over gives no solution instead of a wrong one."""
     run = Run(Budget(time_limit=10.0), elapsed=11.0)
