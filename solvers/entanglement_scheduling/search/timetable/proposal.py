@@ -10,7 +10,7 @@ also chooses a protocol for each demand that it admits. It has two forms:
   protocols together. A schedule may not exist, but the optimum is a bound.
 
 A pool is the qubits of one kind at one node. Pool 2v is the communication qubits of node v, and
-pool 2v + 1 its storage qubits, so `[::2]` turns an array by pool into one by node.
+pool 2v + 1 its storage qubits. `COMMUNICATION_POOLS` turns an array by pool into one by node.
 """
 
 import math
@@ -20,7 +20,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.entanglement_scheduling.compiled.network import apportion
+from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS, apportion
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.cpsat import solve_cpsat
@@ -70,10 +70,10 @@ def propose(
     # If the result has been tried, apportion again from the ILP's own sizes. The ILP has cuts that
     # make these differ from every allocation in `tried`.
     budget = total_budget(view)
-    allocation = apportion(min_size[::2], budget, load[::2])
+    allocation = apportion(min_size[COMMUNICATION_POOLS], budget, load[COMMUNICATION_POOLS])
     if tuple(allocation) in tried:
         sizes = np.rint([values[variable.index] for variable in communication]).astype(np.int64)
-        allocation = apportion(sizes, budget, load[::2])
+        allocation = apportion(sizes, budget, load[COMMUNICATION_POOLS])
 
     bound = math.inf if outcome.bound is None else outcome.bound
     if is_relaxed:
