@@ -144,6 +144,23 @@ def test_time_limit_keeps_the_best_plan(build) -> None:
     assert answer.certificate.value <= 0.185 * (1 + 1e-9)
 
 
+def test_time_limit_in_the_last_feasible_branch_is_reported(build, monkeypatch) -> None:
+    """There is no uniform plan, and the time runs out in the ILP of the only branch that fits."""
+    layer = {"name": "layer", "count": 5, "parameters": 1e8}
+    model = {"classes": [layer, layer | {"name": "experts", "expert_parallel": 2}]}
+    instance = build(**{**MIXED, "model": model, "limits": {"memory": "5 GB"}})
+    assert mixed.solve(instance, Run()).plan is not None
+
+    solve_branch = mixed.solve_branch
+
+    def without_time(branches, branch, cutoff, run, backend):
+        return solve_branch(branches, branch, cutoff, Run(Budget(time_limit=0.0)), backend)
+
+    monkeypatch.setattr(mixed, "solve_branch", without_time)
+    answer = mixed.solve(instance, Run())
+    assert (answer.plan, answer.infeasible, answer.stopped_by) == (None, False, "time")
+
+
 @pytest.mark.parametrize(
     ("parameters", "chosen"),
     [("6.7e9", ((1, 1), (1, 1), (8, 1))), ("13e9", ((4, 1), (4, 1), (8, 1)))],

@@ -66,8 +66,7 @@ def branch_and_bound(
         if best.time is not None and branch.bound >= best.time * (1 - branch_run.budget.gap):
             break
         if branch.bound == float("inf"):
-            best.stopped_by = None  # No open branch has a plan that fits.
-            break
+            break  # No open branch has a plan that fits.
         if (reason := run.stopping()) is not None:
             best.stopped_by = reason
             break
