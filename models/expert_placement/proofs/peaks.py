@@ -297,8 +297,10 @@ def load_bound(view: View, bounds: FloatArray) -> float:
     """Return the bound on the objective from the layers' bounds [L], rounded down."""
     total = _bound_with_moves(view, bounds) if view.counts_moves else float(bounds.sum())
 
-    # Sums of integers far below 2**53 have no rounding error.
-    if total < 2**40 and not view.price and (bounds == np.rint(bounds)).all():
+    # Sums of integers far below 2**53 have no rounding error. Even if `bounds` are integers, the
+    # peaks of the current placement can make the total fractional.
+    is_integer = total.is_integer() and (bounds == np.rint(bounds)).all()
+    if is_integer and total < 2**40 and not view.price:
         return total
 
     step_additions = view.profile.step_count if view.sums_steps else 0

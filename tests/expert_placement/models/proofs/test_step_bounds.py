@@ -1,6 +1,7 @@
 """The bound, the integer program and the shares of `step_load`, and `limits.moves_per_gpu`."""
 
 import itertools
+from fractions import Fraction
 
 import numpy as np
 import pytest
@@ -140,3 +141,14 @@ def test_lost_experts_are_spread_within_the_limit_per_gpu(make):
         limits={"slots_per_gpu": 3, "distinct_gpus": False, "moves_per_gpu": 1},
     )
     assert pl.solve(instance, "quick").plan is not None
+
+
+def test_a_fractional_bound_from_the_current_placement_is_rounded_down(make):
+    """Without moves, a GPU keeps 13 + 14/3 tokens, and the nearest float is above that."""
+    fields = {
+        "limits": {"redundant_experts": 2, "moves": 0},
+        "migration": {"placement": [[0, 1, 0, 2, 0, 3]]},
+    }
+    result = pl.solve(make(3, {"loads": [[14, 10, 13, 5]]}, split="even", **fields))
+    assert result.status == "optimal"
+    assert Fraction(result.bound) <= 13 + Fraction(14, 3)
