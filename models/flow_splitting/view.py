@@ -31,7 +31,12 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.sidecar import Sidecar
-from planner.models.flow_splitting.input.collectives import Phase, distinct_phases, tree_messages
+from planner.models.flow_splitting.input.collectives import (
+    Phase,
+    algorithm_ranks,
+    distinct_phases,
+    tree_messages,
+)
 from planner.models.flow_splitting.input.ranks import (
     channel_ports,
     host_switches,
@@ -416,12 +421,9 @@ def _collective_steps(
     gpus_per_member = nics_per_member * gpus_per_nic
     share_inside = 1 - 1 / gpus_per_member
 
-    # `ranks` determines the sizes and repeats of the messages. It counts the NICs, except in a
-    # ring, where it counts the GPUs and each step sends 1 / `ranks` of the buffer.
-    ranks = len(hosts)
+    ranks = algorithm_ranks(collective, len(hosts), ranks_per_host)
     connections = 1
     if collective.algorithm == "ring":
-        ranks = round(len(hosts) * gpus_per_nic)
         connections = 2  # NCCL duplicates every ring.
     elif collective.algorithm == "direct":
         # Each pair of the GPUs behind two NICs has its own connection.

@@ -191,3 +191,20 @@ def test_the_headline_says_that_infiniband_cannot_pin():
     result = pl.solve(typed(RING, protocol="ib"))
     assert result.headline.startswith("If you can choose paths, pin")
     assert "No export pins flows on InfiniBand" in said(result)
+
+
+@pytest.mark.parametrize("is_job", [False, True])
+def test_a_ring_has_steps_for_every_gpu_behind_a_nic(is_job):
+    """4 NICs of 4 GPUs make 2 (16 - 1) steps, in which a sixteenth of 1 GB leaves each leaf."""
+
+    def only(step):
+        workload = {"collective": RING | {"step": step}}
+        if is_job:
+            workload = {"jobs": [workload | {"name": "job"}]}
+        topology = {"kind": "leaf_spine", "leaves": 2, "spines": 1, "hosts_per_leaf": 2}
+        topology["link_rate"] = "10 GB/s"
+        return HEAD | {"topology": topology, "workload": workload | {"gpus_per_nic": 4}}
+
+    assert seconds(only(29)) == pytest.approx(1 / 16 / 10)
+    with pytest.raises(pl.InputError, match="no step 30: the collective has 30"):
+        pl.load(only(30))

@@ -39,6 +39,16 @@ class Phase:
         return rank ^ self.distance if self.pattern == "exchange" else (rank + 1) % ranks
 
 
+def algorithm_ranks(collective: Collective, hosts: int, ranks_per_host: float) -> int:
+    """Return the N that determines the sizes and repeats of the messages.
+
+    It counts the NICs (`hosts`), except in a ring, where it counts the GPUs behind them.
+    """
+    if collective.algorithm == "ring":
+        return round(hosts * max(ranks_per_host, 1))
+    return hosts
+
+
 def phases(collective: Collective, ranks: int) -> tuple[Phase, ...]:
     """Return the steps of a collective over `ranks` ranks (at least 2), in order.
 

@@ -91,7 +91,8 @@ def _check_jobs(
             yield Issue(code="one-of", loc=loc, message=message, fix="Give each job one of them.")
             continue
 
-        for issue in _check_traffic(job.alone(), topology, normalised=normalised, is_listed=True):
+        alone = job.alone(workload.gpus_per_nic)
+        for issue in _check_traffic(alone, topology, normalised=normalised, is_listed=True):
             if issue.loc[0] == "workload":  # Move the error from `workload` to the job.
                 yield replace(issue, loc=loc + issue.loc[1:])
             else:
@@ -103,6 +104,9 @@ def _check_traffic(
 ) -> Iterator[Issue]:
     yield from check_workload(workload, topology, normalised=normalised)
     if workload.collective is not None:
-        yield from check_collective(workload.collective, topology, is_listed=is_listed)
+        ranks_per_host = workload.ranks_per_host(workload.collective)
+        yield from check_collective(
+            workload.collective, topology, ranks_per_host=ranks_per_host, is_listed=is_listed
+        )
     if workload.training is not None:
         yield from check_training(workload.training, topology)

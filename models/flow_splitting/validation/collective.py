@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from planner.models.base.errors import Issue
-from planner.models.flow_splitting.input.collectives import phases
+from planner.models.flow_splitting.input.collectives import algorithm_ranks, phases
 from planner.models.flow_splitting.input.workload import Collective
 from planner.models.flow_splitting.network.traffic import LISTABLE
 from planner.models.topologies.fabrics.graph import Graph
@@ -46,7 +46,7 @@ INPUT_ERRORS = {
 
 
 def check_collective(
-    collective: Collective, topology: LeafSpine | Graph, *, is_listed: bool
+    collective: Collective, topology: LeafSpine | Graph, *, ranks_per_host: float, is_listed: bool
 ) -> Iterator[Issue]:
     """Yield every validation error of a collective.
 
@@ -103,7 +103,8 @@ def check_collective(
             fix=f"Use {2 ** (ranks.bit_length() - 1)} ranks, or `ring` or `direct`.",
         )
     elif ranks >= 2 and collective.step is not None:
-        count = sum(phase.times for phase in phases(collective, ranks))
+        schedule = phases(collective, algorithm_ranks(collective, ranks, ranks_per_host))
+        count = sum(phase.times for phase in schedule)
         if collective.step >= count:
             yield Issue(
                 code="collective-step",
