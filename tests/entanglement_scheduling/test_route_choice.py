@@ -8,6 +8,7 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.entanglement_scheduling.protocols.routes import routes_of
+from planner.solvers.entanglement_scheduling.common.answers import enumeration_certificate
 
 
 def route(nodes, fidelity=0.99, rate="200 Hz"):
@@ -121,3 +122,12 @@ def test_networks_that_differ_only_in_their_costs_do_not_share_routes():
         links += [link | {"length": f"{far} km"} for link in route("ayb")]
         network = mesh(links).view.network
         assert routes_of(network, *map(network.names.index, "ab"), "auto")[0] == shortest
+
+
+@pytest.mark.parametrize(("demands", "is_enumerated"), [(3, True), (9, False)])
+def test_every_route_counts_towards_the_limit_of_enumeration(demands, is_enumerated):
+    """A demand takes one of three routes or none, and 4^9 choices exceed the limit of 200,000."""
+    links = [link for via in "pqr" for link in route(f"a{via}b", rate="50 Hz")]
+    rules = {"routes": "auto", "most": 1}
+    instance = mesh(links, ["ab"] * demands, "12.5 Hz", schema_version=1, name="x", protocols=rules)
+    assert (enumeration_certificate(instance) is not None) == is_enumerated

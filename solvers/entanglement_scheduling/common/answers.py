@@ -37,6 +37,8 @@ from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
     any_protocol_bound,
 )
 
+MAX_ENUMERATED_CHOICES = 200_000
+"""Most combinations of demands and protocols for a certificate, which take a few seconds."""
 CPSAT = "CP-SAT"
 
 
@@ -169,6 +171,16 @@ def admits_mandatory(view: View, starts: Collection[int] | IntArray) -> bool:
 
 def enumeration_certificate(instance: EntanglementScheduling) -> EnumerationCertificate | None:
     """Return the brute-force certificate of a tiny instance, or `None` if it is too large."""
+    # `enumerate_all` only estimates the choices, too low if demands have several routes. It must
+    # still accept the instances of stored certificates, so the exact count is tested here.
+    view = instance.view
+    options = (
+        len(shapes) if demand.mandatory else len(shapes) + 1
+        for demand, shapes in zip(view.demands, view.shapes, strict=True)
+    )
+    if math.prod(options) > MAX_ENUMERATED_CHOICES:
+        return None
+
     optimum = enumerate_all(instance)
     return None if optimum is None else EnumerationCertificate(value=optimum.value)
 
