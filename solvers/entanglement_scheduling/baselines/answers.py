@@ -161,14 +161,14 @@ def proof_of(instance: EntanglementScheduling, run: Run) -> CertifiedBound:
 
 
 def general_certificate(view: View, certificate: Certificate | None) -> Certificate | None:
-    """Return a certificate with the same duals that holds for any protocol, even if preempted.
+    """Extend a utilisation certificate, with the same duals, to any protocol, even if preempted.
 
     Preemption never reduces the qubit time of a rigid task, but may resolve a conflict, so cliques
     are dropped: these are the sets of demands that exclude each other. A demand that is not rigid
     may use a protocol that is no candidate. It gets the node-use bound, which charges each demand
     the least qubit time that any protocol needs.
     """
-    # Only this kind has a dual for each pool to reuse; other kinds are passed on unchanged.
+    # Other kinds have no duals to reuse. Their bound is not reported for a plan outside its scope.
     if not isinstance(certificate, UtilisationCertificate):
         return certificate
 

@@ -72,6 +72,7 @@ def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
 
 def _overloaded_pool(view: View, demand: int) -> str:
     """Return the name of the first qubit pool that a shape of the demand overloads on its own."""
+    # All shapes fit into the period: longer protocols are no candidates, and a task has one shape.
     for shape in view.shapes[demand]:
         for pool, levels in levels_of(shape).items():
             if len(levels) > view.capacity[pool]:  # There is one level per qubit at the peak.

@@ -189,7 +189,7 @@ class _SwapSchemeSearch:
                 # Both ends need a storage qubit for the pair that is being pumped.
                 side_storage = _reserve_storage(_reserve_storage(storage_for_swap, begin), end)
 
-            # An end that lacks storage rules out this pivot, and its candidates so far too.
+            # As in the published code, an end without storage also discards the candidates so far.
             if min(side_storage[begin], side_storage[end]) < 0:
                 return None
             # Longer chains are ranked by their estimated rates, which `is_slower` can bound.
@@ -351,7 +351,7 @@ def _pumped_link(
     hardware: Physics, index: int, setting: LinkSetting, parallel: int, rounds: int
 ) -> ProtocolTree:
     """Return the tree that distils a fresh pair with `rounds` more, one by one."""
-    # The estimate counts the further pairs, made `parallel` at a time, and their distillations.
+    # As in the published code, the estimate omits the first pair. It only ranks and filters trees.
     generation_time = math.ceil(rounds / parallel) / setting.rate
     rate = 1.0 / (generation_time + rounds * hardware.distil_slots * hardware.slot)
 
