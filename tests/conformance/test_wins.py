@@ -39,8 +39,9 @@ HARDER = {
 KNOWN_EQUALS = {
     # `routing` starts with the closed form, but pays for starting the worker process.
     ("flow_splitting", "closed_form"): {"routing"},
-    # These split nothing, which is within 0.5 % with so many flows, but is not optimal.
-    ("flow_splitting", "equal_parts"): {"halving", "routing"},
+    # `equal_search` starts with `equal_parts`. The others are within 0.5 % with so many flows, but
+    # `halving` splits nothing and is not optimal, and `routing` splits more flows than needed.
+    ("flow_splitting", "equal_parts"): {"equal_search", "halving", "routing"},
     # The first-order method comes within 0.5 % of the interior-point method's optimum.
     ("gossip_rates", "newton"): {"unfolding"},
     # Only `strict` gives a strictly periodic schedule where jitter is allowed.
