@@ -91,7 +91,7 @@ def comparison_table(result: ResultRecord) -> Section:
 
     figures = comparison.figures
     planned = tuple(each.value for each in figures)
-    lines = [_Line(PLAN, planned, _plan_note(result, figures[0]))]
+    lines = [_Line(PLAN, planned, _plan_note(result, comparison))]
     if comparison.best is not None:
         # The bound of an optimal plan is within the tolerance, but might be rounded differently.
         best = comparison.best
@@ -179,17 +179,19 @@ def _column(problem: str, comparison: Comparison, at: int, lines: list[_Line]) -
     return [figure.label, *cells]
 
 
-def _plan_note(result: ResultRecord, figure: Figure) -> str:
+def _plan_note(result: ResultRecord, comparison: Comparison) -> str:
     parts = headline_parts(result)
     notes = []
-    if result.is_optimal:
+
+    # If the bound is not in the table's figures, a sentence says in what the plan is optimal.
+    if result.is_optimal and comparison.best is not None:
         notes.append("optimal")
-    elif result.bound is None:
+    if result.bound is None:
         notes.append("feasible")
     if not result.verified:
         notes.append("not verified")
     notes.append(parts.plan_note if parts else "")
-    notes.append(shown.likely_words(result.problem, figure, result.metrics))
+    notes.append(shown.likely_words(result.problem, comparison.figures[0], result.metrics))
     return "; ".join(filter(None, notes))
 
 
@@ -206,7 +208,7 @@ def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
         for practice, _ in comparison.baselines
     )
     if comparison.is_figure_bound:
-        note = "may be out of reach"
+        note = "perhaps no plan reaches it"
     else:
         note = _validity(result, is_beaten=is_beaten)
 
@@ -294,7 +296,7 @@ def _at_most(bound: float, value: float) -> str:
         return ""
     if high / low >= FACTOR_FROM:
         return f"{_rounded_up(high / low)}x"
-    return f"{_rounded_up(100 * abs(bound / value - 1))} %"
+    return f"{_rounded_up(100 * (high / low - 1))} %"
 
 
 def _rounded_up(number: float) -> str:

@@ -166,7 +166,8 @@ def test_the_question_has_the_rate_that_the_user_wrote(changes, rate, assumed):
 
 
 @pytest.mark.parametrize(
-    ("rate", "limit", "saving"), [(200, "the links;", "5.51 ms"), (800, "the NICs;", "1.65 ms")]
+    ("rate", "limit", "saving"),
+    [(200, "the links between", "5.51 ms"), (800, "the NICs;", "1.65 ms")],
 )
 def test_the_overview_names_the_bottleneck(rate, limit, saving):
     """The NICs need 5.51 ms, links within servers 3.86 ms, and the fabric 11.0 or 2.76 ms."""

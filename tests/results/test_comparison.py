@@ -79,7 +79,7 @@ def test_a_bound_of_zero_or_none_is_no_row(trained):
 
 def test_what_only_a_solver_claims_is_marked(trained):
     fields = {"status": "feasible", "bound": trained.value / 2, "solver_bound_by": "HiGHS"}
-    for share, claim in [(1, "the plan is optimal"), (0.9, "a plan can be at most 10 % better")]:
+    for share, claim in [(1, "the plan is optimal"), (0.9, "a plan can be at most 12 % better")]:
         result = changed(trained, solver_bound=share * trained.value, **fields)
         assert (
             comparison_table(result).note == f"HiGHS reports that {claim}, which is not verified."

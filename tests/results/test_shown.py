@@ -93,7 +93,7 @@ def test_tighter_bound_of_a_solver_is_shown_with_its_name(
         }
     )
     result_view.result(result)
-    claim = "CP-SAT reports that a plan can be at most 8.4 % better, which is not verified."
+    claim = "CP-SAT reports that a plan can be at most 9.1 % better, which is not verified."
     assert claim in capsys.readouterr().out
     assert "11 periods (solver-reported by CP-SAT, not verified)" in pl.explain(result).proof
     assert claim in result._repr_html_()

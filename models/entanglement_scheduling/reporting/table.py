@@ -13,7 +13,11 @@ from planner.models.entanglement_scheduling.reporting.reservations import reserv
 
 _QUALITIES = {"fidelity": "fidelity", "after waiting": "decohered", "success": "success"}
 """By the name of a column, the field of `Quality` that it shows."""
-_HEADINGS = {"fidelity": "ideal fidelity", "after waiting": "delivered fidelity"}
+_HEADINGS = {
+    "fidelity": "ideal fidelity",
+    "after waiting": "delivered fidelity",
+    "success": "chance of a pair",
+}
 
 
 @by_kind(reservations=reservation_table, allocation=allocation_table)

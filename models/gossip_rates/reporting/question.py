@@ -15,7 +15,7 @@ from planner.models.gossip_rates.view import NetworkView
 _OBJECTIVES = {
     "fastest_mixing": "the fastest averaging, by algebraic connectivity",
     "edge_selection": "the links with the highest algebraic connectivity",
-    "gradient_rate": "the highest rate of gradient steps that communication sustains",
+    "gradient_rate": "the most gradient steps per worker that the exchanges can keep up with",
     "fewest_messages": "the least communication per gradient step",
     "total_resistance": "the least effective resistance between all pairs",
     "fdla": "the fastest convergence per round, with any weights",

@@ -314,9 +314,9 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
         yield PlanWarning(
             code="pipelines-share-nics",
             field="search.tensor",
-            message="A step may take longer than predicted, because several pipelines share the "
-            "NICs of a node. In 9 of 22 such published runs (vTrain), it took 10 to 65 % longer. "
-            "Where a TP group filled the node, the prediction was within 7 %.",
+            message="A step may take 10 to 65 % longer than predicted, because several pipelines "
+            "share the NICs of a node. That happened in 9 of 22 runs published with vTrain. Runs "
+            "in which a TP group filled the node were predicted within 7 %.",
         )
 
     if view.transformer.moe_layers:

@@ -107,13 +107,16 @@ def _cluster(view: View, written: Mapping[str, Any]) -> str:
 
 
 def _links(view: View) -> str:
-    """Return the bandwidth of each level that has more than one member."""
+    """Return the bandwidth of each level that has more than one member, per member."""
     machine = view.machine
-    rates = [
-        f"{readable(rate, RATE)} {link_words(machine, level)}"
-        for level, rate in enumerate(machine.unit_bandwidth)
-        if machine.fanout[level] > 1
-    ]
+    rates = []
+    for level, rate in enumerate(machine.unit_bandwidth):
+        if machine.fanout[level] == 1:
+            continue
+        text = readable(rate, RATE)
+        if is_named_by_members(machine):
+            text += f" per {unit_names(machine)[level]}"
+        rates.append(f"{text} {link_words(machine, level)}")
     return ", ".join(rates) or "none"
 
 

@@ -78,7 +78,9 @@ def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
 
         if is_kept:
             keeps = [row.sharding.keep if row.state == "parameters" else None for row in rows]
-            columns.append(Column("kept for backward", _cells(keeps)))
+            columns.append(
+                Column("kept for backward", _cells(keeps), label="stay gathered after forward")
+            )
         if is_quantised:
             bits = np.array([_bits(row.sharding) for row in rows])
             for position, name in enumerate(COLLECTIVES):

@@ -79,11 +79,11 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         baselines=baselines,
         against=CURRENT.name if outcome.metrics.get("moves") else None,
         comparative=COMPARATIVES[deciding_figure],
-        remark=remark,
+        remark=f"{_fewer_slots_remark(view, plan, outcome)} {remark}".strip(),
         plan_note=plan_note,
         bound_note=_bound_note(view, outcome),
         improvement=f"lower the {_objective_in_words(view, test_view, outcome)}",
-        details=[*_fewer_slots_row(view, plan, outcome), *_trial_row(view, test_view)],
+        details=list(_trial_row(view, test_view)),
     )
 
     # EPLB is not advised if the user has extended the model, as it ignores the added constraints.
@@ -207,18 +207,21 @@ def _trial_row(view: View, test_view: View) -> Iterator[tuple[str, str]]:
         yield "held-out steps", Aside(text)
 
 
-def _fewer_slots_row(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:
-    """Yield a (label, text) row if EPLB without spare slots would be faster than the plan."""
+def _fewer_slots_remark(view: View, plan: Placement, outcome: Outcome) -> str:
+    """Return advice to use no replicas, if even EPLB would then be faster than the plan."""
     min_slots = math.ceil(view.experts / view.gpus)
     if min_slots >= view.slots or "layer_time" not in outcome.metrics or outcome.method == "eplb":
-        return
+        return ""
 
     test_view, plan_placed, plan_shares = scored_placement(view, plan)
     minimal_view = replace(test_view, slots=min_slots)
     placed = eplb_placement(minimal_view, test_view.profile.loads)
     minimal_time = score("layer_time", minimal_view, placed, shares_of(minimal_view, placed))
     plan_time = score("layer_time", test_view, plan_placed, plan_shares)
+    if minimal_time >= (1 - NOTABLE_SAVING) * plan_time:
+        return ""
 
-    if minimal_time < (1 - NOTABLE_SAVING) * plan_time:
-        text = f"Without spare slots a layer would take {readable(minimal_time, DURATION)}"
-        yield "faster", f"{text}, as each active replica is another read of weights."
+    return (
+        "Replicas slow this workload down, since each one is another read of weights. With only "
+        f"{counted(min_slots, 'slot')} per GPU, even EPLB takes {readable(minimal_time, DURATION)}."
+    )

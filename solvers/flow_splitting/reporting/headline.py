@@ -271,7 +271,9 @@ def _overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list
         rows.append(("subflows", f"{subflows:,.0f} in all, each on one path"))
 
     # A link can tie as the busiest without limiting the optimum; `explain` names those that do.
-    bottleneck = f"the links, of which {metrics['busiest_link']} is among the busiest"
+    bottleneck = "the links between switches; `planner explain` names them"
+    if view.fabric is None:
+        bottleneck = f"the links, of which {metrics['busiest_link']} is among the busiest"
 
     # `FULL_UTILISATION` is 1 plus a tolerance for rounding error.
     is_limited_by_servers = (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value

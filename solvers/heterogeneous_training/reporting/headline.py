@@ -212,7 +212,10 @@ def _spreading_detail(iteration: Iteration) -> str:
         return ""
 
     senders = len(border_nodes(iteration))
-    return f"Stages are spread over {joined(pools)}, so that {senders} nodes send between pools."
+    return (
+        f"Stages are spread over {joined(pools)}, so that the traffic between pools uses the NICs "
+        f"of {senders} nodes."
+    )
 
 
 def _slow_link_detail(iteration: Iteration, step_time: float) -> str:

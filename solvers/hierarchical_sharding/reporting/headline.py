@@ -117,7 +117,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
 def _bound_note(view: View) -> str:
     """Return for which plans the bound holds; it never covers other kinds of parallelism."""
     if len(view.frameworks) > 1 or "any" in view.frameworks:
-        return "for data parallelism"
+        return "without TP or PP"
     (framework,) = view.frameworks
     return f"for sharding in {EXPORTED.get(framework, framework)}"
 

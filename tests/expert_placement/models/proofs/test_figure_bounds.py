@@ -48,7 +48,7 @@ def test_the_table_shows_the_bounds_unless_the_plan_is_optimal(make):
     assert rows_of(given)["best possible"] == [
         "88.9 us",
         "1.09",
-        "at most 21 % better; may be out of reach",
+        "at most 26 % better; perhaps no plan reaches it",
     ]
 
     solved = pl.solve(instance)

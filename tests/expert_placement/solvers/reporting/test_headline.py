@@ -22,7 +22,7 @@ UNTESTED = "This holds for these loads only; record more steps to test it."
 def table_of(result):
     """Return the cells of each row by its label; `test_figure_bounds.py` tests the row left out."""
     rows = comparison_table(result).rows
-    return {label: cells for label, *cells in rows if "; may be out of reach" not in cells[-1]}
+    return {label: cells for label, *cells in rows if "no plan reaches it" not in cells[-1]}
 
 
 def below_table(result):

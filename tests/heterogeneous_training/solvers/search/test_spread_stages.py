@@ -292,7 +292,7 @@ def test_the_runners_up_of_a_spread_plan_are_spread(solved):
 
 def test_the_answer_says_over_which_nodes(solved):
     answer = " ".join(str(solved).split())
-    assert "spread over 3 nodes of `a` and 3 nodes of `b`, so that 6 nodes send" in answer
+    assert "spread over 3 nodes of `a` and 3 nodes of `b`, so that the traffic between" in answer
 
 
 def test_a_room_with_fast_nics_returns_to_consecutive_stages():

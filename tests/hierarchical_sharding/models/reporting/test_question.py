@@ -26,7 +26,9 @@ def test_the_question_has_the_padded_batch():
     question = dict(question_rows(changed({"cluster.nodes": 48, "job.pad": True})))
     assert "768 x 4,096 tokens" in question["job"]
     assert "48 nodes of 4 packages of 2 GPUs" in question["cluster"]
-    assert question["links"].endswith("200 GB/s within each node, 100 GB/s between nodes")
+    assert question["links"].endswith(
+        "per package within each node, 100 GB/s per node between nodes"
+    )
 
 
 @pytest.mark.exhaustive
