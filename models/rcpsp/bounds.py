@@ -1,4 +1,15 @@
-"""Lower bounds of the makespan that arithmetic can verify."""
+"""Combinatorial lower bounds on the makespan, each with a proof that is quick to verify.
+
+Activity i takes d_i periods and uses r_ik of the C_k units of resource k. Its *head* is the
+earliest start that the precedences and time lags allow. Its *tail* is the least time from its start
+to the end of the project. `best_bound` tries four bounds, the cheap ones first:
+
+1. The critical path: the longest chain of precedences and lags.
+2. Energy: the total work sum_i d_i r_ik on a resource, divided by its capacity.
+3. A clique: activities of which no two can overlap, so that they run in sequence.
+4. Energetic reasoning: assume that the project ends by some *horizon*. If an interval must then
+   hold more work than a resource supplies, the makespan exceeds that horizon.
+"""
 
 import numpy as np
 
@@ -12,132 +23,172 @@ from planner.models.rcpsp.certificate import (
     Proof,
     WindowProof,
 )
-from planner.models.rcpsp.cliques import clique_value, grown, one_machine
+from planner.models.rcpsp.cliques import clique_value, greedy_cliques, one_machine
 from planner.models.rcpsp.lags import critical_path, heads, tails
 from planner.models.rcpsp.view import View
 
-DENSE = 600
-"""Activities up to which distances of all pairs are looked at."""
-WINDOWED = 150
-"""Activities up to which all intervals are looked at; their number grows with the square."""
+MAX_ACTIVITIES_FOR_CLIQUES = 600
+"""General cliques need the distances of all pairs, which take cubic time. A tuning value."""
+MAX_ACTIVITIES_FOR_INTERVALS = 150
+"""Energetic reasoning tests a quadratic number of intervals. A tuning value."""
 
 
 def find_impossible(view: View) -> CycleCertificate | DemandCertificate | None:
-    """Return why there is no plan, where the lags or one activity alone tell."""
+    """Return a positive cycle of lags or a demand above a capacity, or `None` without either."""
     cycle = heads(view).cycle
     if cycle:
         return CycleCertificate(cycle=np.array(cycle, np.int64))
-    too_much = (view.demand > view.capacity) & (view.duration > 0)[:, None]
-    if too_much.any():
-        activity, resource = np.argwhere(too_much)[0].tolist()
+
+    # An activity without duration uses no resources, whatever its demand.
+    exceeds_capacity = (view.demand > view.capacity) & (view.duration > 0)[:, None]
+    if exceeds_capacity.any():
+        activity, resource = np.argwhere(exceeds_capacity)[0].tolist()
         return DemandCertificate(activity=activity, resource=resource)
     return None
 
 
 def path_value(view: View, path: IntArray) -> int | None:
-    """Return the length of a chain of arcs with the last duration; `None` where an arc is missing.
+    """Return the lags along a path plus its last duration, or `None` if an arc is missing.
 
-    Starts are not negative, so that the chain may begin anywhere.
+    No start is negative, so the path may begin at any activity.
     """
     arcs = view.heaviest()
-    steps = list(zip(path[:-1].tolist(), path[1:].tolist(), strict=True))
-    if any(step not in arcs for step in steps):
-        return None
-    return sum(arcs[step][0] for step in steps) + int(view.duration[path[-1]])
+    length = 0
+    for pair in zip(path[:-1].tolist(), path[1:].tolist(), strict=True):
+        if pair not in arcs:
+            return None
+        weight, _ = arcs[pair]
+        length += weight
+    return length + int(view.duration[path[-1]])
 
 
 def energy_value(view: View, resource: int) -> int:
-    """Return ceil(sum_i d_i r_ik / C_k), in periods; zero where nothing is held."""
-    work, capacity = int(view.energy[:, resource].sum()), int(view.capacity[resource])
-    return -(-work // capacity) if work and capacity else 0
+    """Return ceil(sum_i d_i r_ik / C_k) in periods, or 0 without work or without capacity."""
+    work = int(view.energy[:, resource].sum())
+    capacity = int(view.capacity[resource])
+    if not work or not capacity:
+        return 0
+    return -(-work // capacity)
 
 
 def window_work(view: View, resource: int, horizon: int, begin: IntArray, end: int) -> IntArray:
-    """Return the work (k,) that must lie in [begin, end) if the project ends by `horizon`.
+    """Return the work (k,) that must lie in [begin, end) for each of k values of `begin`.
 
-    Of each activity the least overlap over all its starts: the smaller one of starting as early
-    and as late as the lags allow (Baptiste, Le Pape, Nuijten 2001, section 3.3.2).
+    The project is assumed to end by `horizon`.
     """
-    early, late = heads(view).length, horizon - tails(view).length
-    return _work(view, resource, (early, late), begin, end)
+    earliest = heads(view).length
+    latest = horizon - tails(view).length
+    return _required_work(view, resource, earliest, latest, begin, end)
 
 
 def whole_periods(view: View, value: int) -> int:
-    """Return the least makespan that is no less than a bound: a multiple of the `period`."""
+    """Round a lower bound up to a multiple of `view.period`.
+
+    All durations and lags are multiples of that period, and so is the optimal makespan.
+    """
     return -(-value // view.period) * view.period
 
 
 def best_bound(view: View, ceiling: int | None = None) -> tuple[int, Proof]:
-    """Return the best of the bounds, and its proof; the instance is not `find_impossible`.
+    """Return the best lower bound and its proof. `find_impossible` must have found nothing.
 
-    `ceiling` is a makespan that is known to be possible: cliques and intervals are looked at only
-    while the bound is below it, so that 0 asks for the quickest bound.
+    `ceiling` is the makespan of a known plan. General cliques and energetic reasoning are tried
+    only while the bound is below it, so a `ceiling` of 0 asks for the cheap bounds alone.
     """
-    value, proof = _best(view, ceiling)
-    return whole_periods(view, value), proof
+    bound, proof = _cheap_bound(view)
+
+    is_closed = ceiling is not None and bound >= ceiling
+    if view.activities <= MAX_ACTIVITIES_FOR_CLIQUES and not is_closed:
+        cliques = greedy_cliques(view)
+        if cliques:
+            best_clique = cliques[0]
+            clique_bound = clique_value(view, best_clique) or 0
+            if clique_bound > bound:
+                bound, proof = clique_bound, CliqueProof(members=best_clique)
+
+        if view.activities <= MAX_ACTIVITIES_FOR_INTERVALS:
+            bound, proof = _raise_by_energetic_reasoning(view, bound, proof, ceiling)
+
+    return whole_periods(view, bound), proof
 
 
-def _best(view: View, ceiling: int | None) -> tuple[int, Proof]:
+def _cheap_bound(view: View) -> tuple[int, Proof]:
+    """Return the best of the critical path, the energy bounds and the one-machine bound."""
     path = np.array(critical_path(view), np.int64)
-    found: tuple[int, Proof] = (path_value(view, path) or 0, PathProof(path=path))
+    bound = path_value(view, path) or 0
+    proof: Proof = PathProof(path=path)
+
     for resource in range(view.resources):
-        value = energy_value(view, resource)
-        if value > found[0]:
-            found = (value, EnergyProof(resource=resource))
-    value, members = one_machine(view)
-    if value > found[0]:
-        found = (value, CliqueProof(members=members))
-    if view.activities > DENSE or (ceiling is not None and found[0] >= ceiling):
-        return found
-    for members in grown(view)[:1]:
-        value = clique_value(view, members) or 0
-        if value > found[0]:
-            found = (value, CliqueProof(members=members))
-    return found if view.activities > WINDOWED else _raised(view, found, ceiling)
+        energy_bound = energy_value(view, resource)
+        if energy_bound > bound:
+            bound, proof = energy_bound, EnergyProof(resource=resource)
+
+    # The users of a resource that serves one at a time are a clique, found without distances.
+    machine_bound, members = one_machine(view)
+    if machine_bound > bound:
+        bound, proof = machine_bound, CliqueProof(members=members)
+    return bound, proof
 
 
-def _raised(view: View, found: tuple[int, Proof], ceiling: int | None) -> tuple[int, Proof]:
-    """Return the bound raised by intervals, in steps that double while they succeed."""
+def _raise_by_energetic_reasoning(
+    view: View, bound: int, proof: Proof, ceiling: int | None
+) -> tuple[int, Proof]:
+    """Raise a bound by refuting horizons; the step doubles on success and halves on failure."""
     step = 1
-    while ceiling is None or found[0] < ceiling:
+    while ceiling is None or bound < ceiling:
         if ceiling is not None:
-            step = min(step, ceiling - found[0])
-        proof = _overload(view, found[0] + step - 1)
-        if proof is not None:
-            found, step = (found[0] + step, proof), 2 * step
+            step = min(step, ceiling - bound)
+
+        overload = _overloaded_interval(view, horizon=bound + step - 1)
+        if overload is not None:
+            bound, proof = bound + step, overload
+            step *= 2
         elif step > 1:
             step //= 2
         else:
             break
-    return found
+    return bound, proof
 
 
-def _overload(view: View, horizon: int) -> WindowProof | None:
-    """Return an interval that holds too much if the project ends by `horizon`, or `None`."""
-    early, late = heads(view).length, horizon - tails(view).length
-    begins = np.unique(np.concatenate([early, late, early + view.duration]))
-    ends = np.unique(np.concatenate([early + view.duration, late + view.duration, late]))
+def _overloaded_interval(view: View, horizon: int) -> WindowProof | None:
+    """Return an interval with too much work if the project ends by `horizon`, or `None`."""
+    earliest = heads(view).length
+    latest = horizon - tails(view).length
+
+    # Only the earliest and latest starts and ends of activities are tried as boundaries.
+    all_begins = np.unique(np.concatenate([earliest, latest, earliest + view.duration]))
+    ends = np.unique(np.concatenate([earliest + view.duration, latest + view.duration, latest]))
+
     for resource, capacity in enumerate(view.capacity.tolist()):
         for end in ends.tolist():
-            earlier = begins[begins < end]
-            if not len(earlier):
+            begins = all_begins[all_begins < end]
+            if not len(begins):
                 continue
-            work = _work(view, resource, (early, late), earlier, end)
-            over = work - capacity * (end - earlier)
-            if over.max() > 0:
-                begin = int(earlier[np.argmax(over)])
+
+            work = _required_work(view, resource, earliest, latest, begins, end)
+            excess = work - capacity * (end - begins)
+            if excess.max() > 0:
+                begin = int(begins[np.argmax(excess)])
                 return WindowProof(resource=resource, horizon=horizon, begin=begin, end=end)
     return None
 
 
-def _work(
-    view: View, resource: int, starts: tuple[IntArray, IntArray], begin: IntArray, end: int
+def _required_work(
+    view: View, resource: int, earliest: IntArray, latest: IntArray, begins: IntArray, end: int
 ) -> IntArray:
-    held = np.flatnonzero(view.demand[:, resource] * view.duration)
-    early, late = (each[held] for each in starts)
-    duration, begin = view.duration[held], begin[:, None]
-    left = early + duration - begin
-    right = end - late
-    overlap = np.minimum(np.minimum(left, right), np.minimum(duration, end - begin))
-    work: IntArray = np.maximum(overlap, 0) @ view.demand[held, resource]
+    """Return the work (k,) in each [begin, end), given the `earliest` and `latest` starts (n,).
+
+    An activity overlaps an interval least if it starts either as early or as late as it can
+    (Baptiste, Le Pape, Nuijten 2001, section 3.3.2).
+    """
+    users = np.flatnonzero(view.demand[:, resource] * view.duration)
+    duration = view.duration[users]
+    begin = begins[:, None]
+
+    # The overlap (k, users) can exceed neither the activity nor the interval.
+    if_earliest = earliest[users] + duration - begin
+    if_latest = end - latest[users]
+    overlap = np.minimum(np.minimum(if_earliest, if_latest), np.minimum(duration, end - begin))
+
+    work: IntArray = np.maximum(overlap, 0) @ view.demand[users, resource]
     return work

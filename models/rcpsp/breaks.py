@@ -1,6 +1,16 @@
-"""Resources with breaks of their own (Kreter, Schutt, Stuckey 2017).
+"""Working-time arithmetic for resources with breaks (Kreter, Schutt, Stuckey 2017).
 
-An activity works in the periods in which all its resources do, and keeps them while it pauses.
+An activity works in the periods in which all its resources work, and keeps them while it pauses.
+This set of periods is its *shift*.
+
+Breaks can recur for ever, so a shift is stored as a finite pattern: an irregular beginning, which
+holds all single breaks and holidays, and then one *cycle* that repeats. With W for work:
+
+    W W . . W   W W .   W W .   ...
+    beginning   cycle   cycle
+
+A query about a later time removes whole cycles, looks the rest up in the pattern, and adds the
+cycles back.
 """
 
 import functools
@@ -11,106 +21,142 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.models.rcpsp.fields import Fields
+from planner.models.rcpsp.calendar import Calendar
+from planner.models.rcpsp.fields import Fields, Resource
 
 
 class Shift:
-    """The periods in which some resources all work; the last `cycle` of them repeat for ever.
+    """The periods in which some resources all work.
 
-    Times are integers from 0, or arrays of them.
+    `works` marks them in the pattern, whose last `cycle` periods repeat for ever.
+
+    The methods take an integer or an array of integers. They write max(x, 0) as `(x > 0) * x`,
+    which works for both and keeps a Python integer a Python integer.
     """
 
     def __init__(self, works: NDArray[np.bool_], cycle: int) -> None:
-        self.regular, self.cycle = len(works) - cycle, cycle
+        self.cycle = cycle
+        self.regular = len(works) - cycle
+        """The period in which the first cycle begins."""
         self.per_cycle = int(works[self.regular :].sum())
-        self._before = np.concatenate([[0], np.cumsum(works)])
-        self._working = np.append(np.flatnonzero(works), len(works))
-        self._irregular = int(works[: self.regular].sum())
+        """Working periods in a cycle; 0 if work stops for good after the beginning."""
+        self._work_in_beginning = int(works[: self.regular].sum())
+
+        self._worked_before = np.concatenate([[0], np.cumsum(works)])
+        """By time, the number of working periods before it."""
+        self._working_periods = np.append(np.flatnonzero(works), len(works))
+        """The working periods of the pattern, and then the first period after the pattern."""
 
     def worked(self, time: Any) -> Any:
         """Return the number of working periods before a time."""
-        cycles = (time > self.regular) * (time - self.regular) // self.cycle
-        return _at(self._before, time - cycles * self.cycle) + cycles * self.per_cycle
+        since_beginning = time - self.regular
+        cycles = (since_beginning > 0) * since_beginning // self.cycle
+        return _lookup(self._worked_before, time - cycles * self.cycle) + cycles * self.per_cycle
 
     def period(self, number: Any) -> Any:
-        """Return the working period that has so many before it.
+        """Return the working period with this number, counted from 0.
 
-        If work ends for good, the periods after the pattern stand in for those that never come;
-        `last_start` keeps valid plans away from them.
+        If work stops for good, the periods after the pattern stand in for those that never come.
+        Valid plans do not reach them, because they respect `last_start`.
         """
+        since_beginning = number - self._work_in_beginning
+        excess = (since_beginning > 0) * since_beginning
         if not self.per_cycle:
-            lacking = (number > self._irregular) * (number - self._irregular)
-            return _at(self._working, number - lacking) + lacking
-        cycles = (number > self._irregular) * (number - self._irregular) // self.per_cycle
-        return _at(self._working, number - cycles * self.per_cycle) + cycles * self.cycle
+            return _lookup(self._working_periods, number - excess) + excess
+
+        cycles = excess // self.per_cycle
+        in_pattern = _lookup(self._working_periods, number - cycles * self.per_cycle)
+        return in_pattern + cycles * self.cycle
 
     def end(self, start: Any, duration: int) -> Any:
-        """Return when work of at least one period is done."""
+        """Return when `duration` periods of work, at least 1, are done if they begin at `start`."""
         return self.period(self.worked(start) + duration - 1) + 1
 
     def last_start(self, duration: int, *, pauses: bool) -> float:
-        """Return the last period in which work of `duration` periods (at least 1) can start.
+        """Return the last period in which work of `duration` periods, at least 1, can start.
 
-        Infinite if it fits between the recurring breaks, -1 if it fits nowhere. Otherwise it fits
-        only before those breaks begin.
+        The result is infinite if the work fits into the cycles, and -1 if it fits nowhere.
         """
-        if self.longest_stretch >= (1 if pauses else duration):
+        unbroken = 1 if pauses else duration
+        if self.longest_stretch >= unbroken:
             return math.inf
+
+        # Work that may pause fits any cycle with a working period, so here the cycles have none.
         if pauses:
-            return (
-                int(self.period(self._irregular - duration)) if duration <= self._irregular else -1
-            )
-        worked = self._before[duration:] - self._before[:-duration]
-        return int(np.flatnonzero(worked == duration).max(initial=-1))
+            if duration > self._work_in_beginning:
+                return -1
+            return int(self.period(self._work_in_beginning - duration))
+
+        work_in_window = self._worked_before[duration:] - self._worked_before[:-duration]
+        return int(np.flatnonzero(work_in_window == duration).max(initial=-1))
 
     @functools.cached_property
     def longest_stretch(self) -> float:
-        """The most working periods in a row that come again and again."""
-        off = np.flatnonzero(np.diff(self._before[self.regular :]) == 0)
-        return int(np.diff(off, append=off[0] + self.cycle).max()) - 1 if len(off) else math.inf
+        """The most consecutive working periods in the cycles; infinite if they have no break."""
+        periods_off = np.flatnonzero(np.diff(self._worked_before[self.regular :]) == 0)
+        if not len(periods_off):
+            return math.inf
+
+        # The last stretch of a cycle lasts until the first break of the next cycle.
+        spacing = np.diff(periods_off, append=periods_off[0] + self.cycle)
+        return int(spacing.max()) - 1
 
 
-def _at(table: NDArray[Any], place: Any) -> Any:
-    """Keep Python's numbers Python's: those of numpy add up several times more slowly."""
-    return table.item(place) if type(place) is int else table[place]
+def _lookup(table: NDArray[Any], index: Any) -> Any:
+    """Index a table; an `int` gives an `int`, as numpy's scalars add several times more slowly."""
+    return table.item(index) if type(index) is int else table[index]
 
 
 def extent(instance: Fields) -> tuple[int, int]:
-    """Return a period from which on all breaks repeat, and after how many periods they do."""
-    breaks = [each for resource in instance.resources for each in resource.breaks]
-    regular = max((each.end for each in breaks), default=0)
-    cycle = math.lcm(*{each.every or 1 for each in breaks})
-    days_off = [each for resource in instance.resources for each in resource.days_off]
+    """Return the lengths of the beginning and of the cycle, which all shifts share."""
+    breaks = [break_ for resource in instance.resources for break_ in resource.breaks]
+    beginning = max((break_.end for break_ in breaks), default=0)
+    cycle = math.lcm(*{break_.every or 1 for break_ in breaks})
+
+    # A day off is either a date, or the name of a day that recurs every week.
+    days_off = [day for resource in instance.resources for day in resource.days_off]
     if days_off and instance.calendar is not None:
-        regular = max(regular, instance.calendar.regular_from(days_off))
-        if any(each.isalpha() for each in days_off):
+        beginning = max(beginning, instance.calendar.regular_from(days_off))
+        if any(day.isalpha() for day in days_off):
             cycle = math.lcm(cycle, instance.calendar.per_week)
-    return regular, cycle
+    return beginning, cycle
 
 
 class Shifts:
-    """The shifts of an instance, each made once."""
+    """The shifts of an instance, cached by their set of resources."""
 
     def __init__(self, instance: Fields) -> None:
-        regular, self._cycle = extent(instance)
-        times = np.arange(regular + self._cycle)
-        self._made: dict[frozenset[str], Shift] = {}
-        self._off: dict[str, NDArray[np.bool_]] = {}
-        for resource in (each for each in instance.resources if each.has_breaks):
-            off = self._off[resource.name] = np.zeros(len(times), bool)
-            for each in resource.breaks:
-                if each.every is None:
-                    off[each.begin : each.end] = True
-                else:
-                    since = times[: len(times) - each.begin]
-                    off[each.begin :] |= since % each.every < each.end - each.begin
-            if resource.days_off and instance.calendar is not None:
-                off |= instance.calendar.is_off(resource.days_off, times)
+        beginning, self._cycle = extent(instance)
+        self._cache: dict[frozenset[str], Shift] = {}
+        self._is_off = {
+            resource.name: _periods_off(resource, instance.calendar, beginning + self._cycle)
+            for resource in instance.resources
+            if resource.has_breaks
+        }
 
     def of(self, resources: Iterable[str]) -> Shift | None:
-        """Return when all these resources work; `None` where none of them has breaks."""
-        names = frozenset(name for name in resources if name in self._off)
-        if names and names not in self._made:
-            off = np.logical_or.reduce([self._off[name] for name in names])
-            self._made[names] = Shift(~off, self._cycle)
-        return self._made.get(names)
+        """Return when all these resources work, or `None` if none of them has breaks."""
+        with_breaks = frozenset(name for name in resources if name in self._is_off)
+        if not with_breaks:
+            return None
+
+        if with_breaks not in self._cache:
+            any_is_off = np.logical_or.reduce([self._is_off[name] for name in with_breaks])
+            self._cache[with_breaks] = Shift(~any_is_off, self._cycle)
+        return self._cache[with_breaks]
+
+
+def _periods_off(resource: Resource, calendar: Calendar | None, periods: int) -> NDArray[np.bool_]:
+    """Return whether a resource is off in each of the first `periods` periods."""
+    times = np.arange(periods)
+    is_off = np.zeros(periods, bool)
+    for break_ in resource.breaks:
+        if break_.every is None:
+            is_off[break_.begin : break_.end] = True
+        else:
+            since_begin = times[: periods - break_.begin]
+            is_off[break_.begin :] |= since_begin % break_.every < break_.end - break_.begin
+
+    if resource.days_off and calendar is not None:
+        is_off |= calendar.is_off(resource.days_off, times)
+    return is_off

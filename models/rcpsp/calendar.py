@@ -1,6 +1,10 @@
-"""The calendar of a project: working days and hours, lengths such as `3 d`, and dates.
+"""The working calendar: converts between periods, lengths such as `3 d`, and dates.
 
-Periods count working time only, so that a calendar changes nothing about the search.
+Periods count working time only, so the search never sees nights, weekends or holidays. Period t
+lies on working day t // `per_day`, which numpy's business-day functions turn into a date.
+
+Validation normalises a day to one of three texts: `fri`, `2027-03-01`, or
+`2027-12-24 to 2027-12-31`. So `isalpha` recognises a day of the week.
 """
 
 import functools
@@ -22,15 +26,21 @@ LENGTH = re.compile(
     r"\s*([-+]?\d{1,9}(?:\.\d{1,6})?)\s*(min(?:ute)?s?|h|h(?:ou)?rs?|d|days?|w|w(?:ee)?ks?)\s*",
     re.IGNORECASE,
 )
+"""A number and a unit of time, such as `1.5 d`."""
 WEEK = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 DAY = re.compile(r"\d{4}-\d\d-\d\d")
 _DATES = re.compile(r"(\d{4}-\d\d-\d\d)(?:\s*(?:to|-|/|\.\.)\s*(\d{4}-\d\d-\d\d))?")
 _HOURS = re.compile(r"(\d\d?)(?::([0-5]\d))?\s*(?:-|\u2013|to)\s*(\d\d?)(?::([0-5]\d))?")
-_LONGEST_RANGE = 3660
-"""Days."""
+_MAX_DAYS_IN_RANGE = 3660
+"""About ten years."""
+_DATE_LENGTH = 10
+"""Characters in a date such as `2027-03-01`."""
+_EPOCH_WEEKDAY = 3
+"""numpy counts days from 1970-01-01, a Thursday, which has this index in `WEEK`."""
 
 
-def _weekday(text: str) -> str:
+def _checked_weekday(text: str) -> str:
+    """Return a day of the week as three lower-case letters, or raise a validation error."""
     if len(text) < 3 or not any(day.startswith(text.lower()) for day in WEEK):
         fix = "Write `mon`, `tue`, ... `sun`, one per entry."
         raise field_error("calendar-value", f"`{text}` is not a day of the week", fix)
@@ -38,7 +48,7 @@ def _weekday(text: str) -> str:
 
 
 def checked_date(text: str) -> str:
-    """Return a date as `2027-03-01`; raises a validation error if it is none."""
+    """Return a date in the form `2027-03-01`, or raise a validation error."""
     try:
         return date.fromisoformat(text).isoformat()
     except ValueError:
@@ -46,39 +56,56 @@ def checked_date(text: str) -> str:
         raise field_error("calendar-value", f"`{text}` is not a date", fix) from None
 
 
-def _dates(text: str) -> str:
-    found = _DATES.fullmatch(text)
-    if found is None or found[2] is None:
+def _checked_dates(text: str) -> str:
+    """Return a date or a range of dates in its normal form, or raise a validation error."""
+    match = _DATES.fullmatch(text)
+    if match is None:
         return checked_date(text)
-    first, last = (date.fromisoformat(checked_date(each)) for each in found.groups())
-    if not 0 <= (last - first).days <= _LONGEST_RANGE:
+    first_text, last_text = match.groups()
+    if last_text is None:
+        return checked_date(text)
+
+    first = date.fromisoformat(checked_date(first_text))
+    last = date.fromisoformat(checked_date(last_text))
+    if not 0 <= (last - first).days <= _MAX_DAYS_IN_RANGE:
         message = f"`{text}` ends before it begins, or more than ten years later"
         raise field_error("calendar-value", message, "Write the first day, `to`, and the last day.")
     return f"{first} to {last}"
 
 
-def _minutes(hours: str) -> range:
-    """Return the minutes since midnight that `08:00-12:00` covers."""
-    found = _HOURS.fullmatch(hours)
-    if found is not None:
-        begin, end = (60 * int(found[at]) + int(found[at + 1] or 0) for at in (1, 3))
+def _checked_day_off(text: str) -> str:
+    return _checked_weekday(text) if text[:1].isalpha() else _checked_dates(text)
+
+
+def _minutes_of_day(hours: str) -> range:
+    """Return the minutes since midnight that a text such as `08:00-12:00` covers."""
+    match = _HOURS.fullmatch(hours)
+    if match is not None:
+        begin_hour, begin_minute, end_hour, end_minute = map(int, match.groups("0"))
+        begin = 60 * begin_hour + begin_minute
+        end = 60 * end_hour + end_minute
         if begin < end <= 24 * 60:
             return range(begin, end)
+
     fix = "Write `08:00-17:00`; a night is `00:00-06:00` and `22:00-24:00`."
     raise field_error("calendar-value", f"`{hours}` is not a time range within one day", fix)
 
 
-def _listed(texts: Iterable[str]) -> NDArray[np.datetime64]:
+def _all_days(texts: Iterable[str]) -> NDArray[np.datetime64]:
     """Return every day of some dates and ranges of dates."""
-    ranges = [np.arange(np.datetime64(each[:10]), np.datetime64(each[-10:]) + 1) for each in texts]
-    return np.concatenate([np.array([], "datetime64[D]"), *ranges])
+    days = [np.array([], "datetime64[D]")]
+    for text in texts:
+        # For a single date, the first and the last day are the same.
+        first = np.datetime64(text[:_DATE_LENGTH])
+        last = np.datetime64(text[-_DATE_LENGTH:])
+        days.append(np.arange(first, last + 1))
+    return np.concatenate(days)
 
 
 _Text = Annotated[str, Field(strict=True, max_length=40)]
-DayOff = Annotated[
-    _Text, AfterValidator(lambda text: _weekday(text) if text[:1].isalpha() else _dates(text))
-]
+DayOff = Annotated[_Text, AfterValidator(_checked_day_off)]
 ONE_OR_MORE = BeforeValidator(lambda value: [value] if isinstance(value, str) else value)
+"""Lets a single text stand for a list of one."""
 
 
 class Calendar(Record):
@@ -90,7 +117,8 @@ class Calendar(Record):
     """The unit of bare numbers and of the makespan: `1 d`, or a fraction of it such as `1 h` or
     `30 min`."""
     days: Annotated[
-        tuple[Annotated[_Text, AfterValidator(_weekday)], ...], Field(min_length=1, max_length=7)
+        tuple[Annotated[_Text, AfterValidator(_checked_weekday)], ...],
+        Field(min_length=1, max_length=7),
     ] = ("mon", "tue", "wed", "thu", "fri")
     """Working days; together they are `1 week`."""
     hours: Annotated[tuple[_Text, ...], Field(min_length=1, max_length=24), ONE_OR_MORE] = (
@@ -98,7 +126,9 @@ class Calendar(Record):
     )
     """Working hours of a day, in local time; together they are `1 d`."""
     holidays: Annotated[
-        tuple[Annotated[_Text, AfterValidator(_dates)], ...], Field(max_length=1000), ONE_OR_MORE
+        tuple[Annotated[_Text, AfterValidator(_checked_dates)], ...],
+        Field(max_length=1000),
+        ONE_OR_MORE,
     ] = ()
     """Dates on which nobody works, or ranges such as `2027-12-24 to 2027-12-31`."""
 
@@ -106,7 +136,8 @@ class Calendar(Record):
     def _check_period(self) -> Self:
         day = len(self.clock)
         minutes = self.minutes(self.period) if LENGTH.fullmatch(self.period) else 0
-        if minutes <= 0 or minutes % 1 or day % minutes:
+        is_positive_integer = minutes > 0 and minutes % 1 == 0
+        if not is_positive_integer or day % minutes != 0:
             message = f"the period `{self.period}` does not divide a working day of {day} minutes"
             raise field_error(
                 "calendar-value", message, "Write `1 d`, or a number of minutes that divides it."
@@ -116,7 +147,7 @@ class Calendar(Record):
     @functools.cached_property
     def clock(self) -> tuple[int, ...]:
         """The working minutes of a day, since midnight."""
-        return tuple(sorted({minute for hours in self.hours for minute in _minutes(hours)}))
+        return tuple(sorted({minute for hours in self.hours for minute in _minutes_of_day(hours)}))
 
     @functools.cached_property
     def per_day(self) -> int:
@@ -132,8 +163,8 @@ class Calendar(Record):
         """Return the working minutes of a text that matches `LENGTH`."""
         ((number, unit),) = LENGTH.findall(length)
         day = len(self.clock)
-        factors = {"m": 1, "h": 60, "d": day, "w": day * len(set(self.days))}
-        return Fraction(number) * factors[unit[0].lower()]
+        minutes_by_initial = {"m": 1, "h": 60, "d": day, "w": day * len(set(self.days))}
+        return Fraction(number) * minutes_by_initial[unit[0].lower()]
 
     def periods(self, length: str) -> Fraction:
         """Return the periods of a text that matches `LENGTH`."""
@@ -141,45 +172,56 @@ class Calendar(Record):
 
     def periods_until(self, day: str, *, inclusive: bool) -> int:
         """Return the periods before a date, or up to its end; negative before the `start`."""
-        end = np.datetime64(day) + int(inclusive)
         first = np.datetime64(self.start)
-        days = np.busday_count(min(first, end), max(first, end), busdaycal=self._week())
+        end = np.datetime64(day)
+        if inclusive:
+            end += 1
+
+        days = np.busday_count(min(first, end), max(first, end), busdaycal=self._working_days())
         return int(days if end >= first else -days) * self.per_day
 
     def begins(self, times: IntArray) -> NDArray[Any]:
-        """Return the date (k,) on which each period begins; with the time where a day has more."""
-        return self._texts(times, is_end=False)
+        """Return the date (k,) on which each period begins; periods below a day add the time."""
+        return self._date_texts(times, is_end=False)
 
     def ends(self, times: IntArray) -> NDArray[Any]:
         """Return when the period before each time (k,) ends: on Friday, not on Monday morning."""
-        return np.where(times > 0, self._texts(times - 1, is_end=True), self.begins(times))
+        return np.where(times > 0, self._date_texts(times - 1, is_end=True), self.begins(times))
 
     def regular_from(self, days_off: Iterable[str]) -> int:
-        """Return a period from which on no holiday and none of these dates follows."""
-        dated = (each[-10:] for each in (*self.holidays, *days_off) if not each.isalpha())
-        last = max([self.start, *dated])
-        return (int(np.busday_count(self.start, last, busdaycal=self._week())) + 1) * self.per_day
+        """Return a period that lies after all holidays and all dates among `days_off`."""
+        last_day = self.start
+        for text in (*self.holidays, *days_off):
+            if not text.isalpha():
+                last_day = max(last_day, text[-_DATE_LENGTH:])
+
+        days_before = int(np.busday_count(self.start, last_day, busdaycal=self._working_days()))
+        return (days_before + 1) * self.per_day
 
     def is_off(self, days_off: tuple[str, ...], times: IntArray) -> NDArray[np.bool_]:
         """Return whether each period (k,) lies on one of some dates or days of the week."""
-        days = self._days(times)
-        weekly = [number for number, day in enumerate(WEEK) if day[:3] in days_off]
-        dated = _listed(each for each in days_off if not each.isalpha())
-        # Day 0 of numpy is a Thursday.
-        return np.isin((days.astype(np.int64) + 3) % 7, weekly) | np.isin(days, dated)
+        weekdays_off = [number for number, day in enumerate(WEEK) if day[:3] in days_off]
+        dates_off = _all_days(text for text in days_off if not text.isalpha())
 
-    def _week(self) -> np.busdaycalendar:
-        return np.busdaycalendar([day[:3] in self.days for day in WEEK], _listed(self.holidays))
+        dates = self._dates_of(times)
+        weekdays = (dates.astype(np.int64) + _EPOCH_WEEKDAY) % 7
+        return np.isin(weekdays, weekdays_off) | np.isin(dates, dates_off)
 
-    def _days(self, times: IntArray) -> NDArray[np.datetime64]:
+    def _working_days(self) -> np.busdaycalendar:
+        return np.busdaycalendar([day[:3] in self.days for day in WEEK], _all_days(self.holidays))
+
+    def _dates_of(self, times: IntArray) -> NDArray[np.datetime64]:
         days = times // self.per_day
-        return np.busday_offset(self.start, days, roll="forward", busdaycal=self._week())
+        return np.busday_offset(self.start, days, roll="forward", busdaycal=self._working_days())
 
-    def _texts(self, times: IntArray, *, is_end: bool) -> NDArray[Any]:
-        days = self._days(times)
+    def _date_texts(self, times: IntArray, *, is_end: bool) -> NDArray[Any]:
+        """Return the beginning or the end of each period (k,) as a text."""
+        dates = self._dates_of(times)
         if self.per_day == 1:
-            return days.astype(str).astype(object)
-        periods = np.reshape(self.clock, (self.per_day, -1))
-        minute = (periods[:, -1] + 1 if is_end else periods[:, 0])[times % self.per_day]
-        moments = days + minute.astype("timedelta64[m]")
-        return np.array([str(each).replace("T", " ") for each in moments], object)
+            return dates.astype(str).astype(object)
+
+        # Each row holds the working minutes of one period of the day.
+        minutes = np.reshape(self.clock, (self.per_day, -1))
+        boundary = minutes[:, -1] + 1 if is_end else minutes[:, 0]
+        moments = dates + boundary[times % self.per_day].astype("timedelta64[m]")
+        return np.array([str(moment).replace("T", " ") for moment in moments], object)

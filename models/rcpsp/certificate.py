@@ -1,7 +1,10 @@
-"""What proves a least makespan, or that there is no plan; `check` re-adds every one of them.
+"""Certificates of a lower bound or of infeasibility; `check` verifies each of them.
 
-Activities and resources are numbered as in the instance; with time windows, the number after the
-last activity is the project's start.
+A `BoundsCertificate` holds one of the proofs below. All other certificates prove infeasibility.
+
+Activities and resources are numbered as in the instance. With time windows, the number after the
+last activity stands for the project's start. The *lag graph* has an arc for each precedence and
+time lag. A *horizon* is a trial makespan: refuting it proves that every plan ends later.
 """
 
 from typing import Annotated, Literal

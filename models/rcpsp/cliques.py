@@ -1,4 +1,15 @@
-"""Activities of which no two can run at once."""
+"""Clique bounds on the makespan, from activities of which no two can run at once.
+
+The members of such a *clique* run in sequence, so that
+
+    makespan >= smallest head + sum of the durations + smallest time after an end.
+
+An activity's *head* is the earliest start that the lags allow. Its *tail* is the least time from
+its start to the end of the project, so the time after its end is its tail minus its duration.
+
+A *machine* is a resource of which each user needs more than half. Its users form a clique, which
+can be recognised without comparing all pairs of activities.
+"""
 
 import numpy as np
 from numpy.typing import NDArray
@@ -7,78 +18,101 @@ from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.lags import distances, heads, tails
 from planner.models.rcpsp.view import View
 
-_HEADS = 256
-"""Earliest starts, the smallest ones, from which the work on a machine is added up."""
+_MAX_HEADS = 256
+"""`one_machine` tries this many of the smallest heads per machine. A tuning value."""
 
 
 def incompatible(view: View) -> NDArray[np.bool_]:
-    """Return whether two activities can never run at once (n, n): by resource or by lag."""
-    busy = view.duration > 0
-    apart = np.zeros((view.activities, view.activities), dtype=bool)
+    """Return whether two activities can never overlap (n, n), because of a resource or the lags."""
+    exceed_capacity = np.zeros((view.activities, view.activities), dtype=bool)
     for resource in range(view.resources):
-        held = view.demand[:, resource]
-        apart |= held[:, None] + held > view.capacity[resource]
-    between = distances(view) >= view.duration[:, None]
-    apart = (apart | between | between.T) & busy[:, None] & busy
-    np.fill_diagonal(apart, False)
-    return apart
+        demand = view.demand[:, resource]
+        exceed_capacity |= demand[:, None] + demand > view.capacity[resource]
+
+    # Activity i ends before j starts if the least time between their starts covers i's duration.
+    precedes = distances(view) >= view.duration[:, None]
+
+    takes_time = view.duration > 0
+    cannot_overlap = (exceed_capacity | precedes | precedes.T) & takes_time[:, None] & takes_time
+    np.fill_diagonal(cannot_overlap, False)
+    return cannot_overlap
 
 
 def clique_value(view: View, members: IntArray) -> int | None:
-    """Return head + durations + tail of a clique; `None` where two members may run at once."""
+    """Return the bound of a clique, or `None` if two members may overlap or one is listed twice."""
     if not share_a_machine(view, members):
-        apart = incompatible(view)[np.ix_(members, members)]
-        np.fill_diagonal(apart, True)
-        if not apart.all():
+        cannot_overlap = incompatible(view)[np.ix_(members, members)]
+        np.fill_diagonal(cannot_overlap, True)
+        if not cannot_overlap.all():
             return None
+
     if len(set(members.tolist())) < len(members):
         return None
-    return _value(view, members, heads(view).length, tails(view).length)
+    return _sequence_bound(view, members, heads(view).length, tails(view).length)
 
 
 def share_a_machine(view: View, members: IntArray) -> bool:
-    """Return whether all of some activities (k,) take time and more than half of one resource."""
-    is_exclusive = 2 * view.demand[members] > view.capacity
-    return bool((view.duration[members] > 0).all() and is_exclusive.all(axis=0).any())
+    """Return whether all `members` (k,) take time and need more than half of the same resource."""
+    needs_over_half = 2 * view.demand[members] > view.capacity
+    return bool((view.duration[members] > 0).all() and needs_over_half.all(axis=0).any())
 
 
 def one_machine(view: View) -> tuple[int, IntArray]:
-    """Return the best value, and its clique, of a resource that serves one activity at a time.
+    """Return the best bound of a clique on one machine and its members, or 0 and no members.
 
-    The cliques are the users with at least some head and some tail. The value is 0 without any.
+    A subset of a machine's users can give a better bound than all of them. So the subsets tried are
+    the users whose head, and whose time after the end, each reach some threshold.
     """
-    best = (0, np.zeros(0, np.int64))
-    machines = [np.flatnonzero(work) for work in view.energy.T]
-    machines = [users for users in machines if len(users) > 1 and share_a_machine(view, users)]
-    if not machines:
-        return best
-    early, after = heads(view).length, tails(view).length - view.duration
-    for users in machines:
-        by_tail = users[np.argsort(-after[users], kind="stable")]
-        for head in np.unique(early[users])[:_HEADS].tolist():
-            members = by_tail[early[by_tail] >= head]
-            values = head + view.duration[members].cumsum() + after[members]
-            if values.max() > best[0]:
-                best = (int(values.max()), np.sort(members[: values.argmax() + 1]))
-    return best
+    best_bound = 0
+    best_members: IntArray = np.zeros(0, np.int64)
+
+    users_by_machine = []
+    for work in view.energy.T:
+        users = np.flatnonzero(work)
+        if len(users) > 1 and share_a_machine(view, users):
+            users_by_machine.append(users)
+    if not users_by_machine:
+        return best_bound, best_members
+
+    head = heads(view).length
+    after_end = tails(view).length - view.duration
+    for users in users_by_machine:
+        # In this order, the last member of each prefix has the least time after its end.
+        sorted_users = users[np.argsort(-after_end[users], kind="stable")]
+        for min_head in np.unique(head[users])[:_MAX_HEADS].tolist():
+            members = sorted_users[head[sorted_users] >= min_head]
+            prefix_bounds = min_head + view.duration[members].cumsum() + after_end[members]
+            if prefix_bounds.max() > best_bound:
+                best_bound = int(prefix_bounds.max())
+                best_members = np.sort(members[: prefix_bounds.argmax() + 1])
+    return best_bound, best_members
 
 
-def grown(view: View) -> list[IntArray]:
-    """Return a clique grown from each activity, longest members first; the best one comes first."""
-    apart, early, tail = incompatible(view), heads(view).length, tails(view).length
-    order = np.argsort(-view.duration, kind="stable")
-    found: dict[tuple[int, ...], int] = {}
-    for first in np.flatnonzero(view.duration > 0).tolist():
-        members, open_ = [first], apart[first].copy()
-        for other in order:
-            if open_[other]:
+def greedy_cliques(view: View) -> list[IntArray]:
+    """Return distinct maximal cliques, sorted so that the best bound comes first.
+
+    One clique is grown from each activity, by adding the longest activities that keep it a clique.
+    """
+    cannot_overlap = incompatible(view)
+    head = heads(view).length
+    tail = tails(view).length
+    longest_first = np.argsort(-view.duration, kind="stable")
+
+    bound_of: dict[tuple[int, ...], int] = {}
+    for seed in np.flatnonzero(view.duration > 0).tolist():
+        members = [seed]
+        can_join = cannot_overlap[seed].copy()
+        for other in longest_first:
+            if can_join[other]:
                 members.append(int(other))
-                open_ &= apart[other]
-        found[tuple(sorted(members))] = _value(view, np.array(members), early, tail)
-    best = sorted(found, key=lambda members: -found[members])
-    return [np.array(members, np.int64) for members in best]
+                can_join &= cannot_overlap[other]
+        bound_of[tuple(sorted(members))] = _sequence_bound(view, np.array(members), head, tail)
+
+    best_first = sorted(bound_of, key=lambda clique: -bound_of[clique])
+    return [np.array(clique, np.int64) for clique in best_first]
 
 
-def _value(view: View, members: IntArray, early: IntArray, tail: IntArray) -> int:
-    after = tail[members] - view.duration[members]
-    return int(early[members].min() + view.duration[members].sum() + after.min())
+def _sequence_bound(view: View, members: IntArray, head: IntArray, tail: IntArray) -> int:
+    """Return the module's bound for a clique, given the heads and tails (n,) of all activities."""
+    after_end = tail[members] - view.duration[members]
+    return int(head[members].min() + view.duration[members].sum() + after_end.min())

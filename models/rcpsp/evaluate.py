@@ -1,4 +1,9 @@
-"""What a schedule is worth, from the instance and the plan alone."""
+"""Evaluates a schedule: its objective, metrics, violated constraints and critical chain.
+
+The plan's modes and pauses are first fixed in a `View`, which has one duration and one demand per
+activity. In it, precedences and time lags are arcs (source, target, weight): the target starts at
+least `weight` periods after the source. A *budget* is a resource that is not renewable.
+"""
 
 from collections.abc import Iterator
 
@@ -65,8 +70,8 @@ VIOLATIONS = {
     ),
 }
 
-LATEST = 2**40
-"""Periods; no optimal plan of an instance within its limits starts later."""
+MAX_START = 2**40
+"""In periods; no optimal plan of an instance within the input limits has a later start."""
 
 
 def evaluate(instance: Rcpsp, plan: RcpspPlan) -> Evaluation:
@@ -75,31 +80,37 @@ def evaluate(instance: Rcpsp, plan: RcpspPlan) -> Evaluation:
     Violations have the codes `plan-shape`, `start-range` and those of `VIOLATIONS`.
     """
     project = instance.project
-    violation = _shape_violation(project.relaxed, plan) or _mode_violation(project, plan)
-    if violation is not None:
+    malformed = _malformed_starts(project.relaxed, plan) or _malformed_modes(project, plan)
+    if malformed is not None:
         return Evaluation(
-            objectives=(_objective(instance, None),), metrics={}, violations=(violation,)
+            objectives=(_objective(instance, None),), metrics={}, violations=(malformed,)
         )
+
     view = project.realised(plan)
     end = plan.start + view.duration
     violations = (
         *_lag_violations(view, plan.start),
         *_resource_violations(view, plan.start),
-        *_mode_violations(project, plan),
+        *_budget_violations(project, plan),
+        *_break_violations(project, plan),
         *_window_violations(project, plan.start, end),
     )
+
     makespan = int(end.max())
     metrics = _metrics(project, view, plan, makespan)
     if instance.calendar is not None:
         metrics["end_date"] = instance.calendar.ends(np.array([makespan]))[0]
-    notes = _unfit_modes(project)
+
+    notes = _notes_on_unfit_modes(project)
     if project.dates.has_dues:
-        metrics["late_activities"] = [view.names[each] for each in late_activities(project, end)]
+        metrics["late_activities"] = [view.names[late] for late in late_activities(project, end)]
+        # The objective that is not minimised is reported as a metric.
         if project.minimises_tardiness:
             metrics["makespan"] = float(makespan)
         else:
             metrics["weighted_tardiness"] = float(project.dates.weighted_tardiness(end))
             notes += ("`due` affects the schedule only with `objective: weighted_tardiness`.",)
+
     return Evaluation(
         objectives=(_objective(instance, project.value(end)),),
         metrics=metrics,
@@ -111,50 +122,50 @@ def evaluate(instance: Rcpsp, plan: RcpspPlan) -> Evaluation:
 def late_activities(project: Project, end: IntArray) -> list[int]:
     """Return the activities whose ends (n,) are after their due dates, the costliest first."""
     tardiness = project.dates.tardiness(end)
-    order = np.argsort(-tardiness.astype(float) * project.dates.weight, kind="stable")
-    return [each for each in order.tolist() if tardiness[each]]
-
-
-def _unfit_modes(project: Project) -> tuple[str, ...]:
-    """Return a note on the modes that no gap between breaks can hold, if there are any."""
-    unfit = [mode for mode, last in enumerate(project.last_start) if last < 0]
-    if not unfit:
-        return ()
-    mode = unfit[0]
-    activity = project.relaxed.names[project.owner[mode]]
-    more = f" The same holds for {counted(len(unfit) - 1, 'other mode')}." if unfit[1:] else ""
-    return (
-        f"Mode `{project.mode_names[mode]}` of `{activity}` never fits between the breaks of its "
-        f"resources, so it cannot be chosen.{more}",
-    )
+    costliest_first = np.argsort(-tardiness.astype(float) * project.dates.weight, kind="stable")
+    return [activity for activity in costliest_first.tolist() if tardiness[activity]]
 
 
 def critical(project: Project, plan: RcpspPlan) -> list[int]:
-    """Return activities of which each keeps the next from starting earlier, up to the last end.
+    """Return the critical chain, in which each activity keeps the next from starting earlier.
 
-    An activity is kept by an arc without slack, or by another that frees what both need; a break
-    may lie between the two. If tardiness is minimised, the chain leads to the costliest activity.
+    The chain ends with the last activity or, if tardiness is minimised, with the costliest one. It
+    is traced backwards. An activity's *blockers* are the sources of its arcs without slack, and the
+    activities that release one of its resources just before it starts.
     """
-    view, start, ready = project.realised(plan), plan.start, project.ready(plan)
+    view = project.realised(plan)
+    start = plan.start
     end = start + view.duration
-    path = [max(range(view.activities), key=lambda each: (end[each], start[each]))]
-    if project.minimises_tardiness:
-        path = late_activities(project, end)[:1] or path
-    release = project.dates.earliest_start
+
+    # From `ready` until its start, an activity only waits for a break to end. Whatever happens in
+    # that interval therefore counts as happening just before the start.
+    ready = project.ready(plan)
     source, target, weight = view.arcs.T
-    reached = start[source] + weight
-    tight = (ready[target] <= reached) & (reached <= start[target])
-    source, target = source[tight], target[tight]
-    while True:
-        last = path[-1]
-        before = set(source[target == last].tolist())
-        ended = np.flatnonzero((ready[last] <= end) & (end <= start[last]))
-        shares = (view.demand[ended] @ view.demand[last] > 0) & (view.duration[ended] > 0)
-        before |= set(ended[shares].tolist())
-        earlier = [each for each in before if (start[each], each) < (start[last], last)]
-        if start[last] == release[last] or not earlier:
-            return path[::-1]
-        path.append(max(earlier, key=lambda each: (int(start[each]), each)))
+    allowed_start = start[source] + weight
+    is_tight = (ready[target] <= allowed_start) & (allowed_start <= start[target])
+    tight_source, tight_target = source[is_tight], target[is_tight]
+
+    current = max(range(view.activities), key=lambda i: (end[i], start[i]))
+    if project.minimises_tardiness:
+        late = late_activities(project, end)
+        if late:
+            current = late[0]
+
+    # An activity that starts at its release time needs no blocker.
+    chain = [current]
+    while start[current] != project.dates.earliest_start[current]:
+        just_ended = np.flatnonzero((ready[current] <= end) & (end <= start[current]))
+        shares_resource = view.demand[just_ended] @ view.demand[current] > 0
+        releasing = just_ended[shares_resource & (view.duration[just_ended] > 0)]
+        blockers = {*tight_source[tight_target == current].tolist(), *releasing.tolist()}
+
+        # Moving strictly backwards in (start, number) keeps the chain out of cycles of lags.
+        earlier = [i for i in blockers if (start[i], i) < (start[current], current)]
+        if not earlier:
+            break
+        current = max(earlier, key=lambda i: (int(start[i]), i))
+        chain.append(current)
+    return chain[::-1]
 
 
 def _objective(instance: Rcpsp, value: int | None) -> Objective:
@@ -162,42 +173,122 @@ def _objective(instance: Rcpsp, value: int | None) -> Objective:
     return Objective(name=instance.objective, value=number, unit="periods", sense="min")
 
 
-def _shape_violation(view: View, plan: RcpspPlan) -> Violation | None:
+def _notes_on_unfit_modes(project: Project) -> tuple[str, ...]:
+    """Return a note on the modes that no gap between breaks can hold, if there are any."""
+    unfit = [mode for mode, last_start in enumerate(project.last_start) if last_start < 0]
+    if not unfit:
+        return ()
+
+    mode, *others = unfit
+    activity = project.relaxed.names[project.owner[mode]]
+    note = (
+        f"Mode `{project.mode_names[mode]}` of `{activity}` never fits between the breaks of its "
+        "resources, so it cannot be chosen."
+    )
+    if others:
+        note += f" The same holds for {counted(len(others), 'other mode')}."
+    return (note,)
+
+
+def _malformed_starts(view: View, plan: RcpspPlan) -> Violation | None:
+    """Return a violation unless the plan has one start per activity, each within range."""
     if len(plan.start) != view.activities:
         where = f"{len(plan.start)} starts for {view.activities} activities"
         return Violation(code="plan-shape", constraint="activities", where=where)
-    outside = np.flatnonzero((plan.start < 0) | (plan.start > LATEST))
-    if len(outside):
-        first = int(outside[0])
-        return Violation(code="start-range", constraint="activities", where=view.names[first],
-                         amount=float(plan.start[first]), unit="periods")  # fmt: skip
-    return None
 
-
-def _mode_violation(project: Project, plan: RcpspPlan) -> Violation | None:
-    if not isinstance(plan, ModesPlan) and not project.has_modes:
+    out_of_range = np.flatnonzero((plan.start < 0) | (plan.start > MAX_START))
+    if not len(out_of_range):
         return None
-    mode = plan.mode if isinstance(plan, ModesPlan) else plan.start[:0]
+    activity = int(out_of_range[0])
+    return Violation(
+        code="start-range",
+        constraint="activities",
+        where=view.names[activity],
+        amount=float(plan.start[activity]),
+        unit="periods",
+    )
+
+
+def _malformed_modes(project: Project, plan: RcpspPlan) -> Violation | None:
+    """Return a violation unless each activity gets an existing mode, or no modes are needed."""
+    if isinstance(plan, ModesPlan):
+        mode = plan.mode
+    elif project.has_modes:
+        mode = np.zeros(0, np.int64)
+    else:
+        return None
+
     if len(mode) != len(plan.start):
         where = f"{len(mode)} modes for {len(plan.start)} activities"
         return Violation(code="plan-shape", constraint="activities", where=where)
-    for at in np.flatnonzero((mode < 0) | (mode >= project.count)):
-        return Violation(code="mode-range", constraint=f"activities[{at}].modes",
-                         where=project.relaxed.names[at], amount=float(mode[at]))  # fmt: skip
-    return None
+
+    out_of_range = np.flatnonzero((mode < 0) | (mode >= project.count))
+    if not len(out_of_range):
+        return None
+    activity = int(out_of_range[0])
+    return Violation(
+        code="mode-range",
+        constraint=f"activities[{activity}].modes",
+        where=project.relaxed.names[activity],
+        amount=float(mode[activity]),
+    )
 
 
-def _mode_violations(project: Project, plan: RcpspPlan) -> Iterator[Violation]:
-    view, modes = project.relaxed, project.chosen(plan)
-    over = project.demand[modes].sum(axis=0) - project.capacity
-    for k in np.flatnonzero(~project.renewable & (over > 0)):
-        yield Violation(code="budget-overspent", constraint=f"resources[{k}].capacity",
-                        where=view.resource_names[k], amount=float(over[k]),
-                        unit="units")  # fmt: skip
-    for at, missed in enumerate(map(project.missed, modes.tolist(), plan.start.tolist())):
-        if missed:
-            yield Violation(code="break-ignored", constraint=f"activities[{at}]",
-                            where=view.names[at], amount=float(missed), unit="periods")  # fmt: skip
+def _lag_violations(view: View, start: IntArray) -> Iterator[Violation]:
+    source, target, weight = view.arcs.T
+    shortfall = weight - (start[target] - start[source])
+    for arc in np.flatnonzero(shortfall > 0).tolist():
+        # An arc comes from either `activities[i].successors` or `time_lags[i]`.
+        field = view.fields[arc]
+        yield Violation(
+            code="precedence-broken" if field.startswith("activities") else "lag-broken",
+            constraint=field,
+            where=f"{view.names[source[arc]]} to {view.names[target[arc]]}",
+            amount=float(shortfall[arc]),
+            unit="periods",
+        )
+
+
+def _resource_violations(view: View, start: IntArray) -> Iterator[Violation]:
+    """Yield the first overload of each renewable resource, with its largest excess."""
+    times, usage = view.usage(start)
+    for resource, capacity in enumerate(view.capacity.tolist()):
+        overloaded_times = times[usage[:, resource] > capacity]
+        if len(overloaded_times):
+            peak = int(usage[:, resource].max())
+            yield Violation(
+                code="resource-exceeded",
+                constraint=f"resources[{resource}].capacity",
+                where=f"{view.resource_names[resource]} from period {int(overloaded_times[0])}",
+                amount=float(peak - capacity),
+                unit="units",
+            )
+
+
+def _budget_violations(project: Project, plan: RcpspPlan) -> Iterator[Violation]:
+    excess = project.demand[project.chosen(plan)].sum(axis=0) - project.capacity
+    for budget in np.flatnonzero(~project.renewable & (excess > 0)):
+        yield Violation(
+            code="budget-overspent",
+            constraint=f"resources[{budget}].capacity",
+            where=project.relaxed.resource_names[budget],
+            amount=float(excess[budget]),
+            unit="units",
+        )
+
+
+def _break_violations(project: Project, plan: RcpspPlan) -> Iterator[Violation]:
+    starts = plan.start.tolist()
+    for activity, mode in enumerate(project.chosen(plan).tolist()):
+        periods_in_break = project.missed(mode, starts[activity])
+        if periods_in_break:
+            yield Violation(
+                code="break-ignored",
+                constraint=f"activities[{activity}]",
+                where=project.relaxed.names[activity],
+                amount=float(periods_in_break),
+                unit="periods",
+            )
 
 
 def _window_violations(project: Project, start: IntArray, end: IntArray) -> Iterator[Violation]:
@@ -205,60 +296,38 @@ def _window_violations(project: Project, start: IntArray, end: IntArray) -> Iter
         ("start-too-early", "earliest_start", project.dates.earliest_start - start),
         ("deadline-missed", "latest_end", end - project.dates.latest_end),
     ):
-        for at in np.flatnonzero(excess > 0).tolist():
+        for activity in np.flatnonzero(excess > 0).tolist():
             yield Violation(
                 code=code,
-                constraint=f"activities[{at}].{field}",
-                where=project.relaxed.names[at],
-                amount=float(excess[at]),
+                constraint=f"activities[{activity}].{field}",
+                where=project.relaxed.names[activity],
+                amount=float(excess[activity]),
                 unit="periods",
             )
 
 
-def _lag_violations(view: View, start: IntArray) -> Iterator[Violation]:
-    source, target, weight = view.arcs.T
-    missing = weight - (start[target] - start[source])
-    for arc in np.flatnonzero(missing > 0).tolist():
-        field = view.fields[arc]
-        before, after = view.names[source[arc]], view.names[target[arc]]
-        yield Violation(
-            code="precedence-broken" if field.startswith("activities") else "lag-broken",
-            constraint=field,
-            where=f"{before} to {after}",
-            amount=float(missing[arc]),
-            unit="periods",
-        )
-
-
-def _resource_violations(view: View, start: IntArray) -> Iterator[Violation]:
-    times, held = view.usage(start)
-    for resource, capacity in enumerate(view.capacity.tolist()):
-        over = np.flatnonzero(held[:, resource] > capacity)
-        if len(over):
-            name, most = view.resource_names[resource], int(held[:, resource].max())
-            yield Violation(
-                code="resource-exceeded",
-                constraint=f"resources[{resource}].capacity",
-                where=f"{name} from period {int(times[over[0]])}",
-                amount=float(most - capacity),
-                unit="units",
-            )
-
-
 def _metrics(project: Project, view: View, plan: RcpspPlan, makespan: int) -> dict[str, Metric]:
-    start, spent = plan.start, project.demand[project.chosen(plan)].sum(axis=0) * ~project.renewable
-    work = view.energy.sum(axis=0) + spent
-    supply = view.capacity * np.where(project.renewable, makespan, 1)
-    shares = [
-        float(w / r) if r else 0.0 for w, r in zip(work.tolist(), supply.tolist(), strict=True)
+    # A renewable resource is measured in unit-periods over the makespan, and a budget in units.
+    total_demand = project.demand[project.chosen(plan)].sum(axis=0)
+    used = np.where(project.renewable, view.energy.sum(axis=0), total_demand)
+    supply = np.where(project.renewable, view.capacity * makespan, view.capacity)
+    utilisation = [
+        float(amount / available) if available else 0.0
+        for amount, available in zip(used.tolist(), supply.tolist(), strict=True)
     ]
-    _, held = view.usage(start)
-    busiest = view.resource_names[int(np.argmax(shares))] if shares else None
+
+    peak_usage: list[float] = []
+    busiest = None
+    if view.resources:
+        _, usage = view.usage(plan.start)
+        peak_usage = np.where(project.renewable, usage.max(axis=0), total_demand).tolist()
+        busiest = view.resource_names[int(np.argmax(utilisation))]
+
     return {
         "activities": view.activities,
-        "total_completion": float((start + view.duration).sum()),
-        "utilisation": shares,
-        "peak_usage": (held.max(axis=0) + spent).tolist() if view.resources else [],
+        "total_completion": float((plan.start + view.duration).sum()),
+        "utilisation": utilisation,
+        "peak_usage": peak_usage,
         "busiest_resource": busiest,
-        "critical_path": [view.names[each] for each in critical(project, plan)],
+        "critical_path": [view.names[activity] for activity in critical(project, plan)],
     }

@@ -1,4 +1,12 @@
-"""What binds the plan of a project, in the fields of its instance."""
+"""Explains what limits a schedule, in terms of the input fields.
+
+The explanation has up to four parts, in this order:
+
+1. The *critical chain*: activities of which each keeps the next from starting earlier.
+2. The bottleneck that the proof of the lower bound names, which no plan can avoid.
+3. The budgets and breaks that lengthen the chain.
+4. The release time at which the chain begins, and the activities that miss their due dates.
+"""
 
 from collections.abc import Iterator
 
@@ -12,6 +20,7 @@ from planner.models.rcpsp.certificate import (
     EnergyProof,
     OverrunProof,
     PricesProof,
+    Proof,
     RcpspCertificate,
     RefutationProof,
     TreeProof,
@@ -50,67 +59,116 @@ REASONS = {
 
 
 def explain(instance: Rcpsp, plan: RcpspPlan, certificate: RcpspCertificate | None) -> list[Reason]:
-    """Return the binding chain of the plan and what the certificate says no plan can avoid."""
-    project, view = instance.project, instance.view
-    path = critical(project, plan)
-    chain = Reason(
-        code="binding-chain",
-        constraint="activities",
-        where=listed(view, path),
-        message=(
-            "Each keeps the next from starting earlier, through a precedence or a shared resource."
-        ),
-    )
-    bound = certificate.proof if isinstance(certificate, BoundsCertificate) else None
-    binding = None
-    if isinstance(bound, EnergyProof | WindowProof):
-        binding = _resource(view, bound)
-    elif isinstance(bound, CliqueProof):
-        binding = Reason(
+    """Return the binding constraints of a plan, and the bottleneck that its certificate proves."""
+    project = instance.project
+    chain = critical(project, plan)
+    reasons = [
+        Reason(
+            code="binding-chain",
+            constraint="activities",
+            where=listed(instance.view, chain),
+            message=(
+                "Each keeps the next from starting earlier, through a precedence or a shared "
+                "resource."
+            ),
+        )
+    ]
+
+    if isinstance(certificate, BoundsCertificate):
+        bottleneck = _bottleneck(instance, certificate.proof)
+        if bottleneck is not None:
+            reasons.append(bottleneck)
+
+    reasons += _resource_reasons(project, plan, chain)
+    reasons += _release_reasons(instance, plan, chain[0])
+    if project.minimises_tardiness:
+        reasons += _due_reasons(instance, plan)
+    return reasons
+
+
+def _bottleneck(instance: Rcpsp, proof: Proof) -> Reason | None:
+    """Return the resources or activities that a proof rests on, if it names any."""
+    view = instance.view
+    if isinstance(proof, EnergyProof | WindowProof):
+        return _energy_reason(view, proof)
+    if isinstance(proof, CliqueProof):
+        return Reason(
             code="binding-clique",
             constraint="activities",
-            where=listed(view, bound.members.tolist()),
+            where=listed(view, proof.members.tolist()),
             message="No two of these can run at once in any schedule.",
         )
-    elif isinstance(bound, RefutationProof):
-        binding = _refutation(view, bound)
-    elif isinstance(bound, PricesProof | TreeProof):
-        binding = _modes(view, bound)
-    elif isinstance(bound, OverrunProof):
-        binding = _overrun(project, bound)
-    hindrances = [*_hindrances(project, plan, path), *_dates(instance, plan, path[0])]
-    return [chain, *([binding] if binding else []), *hindrances]
-
-
-def _dates(instance: Rcpsp, plan: RcpspPlan, first: int) -> Iterator[Reason]:
-    """Yield the release that the `first` activity of the chain waits for, and the late ones."""
-    project = instance.project
-    names, dates = project.relaxed.names, project.dates
-    release = dates.earliest_start[first]
-    if release and project.ready(plan)[first] <= release:
-        start = dated(instance.calendar, int(release), is_end=False)
-        yield Reason(
-            code="binding-release",
-            constraint=f"activities[{first}].earliest_start",
-            where=names[first],
-            message=f"The critical chain cannot start before period {start}.",
+    if isinstance(proof, RefutationProof):
+        return _refutation_reason(view, proof)
+    if isinstance(proof, TreeProof):
+        return Reason(
+            code="binding-refutation",
+            constraint="activities",
+            where=listed(view, _most_mentioned(proof.branches)) or "all",
+            message=f"No choice of modes and starts ends by {proof.horizon}.",
         )
-    end = project.ends(plan)
-    for each in late_activities(project, end)[:SHOWN] if project.minimises_tardiness else ():
-        cost = int(end[each] - dates.due[each]) * int(dates.weight[each])
-        due = dated(instance.calendar, int(dates.due[each]), is_end=True)
-        ends = dated(instance.calendar, int(end[each]), is_end=True)
-        yield Reason(
-            code="binding-due",
-            constraint=f"activities[{each}].due",
-            where=names[each],
-            message=f"It is due at {due} and ends at {ends}, which costs {cost}.",
+    if isinstance(proof, PricesProof):
+        return _prices_reason(view, proof)
+    if isinstance(proof, OverrunProof):
+        return _overrun_reason(instance.project, proof)
+    return None
+
+
+def _energy_reason(view: View, proof: EnergyProof | WindowProof) -> Reason:
+    if isinstance(proof, WindowProof):
+        message = (
+            f"Periods {proof.begin} to {proof.end} would be overloaded if the project ended "
+            f"by {proof.horizon}."
         )
+    else:
+        message = "The total work on this resource takes that long."
+    return Reason(
+        code="binding-resource",
+        constraint=f"resources[{proof.resource}].capacity",
+        where=view.resource_names[proof.resource],
+        message=message,
+    )
 
 
-def _overrun(project: Project, proof: OverrunProof) -> Reason | None:
-    is_priced = np.zeros(len(project.capacity), bool)
+def _refutation_reason(view: View, proof: RefutationProof) -> Reason:
+    if len(proof.steps):
+        outcome = f"{len(proof.steps)} deductions about starts and orders lead to a contradiction"
+    else:
+        outcome = "some interval would be overloaded"
+
+    # This proof counts time in multiples of `view.period`.
+    return Reason(
+        code="binding-refutation",
+        constraint="activities",
+        where=listed(view, _most_mentioned(proof.steps)) or "all",
+        message=f"If the project ended by {proof.horizon * view.period}, {outcome}.",
+    )
+
+
+def _most_mentioned(steps: IntArray) -> list[int]:
+    """Return the activities in rows of (kind, activity, operand), the most frequent first."""
+    # The slice also works for an empty table, which may have no columns.
+    activities, counts = np.unique(steps[:, 1:2], return_counts=True)
+    by_frequency: list[int] = activities[np.argsort(-counts, kind="stable")].tolist()
+    return by_frequency
+
+
+def _prices_reason(view: View, proof: PricesProof) -> Reason | None:
+    """Name the resources with a positive multiplier, since the bound rests on their capacities."""
+    if not proof.resources.any():
+        return None
+    return Reason(
+        code="binding-resource",
+        constraint="resources",
+        where=", ".join(view.resource_names[k] for k in np.flatnonzero(proof.resources)),
+        message="With any modes, an earlier end would exceed the capacity of these resources.",
+    )
+
+
+def _overrun_reason(project: Project, proof: OverrunProof) -> Reason | None:
+    """Name the budgets with a positive multiplier, and the resources with one in any period."""
     by_period = proof.periods.reshape(proof.horizon, int(project.renewable.sum()))
+    is_priced = np.zeros(len(project.capacity), bool)
     is_priced[project.renewable] = by_period.any(axis=0)
     is_priced[~project.renewable] = proof.budgets > 0
     if not is_priced.any():
@@ -123,79 +181,83 @@ def _overrun(project: Project, proof: OverrunProof) -> Reason | None:
     )
 
 
-def _modes(view: View, proof: PricesProof | TreeProof) -> Reason | None:
-    if isinstance(proof, TreeProof):
-        return Reason(
-            code="binding-refutation",
-            constraint="activities",
-            where=listed(view, _most_named(proof.branches)) or "all",
-            message=f"No choice of modes and starts ends by {proof.horizon}.",
+def _resource_reasons(project: Project, plan: RcpspPlan, chain: list[int]) -> Iterator[Reason]:
+    """Yield the budgets and the breaks that make activities of the critical chain end later."""
+    view = project.realised(plan)
+    chosen = project.chosen(plan)
+    end = plan.start + view.duration
+    # From `ready` until its start, an activity waits only for a break to end.
+    ready = project.ready(plan)
+
+    # For each mode of each activity: is it a faster alternative on the chain, and what would the
+    # whole plan consume (modes, resources) if it replaced the activity's chosen mode?
+    replaced = chosen[project.owner]
+    is_faster = project.usable & (project.duration < project.duration[replaced])
+    is_faster &= np.isin(project.owner, chain)
+    total_if_chosen = project.demand[chosen].sum(axis=0) + project.demand - project.demand[replaced]
+
+    for resource, name in enumerate(view.resource_names):
+        if not project.renewable[resource]:
+            spending = total_if_chosen[:, resource]
+            over_budget = np.flatnonzero(is_faster & (spending > project.capacity[resource]))
+            if len(over_budget):
+                cheapest = over_budget[np.argmin(spending[over_budget])]
+                yield _budget_reason(project, resource, cheapest, spending[cheapest])
+
+        shift = project.resource_shifts[resource]
+        if shift is not None:
+            periods_off = (end - ready) - (shift.worked(end) - shift.worked(ready))
+            demand = project.held[chosen, resource]
+            delayed = [activity for activity in chain if periods_off[activity] and demand[activity]]
+            if delayed:
+                yield Reason(
+                    code="binding-break",
+                    constraint=f"resources[{resource}]",
+                    where=name,
+                    message=f"Its breaks delay {listed(view, delayed)}.",
+                )
+
+
+def _budget_reason(project: Project, budget: int, faster_mode: int, spending: int) -> Reason:
+    view = project.relaxed
+    return Reason(
+        code="binding-budget",
+        constraint=f"resources[{budget}].capacity",
+        where=view.resource_names[budget],
+        message=(
+            f"The faster mode `{project.mode_names[faster_mode]}` of "
+            f"`{view.names[project.owner[faster_mode]]}` would raise the usage to "
+            f"{spending} of {project.capacity[budget]}."
+        ),
+    )
+
+
+def _release_reasons(instance: Rcpsp, plan: RcpspPlan, first: int) -> Iterator[Reason]:
+    """Yield the release time of the chain's `first` activity, if only breaks delay it further."""
+    project = instance.project
+    release = project.dates.earliest_start[first]
+    if release > 0 and project.ready(plan)[first] <= release:
+        start = dated(instance.calendar, int(release), is_end=False)
+        yield Reason(
+            code="binding-release",
+            constraint=f"activities[{first}].earliest_start",
+            where=project.relaxed.names[first],
+            message=f"The critical chain cannot start before period {start}.",
         )
-    if not proof.resources.any():
-        return None
-    return Reason(
-        code="binding-resource",
-        constraint="resources",
-        where=", ".join(view.resource_names[each] for each in np.flatnonzero(proof.resources)),
-        message="With any modes, an earlier end would exceed the capacity of these resources.",
-    )
 
 
-def _hindrances(project: Project, plan: RcpspPlan, path: list[int]) -> Iterator[Reason]:
-    """Yield the budgets and the breaks that make activities of the binding chain end later."""
-    view, modes, ready = project.realised(plan), project.chosen(plan), project.ready(plan)
-    now = modes[project.owner]
-    is_quicker = project.usable & (project.duration < project.duration[now])
-    is_quicker &= np.isin(project.owner, path)
-    needed = project.demand[modes].sum(axis=0) + project.demand - project.demand[now]
-    for k, name in enumerate(view.resource_names):
-        dear = np.flatnonzero(is_quicker & (needed[:, k] > project.capacity[k]))
-        if len(dear) and not project.renewable[k]:
-            mode = dear[np.argmin(needed[dear, k])]
-            message = (
-                f"The faster mode `{project.mode_names[mode]}` of "
-                f"`{view.names[project.owner[mode]]}` would raise the usage to "
-                f"{needed[mode, k]} of {project.capacity[k]}."
-            )
-            field = f"resources[{k}].capacity"
-            yield Reason(code="binding-budget", constraint=field, where=name, message=message)
-        if (shift := project.resource_shifts[k]) is not None:
-            end = plan.start + view.duration
-            off = end - ready - shift.worked(end) + shift.worked(ready)
-            if late := [each for each in path if off[each] and project.held[modes[each], k]]:
-                message, field = f"Its breaks delay {listed(view, late)}.", f"resources[{k}]"
-                yield Reason(code="binding-break", constraint=field, where=name, message=message)
-
-
-def _resource(view: View, proof: EnergyProof | WindowProof) -> Reason:
-    message = "The total work on this resource takes that long."
-    if isinstance(proof, WindowProof):
-        message = (
-            f"Periods {proof.begin} to {proof.end} would be overloaded if the project ended "
-            f"by {proof.horizon}."
+def _due_reasons(instance: Rcpsp, plan: RcpspPlan) -> Iterator[Reason]:
+    """Yield the costliest activities that end after their due dates."""
+    project = instance.project
+    dates = project.dates
+    end = project.ends(plan)
+    for activity in late_activities(project, end)[:SHOWN]:
+        cost = int(end[activity] - dates.due[activity]) * int(dates.weight[activity])
+        due_text = dated(instance.calendar, int(dates.due[activity]), is_end=True)
+        end_text = dated(instance.calendar, int(end[activity]), is_end=True)
+        yield Reason(
+            code="binding-due",
+            constraint=f"activities[{activity}].due",
+            where=project.relaxed.names[activity],
+            message=f"It is due at {due_text} and ends at {end_text}, which costs {cost}.",
         )
-    return Reason(
-        code="binding-resource",
-        constraint=f"resources[{proof.resource}].capacity",
-        where=view.resource_names[proof.resource],
-        message=message,
-    )
-
-
-def _refutation(view: View, proof: RefutationProof) -> Reason:
-    said = "some interval would be overloaded"
-    if len(proof.steps):
-        said = f"{len(proof.steps)} deductions about starts and orders lead to a contradiction"
-    return Reason(
-        code="binding-refutation",
-        constraint="activities",
-        where=listed(view, _most_named(proof.steps)) or "all",
-        message=f"If the project ended by {proof.horizon * view.period}, {said}.",
-    )
-
-
-def _most_named(steps: IntArray) -> list[int]:
-    """Return the activities that facts are about, those of most facts first."""
-    named, counts = np.unique(steps[:, 1:2], return_counts=True)
-    found: list[int] = named[np.argsort(-counts, kind="stable")].tolist()
-    return found

@@ -1,8 +1,12 @@
-"""What a user writes: activities, the resources that they share, and time lags."""
+"""The input fields: activities, the resources that they share, and time lags.
+
+Times are integer numbers of periods. With a `calendar`, they may also be texts such as `3 d` or
+`2027-03-01`. These stay texts in the records; `Fields.periods` and `Fields.moment` convert them.
+"""
 
 import re
 from collections.abc import Mapping
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic_core import core_schema
@@ -25,7 +29,7 @@ Units = Annotated[int, Field(strict=True, ge=0, le=10_000_000), WHOLE]
 
 
 class _OrLength:
-    """Marks a number of periods that may also be a length such as `3 d`, which stays a text."""
+    """A pydantic annotation that accepts a length such as `3 d`, or else the type `number`."""
 
     def __init__(self, number: Any) -> None:
         self._number = number
@@ -34,6 +38,8 @@ class _OrLength:
     def _read(value: object, number: core_schema.ValidatorFunctionWrapHandler) -> object:
         if isinstance(value, str) and LENGTH.fullmatch(value):
             return value.strip()
+
+        # A number with an unknown unit gets its own message. `0x1f` is no such thing.
         if isinstance(value, str) and re.fullmatch(r"-?\d(?![xX]).{0,30}[a-zA-Z]", value):
             fix = (
                 "Write an integer number of periods, or one number with `min`, `h`, `d` or "
@@ -45,9 +51,9 @@ class _OrLength:
     def __get_pydantic_core_schema__(
         self, source: object, handler: GetCoreSchemaHandler
     ) -> core_schema.CoreSchema:
-        as_it_is = core_schema.plain_serializer_function_ser_schema(lambda value: value)
+        unchanged = core_schema.plain_serializer_function_ser_schema(lambda value: value)
         return core_schema.no_info_wrap_validator_function(
-            self._read, handler.generate_schema(self._number), serialization=as_it_is
+            self._read, handler.generate_schema(self._number), serialization=unchanged
         )
 
     def __get_pydantic_json_schema__(
@@ -57,7 +63,7 @@ class _OrLength:
 
 
 class _OrDate(_OrLength):
-    """Marks a point in time: periods or a length since the project's start, or a date."""
+    """Like `_OrLength`, but also accepts a date. A length counts from the project's start."""
 
     @staticmethod
     def _read(value: object, number: core_schema.ValidatorFunctionWrapHandler) -> object:
@@ -65,6 +71,8 @@ class _OrDate(_OrLength):
         day = re.sub(r"[ T]00:00:00$", "", value.strip()) if isinstance(value, str) else ""
         if DAY.fullmatch(day):
             return checked_date(day)
+
+        # A date in another notation, or with a time of day, gets its own message.
         if isinstance(value, str) and re.match(r"\s*\d+[-/.]\d+[-/.]\d", value):
             fix = "Write a day as `2027-03-01`, or the working time since the start: `12 h`."
             raise field_error("calendar-value", f"`{value[:40]}` is not a date without a time", fix)
@@ -75,6 +83,20 @@ Length = Annotated[int | str, _OrLength(Periods)]
 Distance = Annotated[int | str, _OrLength(Lag)]
 Moment = Annotated[int | str, _OrDate(Periods)]
 Due = Annotated[int | str, _OrDate(Lag)]
+
+
+class ResolvedMode(NamedTuple):
+    """One way to execute an activity, with the activity's defaults filled in."""
+
+    name: str | None
+    """`None` for an activity without `modes`."""
+    duration: int | str
+    demand: dict[str, int]
+    """Units by resource, without zeros."""
+
+
+def _nonzero(demand: Mapping[str, int]) -> dict[str, int]:
+    return {resource: units for resource, units in demand.items() if units}
 
 
 class Break(Record):
@@ -148,16 +170,16 @@ class Activity(Record):
     weight: Units = 1
     """Cost of each period after `due`."""
 
-    def ways(self) -> list[tuple[str | None, int | str, dict[str, int]]]:
-        """Return name, duration and the demands above zero of each mode, or of the only way."""
-        found: list[tuple[str | None, int | str, Mapping[str, int]]] = [
-            (mode.name or str(number), mode.duration, {**self.demand, **mode.demand})
-            for number, mode in enumerate(self.modes, 1)
-        ]
-        return [
-            (name, length, {resource: units for resource, units in demand.items() if units})
-            for name, length, demand in found or [(None, self.duration or 0, self.demand)]
-        ]
+    def ways(self) -> list[ResolvedMode]:
+        """Return the modes with defaults filled in; an activity without `modes` has one."""
+        if not self.modes:
+            return [ResolvedMode(None, self.duration or 0, _nonzero(self.demand))]
+
+        resolved = []
+        for number, mode in enumerate(self.modes, 1):
+            demand = _nonzero({**self.demand, **mode.demand})
+            resolved.append(ResolvedMode(mode.name or str(number), mode.duration, demand))
+        return resolved
 
 
 class TimeLag(Record):

@@ -1,4 +1,11 @@
-"""Reads a schedule back from its table."""
+"""Reads a schedule back from its table, which the user may have edited or reordered.
+
+    activity  start  mode
+    racks     0      overtime
+    chiller   4
+
+The mode is empty for an activity without `modes`. A project without any modes needs no such column.
+"""
 
 import numpy as np
 
@@ -14,6 +21,8 @@ def from_table(instance: Rcpsp, table: EditedTable) -> RcpspPlan:
     start = table.integers("start", "periods")[rows]
     if not project.has_modes:
         return SchedulePlan(start=start)
+
+    # The project lists the modes of all activities in a row; a plan numbers them per activity.
     written = table.texts("mode")
     modes = []
     for row, first, count in zip(rows, project.first, project.count, strict=True):

@@ -1,17 +1,27 @@
-"""Why a project has no plan, in the fields of its instance."""
+"""Turns a verified proof of infeasibility into reasons that name the input fields to change.
+
+A `View` states all timing constraints as arcs (source, target, weight): the target starts at least
+`weight` periods after the source. A maximum lag is a backward arc with the negated weight. Time
+windows are arcs from and to the *origin*, a dummy last activity that stands for time 0:
+
+    earliest_start   (origin, activity, release time)
+    latest_end       (activity, origin, duration - deadline)
+
+`view.fields` has the input field of each arc, such as `time_lags[2].max`, so its suffix tells the
+kind of the arc. A cycle of arcs with a positive total weight is a contradiction.
+"""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Reason
 from planner.models.base.readable import counted
 from planner.models.rcpsp.calendar import Calendar
-from planner.models.rcpsp.certificate import (
-    PricesProof,
-    TreeProof,
-)
+from planner.models.rcpsp.certificate import PricesProof, TreeProof
 from planner.models.rcpsp.lags import heads
 from planner.models.rcpsp.project import Project
 from planner.models.rcpsp.view import View
@@ -43,80 +53,107 @@ REASONS = {
 }
 
 
-def cycle_reasons(
-    view: View, steps: Sequence[tuple[int, int]], length: int, calendar: Calendar | None
-) -> tuple[Reason, ...]:
-    """Return one reason per lag on a cycle of positive length, the mendable ones first.
+class _Arc(NamedTuple):
+    source: int
+    target: int
+    weight: int
+    field: str
 
-    `steps` are the pairs of activities along the cycle, `length` the sum of their lags.
+
+def cycle_reasons(
+    view: View, pairs: Sequence[tuple[int, int]], length: int, calendar: Calendar | None
+) -> tuple[Reason, ...]:
+    """Return one reason per lag on a cycle of positive length, the maximum lags first.
+
+    `pairs` are the consecutive activities along the cycle, and `length` is the sum of their lags.
     """
-    arcs = view.heaviest()
-    if any(arcs[step][1].endswith(".latest_end") for step in steps):
-        return _window_reasons(view, steps, length, calendar)
-    found = []
-    for source, target in steps:
-        weight, field = arcs[source, target]
-        before, after = view.names[source], view.names[target]
-        if field.endswith(".max"):
-            says = f"`{before}` starts at most {-weight} after `{after}`"
-            fix = f"raise this `max` to {length - weight}"
+    heaviest = view.heaviest()
+    cycle = [_Arc(source, target, *heaviest[source, target]) for source, target in pairs]
+
+    # A cycle with a deadline is easier to understand as a chain that ends too late.
+    for position, arc in enumerate(cycle):
+        if arc.field.endswith(".latest_end"):
+            chain = [*cycle[position + 1 :], *cycle[:position]]
+            return _window_reasons(view, chain, arc, length, calendar)
+
+    reasons = []
+    for arc in cycle:
+        if arc.field.endswith(".max"):
+            fix = f"raise this `max` to {length - arc.weight}"
         else:
-            says = f"`{after}` starts at least {weight} after `{before}`"
             fix = f"shorten this by {length}"
         message = (
-            f"{says}; the lags around the cycle add up to {length}, so that each start would be "
-            f"later than itself. To fix this, {fix} or shorten the others together by {length}."
+            f"{_lag_text(view, arc)}; the lags around the cycle add up to {length}, so that each "
+            f"start would be later than itself. To fix this, {fix} or shorten the others together "
+            f"by {length}."
         )
-        where = f"{before} to {after}"
-        found.append(Reason(code="lags-contradict", constraint=field, where=where, message=message))
-    return tuple(sorted(found, key=lambda reason: not reason.constraint.endswith(".max")))
+        where = f"{view.names[arc.source]} to {view.names[arc.target]}"
+        reasons.append(
+            Reason(code="lags-contradict", constraint=arc.field, where=where, message=message)
+        )
+    return tuple(sorted(reasons, key=lambda reason: not reason.constraint.endswith(".max")))
+
+
+def _lag_text(view: View, arc: _Arc) -> str:
+    source, target = view.names[arc.source], view.names[arc.target]
+    if arc.field.endswith(".max"):
+        return f"`{source}` starts at most {-arc.weight} after `{target}`"
+    return f"`{target}` starts at least {arc.weight} after `{source}`"
 
 
 def _window_reasons(
-    view: View, steps: Sequence[tuple[int, int]], length: int, calendar: Calendar | None
+    view: View, chain: list[_Arc], deadline_arc: _Arc, delay: int, calendar: Calendar | None
 ) -> tuple[Reason, ...]:
-    """Return the deadline on a cycle through the origin, then the fields that lead up to it."""
-    arcs = view.heaviest()
-    at = next(k for k, step in enumerate(steps) if arcs[step][1].endswith(".latest_end"))
-    chain = [*steps[at + 1 :], *steps[:at]]
-    last = steps[at][0]
-    weight, field = arcs[steps[at]]
-    deadline = int(view.duration[last]) - weight
-    message = (
-        f"`{view.names[last]}` must end by period {dated(calendar, deadline, is_end=True)}, "
-        f"but cannot end before {dated(calendar, deadline + length, is_end=True)}, "
-        "even with unlimited resources. Move `latest_end` at least "
-        f"{counted(length, 'period')} later, or shorten this chain by as much."
-    )
-    where = listed(view, [target for _, target in chain])
-    found = [Reason(code="window-too-short", constraint=field, where=where, message=message)]
-    for source, target in chain:
-        weight, field = arcs[source, target]
-        before, after = view.names[source], view.names[target]
-        message = f"`{after}` starts at least {weight} after `{before}`."
-        if field.endswith(".max"):
-            message = f"`{before}` starts at most {-weight} after `{after}`."
-        elif field.endswith(".earliest_start"):
-            release = dated(calendar, weight, is_end=False)
-            message = f"`{after}` has its `earliest_start` in period {release}."
-        if field:
-            found.append(
-                Reason(code="window-too-short", constraint=field, where=after, message=message)
-            )
-    return tuple(found)
+    """Return a deadline that is missed by `delay`, and then the chain from the origin up to it."""
+    late_activity = deadline_arc.source
+    deadline = int(view.duration[late_activity]) - deadline_arc.weight
+    deadline_text = dated(calendar, deadline, is_end=True)
+    end_text = dated(calendar, deadline + delay, is_end=True)
+    reasons = [
+        Reason(
+            code="window-too-short",
+            constraint=deadline_arc.field,
+            where=listed(view, [arc.target for arc in chain]),
+            message=(
+                f"`{view.names[late_activity]}` must end by period {deadline_text}, "
+                f"but cannot end before {end_text}, even with unlimited resources. "
+                f"Move `latest_end` at least {counted(delay, 'period')} later, "
+                "or shorten this chain by as much."
+            ),
+        )
+    ]
+
+    for arc in chain:
+        # The arc from the origin to an activity without a release time has no field.
+        if not arc.field:
+            continue
+        target = view.names[arc.target]
+        if arc.field.endswith(".earliest_start"):
+            release = dated(calendar, arc.weight, is_end=False)
+            message = f"`{target}` has its `earliest_start` in period {release}."
+        else:
+            message = f"{_lag_text(view, arc)}."
+        reasons.append(
+            Reason(code="window-too-short", constraint=arc.field, where=target, message=message)
+        )
+    return tuple(reasons)
 
 
 def _deadline_reasons(view: View) -> tuple[Reason, ...]:
-    """Return a reason that names the deadlines, the one with least slack first; or none."""
-    arcs = [k for k, field in enumerate(view.fields) if field.endswith(".latest_end")]
-    if not arcs:
+    """Return one reason that lists the deadlines by rising slack, or none without deadlines."""
+    deadline_arcs = [arc for arc, field in enumerate(view.fields) if field.endswith(".latest_end")]
+    if not deadline_arcs:
         return ()
-    early = heads(view).length
-    arcs.sort(key=lambda arc: -view.arcs[arc, 2] - early[view.arcs[arc, 0]])
+
+    # The negated weight of a deadline's arc is the latest start of its source.
+    source, _, weight = view.arcs.T
+    slack = -weight - heads(view).length[source]
+    deadline_arcs.sort(key=lambda arc: slack[arc])
+
     reason = Reason(
         code="deadlines-conflict",
-        constraint=view.fields[arcs[0]],
-        where=listed(view, view.arcs[arcs, 0].tolist()),
+        constraint=view.fields[deadline_arcs[0]],
+        where=listed(view, source[deadline_arcs].tolist()),
         message=(
             "No schedule meets the `latest_end` of these activities and all other constraints; the "
             "first has the least slack. Move a `latest_end`, add resources, or write `due` instead "
@@ -127,63 +164,104 @@ def _deadline_reasons(view: View) -> tuple[Reason, ...]:
 
 
 def demand_reason(project: Project, activity: int, resource: int) -> Reason:
-    """Return the reason where one activity asks for more than there is."""
-    view, mode = project.relaxed, project.first[activity]
-    name, holder = view.resource_names[resource], view.names[activity]
-    asked, there = int(project.demand[mode, resource]), int(view.capacity[resource])
-    field, who = "demand", f"`{holder}`"
-    if project.mode_names[mode] is not None:
-        field, who = "modes", f"No mode of `{holder}` fits: the first"
+    """Return the reason if an activity exceeds a capacity in every mode; it quotes the first."""
+    view = project.relaxed
+    name = view.names[activity]
+    mode = project.first[activity]
+    demand = int(project.demand[mode, resource])
+
+    # Only an activity without `modes` has a mode without a name.
+    if project.mode_names[mode] is None:
+        field = "demand"
+        subject = f"`{name}`"
+    else:
+        field = "modes"
+        subject = f"No mode of `{name}` fits: the first"
+
     return Reason(
         code="demand-exceeds-capacity",
         constraint=f"activities[{activity}].{field}",
-        where=holder,
+        where=name,
         message=(
-            f"{who} needs {asked} of `{name}`, which has {there}. "
-            f"Lower the demand or raise the capacity to {asked}."
+            f"{subject} needs {demand} of `{view.resource_names[resource]}`, which has "
+            f"{int(view.capacity[resource])}. Lower the demand or raise the capacity to {demand}."
         ),
     )
 
 
 def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[Reason, ...]:
-    """Return each budget that is too small by itself, or else what excludes a plan together."""
-    names, budgets = project.relaxed.resource_names, ~project.renewable
-    highest = project.demand.max(initial=0)
-    least = project.least(np.where(project.usable[:, None], project.demand, highest)).sum(axis=0)
-    alone = tuple(
-        Reason(
+    """Return the most specific reasons why no choice of modes and starts is feasible."""
+    single_budgets = _single_budget_reasons(project)
+    if single_budgets:
+        return single_budgets
+
+    # A proof without multipliers on the arcs uses no lag, so the budgets conflict with each other.
+    if isinstance(proof, PricesProof) and not proof.arcs.any():
+        budgets_conflict = Reason(
             code="budget-too-small",
-            constraint=f"resources[{k}].capacity",
-            where=names[k],
+            constraint="resources",
+            where=_resource_list(project, proof.resources > 0),
             message=(
-                f"The activities need at least {least[k]} of `{names[k]}`, which has "
-                f"{project.capacity[k]}. Lower the demands or raise the capacity to {least[k]}."
+                "Modes that stay within one of these budgets exceed another. Raise one of them."
             ),
         )
-        for k in np.flatnonzero(budgets & (least > project.capacity))
+        return (budgets_conflict,)
+
+    # Otherwise any budget, break, maximum lag or deadline may be the cause.
+    has_breaks = np.array([shift is not None for shift in project.resource_shifts], bool)
+    is_suspect = ~project.renewable | has_breaks
+    general = Reason(
+        code="modes-and-breaks",
+        constraint="resources",
+        where=_resource_list(project, is_suspect),
+        message=(
+            "No choice of modes and start times satisfies all constraints. "
+            "Raise budgets, capacities or maximum lags, or shorten breaks."
+        ),
     )
-    code = "modes-and-breaks"
-    message = (
-        "No choice of modes and start times satisfies all constraints. "
-        "Raise budgets, capacities or maximum lags, or shorten breaks."
-    )
-    named = budgets | np.array([each is not None for each in project.resource_shifts], bool)
-    if isinstance(proof, PricesProof) and not proof.arcs.any():
-        code, named = "budget-too-small", proof.resources > 0
-        message = "Modes that stay within one of these budgets exceed another. Raise one of them."
-    where = ", ".join(names[k] for k in np.flatnonzero(named)) or "all"
-    together: tuple[Reason, ...]
-    together = (Reason(code=code, constraint="resources", where=where, message=message),)
-    if code == "modes-and-breaks" and project.dates.has_deadlines:
-        has_other_causes = named.any() or (project.arcs[:, 2] < 0).any()
-        together = _deadline_reasons(project.anchored) + (together if has_other_causes else ())
-    return alone or together
+    if not project.dates.has_deadlines:
+        return (general,)
+
+    deadlines = _deadline_reasons(project.anchored)
+    _, _, lag, _ = project.arcs.T
+    has_maximum_lag = (lag < 0).any()
+    if is_suspect.any() or has_maximum_lag:
+        return (*deadlines, general)
+    return deadlines
+
+
+def _single_budget_reasons(project: Project) -> tuple[Reason, ...]:
+    """Return a reason for each budget that even the cheapest usable modes exceed."""
+    highest = project.demand.max(initial=0)
+    usable_demand = np.where(project.usable[:, None], project.demand, highest)
+    least_total = project.least(usable_demand).sum(axis=0)
+
+    reasons = []
+    for budget in np.flatnonzero(~project.renewable & (least_total > project.capacity)):
+        name = project.relaxed.resource_names[budget]
+        needed = least_total[budget]
+        message = (
+            f"The activities need at least {needed} of `{name}`, which has "
+            f"{project.capacity[budget]}. Lower the demands or raise the capacity to {needed}."
+        )
+        field = f"resources[{budget}].capacity"
+        reasons.append(
+            Reason(code="budget-too-small", constraint=field, where=name, message=message)
+        )
+    return tuple(reasons)
+
+
+def _resource_list(project: Project, is_listed: NDArray[np.bool_]) -> str:
+    names = project.relaxed.resource_names
+    return ", ".join(names[resource] for resource in np.flatnonzero(is_listed)) or "all"
 
 
 def part_reason(view: View, members: IntArray) -> Reason:
-    """Return the reason where some activities (k,) have no plan even without the others."""
-    inside = view.among(np.append(members, view.activities - 1) if view.has_origin else members)
-    limits = [field for field in inside.fields if field.endswith((".max", ".latest_end"))]
+    """Return the reason if some activities (k,) have no plan even without the others."""
+    # The origin must be included, or the arcs of the members' deadlines would be lost.
+    nodes = np.append(members, view.activities - 1) if view.has_origin else members
+    part = view.among(nodes)
+    limits = [field for field in part.fields if field.endswith((".max", ".latest_end"))]
     relax = ", ".join(f"`{field}`" for field in limits[:SHOWN]) or "a time lag"
     return Reason(
         code="modes-and-breaks",
@@ -197,29 +275,30 @@ def part_reason(view: View, members: IntArray) -> Reason:
 
 
 def exhausted_reasons(view: View) -> tuple[Reason, ...]:
-    """Return the reasons where resources conflict with deadlines or maximum lags."""
+    """Return the reasons if resources conflict with deadlines or maximum lags."""
     if not view.has_origin:
         return (_lag_reason(view),)
+
     deadlines = _deadline_reasons(view)
-    lags = view.among(np.arange(view.activities - 1))
-    has_maximum = any(field.endswith(".max") for field in lags.fields)
-    if deadlines and not has_maximum:
+    without_windows = view.among(np.arange(view.activities - 1))
+    has_maximum_lag = any(field.endswith(".max") for field in without_windows.fields)
+    if deadlines and not has_maximum_lag:
         return deadlines
-    return (*deadlines, _lag_reason(lags))
+    return (*deadlines, _lag_reason(without_windows))
 
 
 def _lag_reason(view: View) -> Reason:
-    """Return the reason where resources and maximum lags exclude each other.
+    """Return the reason if resources and maximum lags conflict; it names the tightest such lag."""
+    # An arc of weight -x <= 0 lets its source start at most x after its target. There must be one,
+    # since the activities could otherwise run one after the other.
+    source, target, weight = view.arcs.T
+    limiting_arcs = np.flatnonzero(weight <= 0)
+    tightest = int(limiting_arcs[np.argmax(weight[limiting_arcs])])
 
-    Names the tightest lag that limits how late a start may be; without one there is a plan.
-    """
-    limits = [(-w, place) for place, w in enumerate(view.arcs[:, 2].tolist()) if w <= 0]
-    _, place = min(limits)
-    later, earlier = view.arcs[place, :2].tolist()
     return Reason(
         code="lags-and-resources",
-        constraint=view.fields[place],
-        where=f"{view.names[earlier]} to {view.names[later]}",
+        constraint=view.fields[tightest],
+        where=f"{view.names[target[tightest]]} to {view.names[source[tightest]]}",
         message=(
             "Every order of the activities that compete for a resource violates a time lag. "
             "Raise the maximum lags, of which this is the tightest, or the capacities."

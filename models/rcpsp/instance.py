@@ -19,41 +19,42 @@ class Rcpsp(Fields):
 
     @functools.cached_property
     def project(self) -> Project:
-        """Everything as arrays."""
+        """The instance as arrays, with its modes, budgets and breaks."""
         return Project(self)
 
     @property
     def view(self) -> View:
-        """The arrays of a plain project; with modes, budgets or breaks, those of a relaxation.
+        """The instance as single-mode arrays; with modes, budgets or breaks, a relaxation of it.
 
-        Time windows add an activity; see `View.has_origin`.
+        Time windows add a dummy activity for time 0; see `View.has_origin`.
         """
         return self.project.anchored
 
     def part(self, members: Sequence[int]) -> Project:
         """Return the project of some activities alone, with the relations between them."""
-        names = {self.activities[each].name for each in members}
-        activities = tuple(
-            each.model_copy(update={"successors": tuple(n for n in each.successors if n in names)})
-            for each in self.activities
-            if each.name in names
-        )
-        lags = tuple(each for each in self.time_lags if {each.source, each.target} <= names)
-        return Project(self.model_copy(update={"activities": activities, "time_lags": lags}))
+        names = {self.activities[member].name for member in members}
+
+        activities = []
+        for activity in self.activities:
+            if activity.name in names:
+                successors = tuple(name for name in activity.successors if name in names)
+                activities.append(activity.model_copy(update={"successors": successors}))
+
+        lags = tuple(lag for lag in self.time_lags if {lag.source, lag.target} <= names)
+        return Project(self.model_copy(update={"activities": tuple(activities), "time_lags": lags}))
 
     def summary(self) -> str:
         """Return one line that counts activities, resources and lags."""
         successors = sum(len(activity.successors) for activity in self.activities)
         modes = sum(len(activity.modes) for activity in self.activities)
-        return ", ".join(
-            (
-                counted(len(self.activities), "activity", "activities"),
-                *([counted(modes, "mode")] if modes else []),
-                counted(len(self.resources), "resource"),
-                counted(successors, "precedence"),
-                counted(len(self.time_lags), "time lag"),
-            )
-        )
+
+        counts = [counted(len(self.activities), "activity", "activities")]
+        if modes:
+            counts.append(counted(modes, "mode"))
+        counts.append(counted(len(self.resources), "resource"))
+        counts.append(counted(successors, "precedence"))
+        counts.append(counted(len(self.time_lags), "time lag"))
+        return ", ".join(counts)
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield errors that concern several entities; see `validation`."""

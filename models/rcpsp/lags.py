@@ -1,14 +1,25 @@
-"""Longest paths in the lag graph: heads, tails, and cycles of positive length."""
+"""Longest paths in the lag graph: heads, tails, and cycles of positive length.
+
+The lag graph has a node per activity. Its arc (i, j, w) says that j starts at least w periods after
+i starts; w is negative for a maximum lag. Resources are ignored here.
+
+The *head* of an activity is its earliest start. Its *tail* is the least time from its start to the
+end of the project, and so includes its own duration. A cycle of positive length means that the lags
+contradict each other.
+"""
 
 from dataclasses import dataclass
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.rcpsp.view import View
+from planner.models.rcpsp.view import SOURCE, TARGET, WEIGHT, View
 
 NEVER = -(2**60)
-"""Stands for no path; sums of three of them still fit into 64 bits."""
+"""The distance if there is no path; a sum of three such values still fits into 64 bits.
+
+Adding real lags changes it slightly, so any value below `NEVER // 2` also means no path.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,97 +28,115 @@ class Paths:
 
     length: IntArray
     """(n,), in periods."""
-    before: IntArray
-    """(n,): the neighbour on the path, -1 where the path ends."""
+    parent: IntArray
+    """(n,): the neighbour from which the activity got its length, or -1 if there is none."""
     cycle: tuple[int, ...] = ()
     """Activities along a cycle of positive length, in the direction of the arcs."""
 
 
 def heads(view: View) -> Paths:
-    """Return the earliest starts that the lags alone allow; `before` leads back to time 0."""
-    return _longest(view.arcs, np.zeros(view.activities, np.int64))
+    """Return the earliest starts that the lags alone allow; `parent` leads back to time 0."""
+    return _bellman_ford(view.arcs, np.zeros(view.activities, np.int64))
 
 
 def tails(view: View) -> Paths:
     """Return the least time from the start of each activity to the end of the project.
 
-    `before` leads forward to the last activity.
+    `parent` leads forward to the last activity.
     """
-    found = _longest(view.arcs[:, [1, 0, 2]], view.duration)
-    return Paths(found.length, found.before, found.cycle[::-1])
+    backwards = _bellman_ford(_reversed_arcs(view), view.duration)
+    return Paths(backwards.length, backwards.parent, backwards.cycle[::-1])
 
 
 def earliest_starts(view: View, release: IntArray) -> IntArray:
-    """Return the starts (n,) that the lags allow if none is before its `release` (n,)."""
-    return _longest(view.arcs, release).length
+    """Return the earliest starts (n,) that the lags allow, given `release` times (n,)."""
+    return _bellman_ford(view.arcs, release).length
 
 
 def latest_starts(view: View, deadline: IntArray) -> IntArray:
-    """Return the starts (n,) that the lags allow if no end is after its `deadline` (n,)."""
-    return -_longest(view.arcs[:, [1, 0, 2]], view.duration - deadline).length
+    """Return the latest starts (n,) that the lags allow, given a `deadline` (n,) for each end."""
+    # With negated times and reversed arcs, latest starts become earliest starts.
+    return -_bellman_ford(_reversed_arcs(view), view.duration - deadline).length
 
 
 def critical_path(view: View) -> list[int]:
     """Return the activities of a longest path from time 0 to the end of the project."""
-    found = heads(view)
-    last = int(np.argmax(found.length + view.duration))
+    earliest = heads(view)
+    last = int(np.argmax(earliest.length + view.duration))
+
     path = [last]
-    while found.before[path[-1]] >= 0:
-        path.append(int(found.before[path[-1]]))
+    while earliest.parent[path[-1]] >= 0:
+        path.append(int(earliest.parent[path[-1]]))
     return path[::-1]
 
 
 def longest(view: View) -> int:
-    """Return a makespan that suffices if there is any plan (Neumann, Schwindt 1997).
+    """Return an upper bound on the optimal makespan, if there is a plan (Neumann, Schwindt 1997).
 
-    In a plan that starts everything as early as its order allows, each start is a chain of arcs in
-    which an activity is left at most once, by a lag or by its duration.
+    If every activity starts as early as the order of the plan allows, each start is the length of a
+    path. That path leaves an activity at most once, either by a lag or by waiting for its end.
     """
-    step = view.duration.copy()
-    np.maximum.at(step, view.arcs[:, 0], view.arcs[:, 2])
-    return int(step.sum())
+    longest_step = view.duration.copy()
+    np.maximum.at(longest_step, view.arcs[:, SOURCE], view.arcs[:, WEIGHT])
+    return int(longest_step.sum())
 
 
 def distances(view: View) -> IntArray:
-    """Return the longest paths between all pairs (n, n), `NEVER` where there is none.
+    """Return the longest paths between all pairs (n, n), or `NEVER` where there is no path.
 
-    Floyd and Warshall's recursion; needs a lag graph without a positive cycle.
+    This is the Floyd-Warshall algorithm. The lag graph must have no positive cycle.
     """
-    table = np.full((view.activities, view.activities), NEVER, np.int64)
-    np.fill_diagonal(table, 0)
-    np.maximum.at(table, (view.arcs[:, 0], view.arcs[:, 1]), view.arcs[:, 2])
+    source, target, weight = view.arcs.T
+    distance = np.full((view.activities, view.activities), NEVER, np.int64)
+    np.fill_diagonal(distance, 0)
+    np.maximum.at(distance, (source, target), weight)
+
     for middle in range(view.activities):
-        rows = np.flatnonzero(table[:, middle] > NEVER // 2)
-        table[rows] = np.maximum(table[rows], table[rows, middle, None] + table[middle])
-    table[table < NEVER // 2] = NEVER
-    return table
+        reaching = np.flatnonzero(distance[:, middle] > NEVER // 2)
+        via_middle = distance[reaching, middle, None] + distance[middle]
+        distance[reaching] = np.maximum(distance[reaching], via_middle)
+
+    distance[distance < NEVER // 2] = NEVER
+    return distance
 
 
-def _longest(arcs: IntArray, initial: IntArray) -> Paths:
-    """Raise `initial` along the arcs until nothing changes (Bellman and Ford, all arcs at once).
+def _reversed_arcs(view: View) -> IntArray:
+    return view.arcs[:, [TARGET, SOURCE, WEIGHT]]
 
-    A value that still grows after n rounds stands on a walk of n arcs, which closes a cycle.
+
+def _bellman_ford(arcs: IntArray, initial: IntArray) -> Paths:
+    """Raise the `initial` lengths (n,) along the arcs until nothing changes.
+
+    Each round relaxes all arcs at once. A length that still grows after n rounds belongs to a walk
+    of more than n arcs, which must contain a positive cycle.
     """
-    length, before = initial.copy(), np.full(len(initial), -1, np.int64)
     source, target, weight = arcs.T
-    grown = np.zeros(len(initial), dtype=bool)
+    length = initial.copy()
+    parent = np.full(len(initial), -1, np.int64)
+    has_grown = np.zeros(len(initial), dtype=bool)
+
     for _ in range(len(initial) + 1):
-        reached = length[source] + weight
-        following = length.copy()
-        np.maximum.at(following, target, reached)
-        grown = following > length
-        if not grown.any():
-            return Paths(length, before)
-        best = grown[target] & (reached == following[target])
-        before[target[best]] = source[best]
-        length = following
-    return Paths(length, before, _cycle(before, int(np.argmax(grown))))
+        via_arc = length[source] + weight
+        new_length = length.copy()
+        np.maximum.at(new_length, target, via_arc)
+        has_grown = new_length > length
+        if not has_grown.any():
+            return Paths(length, parent)
+
+        is_best_arc = has_grown[target] & (via_arc == new_length[target])
+        parent[target[is_best_arc]] = source[is_best_arc]
+        length = new_length
+
+    return Paths(length, parent, _cycle_behind(parent, int(np.argmax(has_grown))))
 
 
-def _cycle(before: IntArray, node: int) -> tuple[int, ...]:
-    for _ in range(len(before)):
-        node = int(before[node])
-    found = [node]
-    while (node := int(before[node])) != found[0]:
-        found.append(node)
-    return tuple(found[::-1])
+def _cycle_behind(parent: IntArray, node: int) -> tuple[int, ...]:
+    """Return the cycle that the parents of a node lead into, in the direction of the arcs."""
+    # The node need not lie on the cycle, but its n-th ancestor does.
+    for _ in range(len(parent)):
+        node = int(parent[node])
+
+    cycle = [node]
+    while parent[cycle[-1]] != node:
+        cycle.append(int(parent[cycle[-1]]))
+    return tuple(cycle[::-1])

@@ -1,8 +1,20 @@
-"""Arcs, ends, work and budgets added up with prices: one inequality on the choice of modes.
+"""A surrogate bound on the makespan: all constraints, weighted and summed into one inequality.
 
-Every plan that ends by T keeps S_j >= S_i + w (+ d_i), T >= S_i + d_i and sum_i load_ik <=
-supply_k(T). Where no more price enters an activity than leaves it, its start can be replaced by its
-release time. All arithmetic is in Python's integers.
+Let activity i start at S_i and take d_i periods in its chosen mode. A plan that ends by T obeys the
+following constraints, each of which gets a non-negative multiplier, or *price*:
+
+    price  constraint
+    f_a    S_j >= S_i + lag_a, plus d_i if arc a = (i, j) counts from the end of i
+    e_i    T >= S_i + d_i
+    p_k    supply_k(T) >= sum_i load_ik, the work on a resource or the spending of a budget
+
+In the weighted sum, S_i has the coefficient e_i - (f into i) + (f out of i). If that is not
+negative, S_i can be replaced by its release time. The starts then disappear, and what remains is
+
+    sum of the `cost` of the chosen modes <= `limit`(T).
+
+A horizon T is impossible if even the cheapest modes exceed its limit. All arithmetic uses Python
+integers (arrays of dtype `object`), so it is exact and cannot overflow.
 """
 
 import bisect
@@ -14,43 +26,63 @@ from planner.models.rcpsp.project import Project
 
 
 def are_shaped(project: Project, prices: PricesProof) -> bool:
-    """Return whether there is a price, from zero, for every arc, activity and resource."""
-    parts = (prices.arcs, prices.ends, prices.resources)
+    """Return whether there is one non-negative price for every arc, activity and resource."""
+    arrays = (prices.arcs, prices.ends, prices.resources)
     sizes = [len(project.arcs), len(project.first), len(project.capacity)]
-    return [len(part) for part in parts] == sizes and all((part >= 0).all() for part in parts)
+    return [len(array) for array in arrays] == sizes and all((array >= 0).all() for array in arrays)
 
 
 def no_prices(project: Project) -> PricesProof:
     """Return prices of zero, which exclude nothing."""
-    arcs = np.zeros(len(project.arcs), np.int64)
-    return PricesProof(arcs=arcs, ends=0 * project.first, resources=0 * project.capacity)
+    return PricesProof(
+        arcs=np.zeros(len(project.arcs), np.int64),
+        ends=np.zeros_like(project.first),
+        resources=np.zeros_like(project.capacity),
+    )
 
 
 class Priced:
-    """The chosen modes of a plan that ends by T together `cost` no more than `limit(T)`."""
+    """The module's inequality for given prices."""
 
     def __init__(self, project: Project, prices: PricesProof) -> None:
-        self._project, self._resources = project, prices.resources.astype(object)
+        self._project = project
+        self._resource_prices = prices.resources.astype(object)
+        arc_prices = prices.arcs.astype(object)
         source, target, lag, from_end = project.arcs.T
-        flow, surplus = prices.arcs.astype(object), np.zeros(len(project.first), object)
-        np.add.at(surplus, target, flow)
-        np.subtract.at(surplus, source, flow)
-        through = np.maximum(prices.ends.astype(object), surplus)
-        self._ends, self._lags = int(through.sum()), int((flow * lag).sum())
-        self._lags += int(((through - surplus) * project.dates.earliest_start).sum())
-        np.add.at(through, source, flow * from_end)
-        self.cost = through[project.owner] * project.duration
-        self.cost += (project.load * self._resources).sum(axis=1)
-        self.least = int(project.least(np.where(project.usable, self.cost, self.cost.max())).sum())
+
+        # Raise e_i where necessary, so that no start has a negative coefficient.
+        net_inflow = np.zeros(len(project.first), object)
+        np.add.at(net_inflow, target, arc_prices)
+        np.subtract.at(net_inflow, source, arc_prices)
+        end_prices = np.maximum(prices.ends.astype(object), net_inflow)
+        start_coefficient = end_prices - net_inflow
+
+        self._horizon_price = int(end_prices.sum())
+        priced_lags = int((arc_prices * lag).sum())
+        priced_releases = int((start_coefficient * project.dates.earliest_start).sum())
+        self._constant = priced_lags + priced_releases
+
+        # The duration d_i occurs in the constraint on i's end, and in each arc from that end.
+        duration_prices = end_prices.copy()
+        np.add.at(duration_prices, source, np.where(from_end, arc_prices, 0))
+
+        self.cost = duration_prices[project.owner] * project.duration
+        """(M,): the priced duration and loads of each mode of each activity."""
+        self.cost += (project.load * self._resource_prices).sum(axis=1)
+
+        usable_cost = np.where(project.usable, self.cost, self.cost.max())
+        self.least = int(project.least(usable_cost).sum())
+        """The total cost if every activity takes its cheapest usable mode."""
 
     def limit(self, horizon: int) -> int:
-        """Return the worth of time and resources until a horizon."""
+        """Return the most that the modes of a plan can cost if it ends by `horizon`."""
         supply = np.array(self._project.supply(horizon), object)
-        return self._ends * horizon - self._lags + int((self._resources * supply).sum())
+        priced_supply = int((self._resource_prices * supply).sum())
+        return self._horizon_price * horizon - self._constant + priced_supply
 
     def value(self) -> int:
-        """Return the least makespan whose limit pays for the cheapest modes.
+        """Return the lower bound: the first horizon whose limit covers the cheapest modes.
 
-        It is above `Project.horizon` where none does.
+        If none up to `project.horizon` does, the result exceeds it, and there is no plan at all.
         """
         return bisect.bisect_left(range(self._project.horizon + 1), self.least, key=self.limit)

@@ -1,4 +1,17 @@
-"""A project with its modes, budgets and breaks as arrays, and the plain projects it leads to."""
+"""A multi-mode project with budgets and breaks as arrays.
+
+There are n activities and m resources. A *mode* is one way to execute an activity, with its own
+duration and demands; an activity without `modes` has exactly one. Here the M modes of all
+activities are numbered consecutively, whereas a plan numbers them within each activity.
+
+A *renewable* resource limits the units in use at any time. Any other resource is a *budget*, which
+limits the total over the project. During a *break* of one of its resources an activity pauses, so
+its end depends on its start. A mode's *shift* is the set of periods in which all its resources
+work.
+
+Many algorithms need only a `View`: a project without modes, budgets and breaks. `Project.relaxed`
+is a view for lower bounds, and `Project.realised` is the view of one plan.
+"""
 
 import bisect
 import copy
@@ -8,11 +21,12 @@ from dataclasses import replace
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
-from planner.models.rcpsp.breaks import Shifts
+from planner.models.rcpsp.breaks import Shift, Shifts
 from planner.models.rcpsp.dates import Dates
-from planner.models.rcpsp.fields import Fields
+from planner.models.rcpsp.fields import Fields, ResolvedMode
 from planner.models.rcpsp.lags import earliest_starts
 from planner.models.rcpsp.plan import ModesPlan, RcpspPlan, SchedulePlan
 from planner.models.rcpsp.view import View
@@ -22,159 +36,209 @@ NO_START = 2**50
 
 
 class Project:
-    """n activities, their M modes one after the other, and m resources; made of faultless fields.
-
-    An activity without `modes` has one.
-    """
+    """The arrays of an instance that has passed validation."""
 
     def __init__(self, instance: Fields) -> None:
-        activities, resources, shifts = instance.activities, instance.resources, Shifts(instance)
-        ways = [(at, *way) for at, activity in enumerate(activities) for way in activity.ways()]
-        self.owner = np.array([way[0] for way in ways], np.int64)
+        modes: list[ResolvedMode] = []
+        owners = []
+        for number, activity in enumerate(instance.activities):
+            for mode in activity.ways():
+                modes.append(mode)
+                owners.append(number)
+
+        self.owner = np.array(owners, np.int64)
         """(M,): the activity of each mode."""
         self.count = np.bincount(self.owner)
+        """(n,): the number of modes of each activity."""
         self.first = np.cumsum(self.count) - self.count
         """(n,): the first mode of each activity."""
-        self.mode_names = [way[1] for way in ways]
-        self.duration = np.array([instance.periods(way[2]) for way in ways], np.int64)
+        self.mode_names = [mode.name for mode in modes]
+        self.has_modes = any(activity.modes for activity in instance.activities)
+        self.duration = np.array([instance.periods(mode.duration) for mode in modes], np.int64)
         """(M,), in periods of work."""
-        self.capacity = np.array([each.capacity for each in resources], np.int64)
-        self.renewable = np.array([each.renewable for each in resources], bool)
-        self.demand = np.zeros((len(ways), len(resources)), np.int64)
-        column = {each.name: at for at, each in enumerate(resources)}
-        for mode, way in enumerate(ways):
-            for name, units in way[3].items():
-                self.demand[mode, column[name]] = units
-        self.held = self.demand * self.renewable * (self.duration > 0)[:, None]
-        """(M, m): units of the renewable resources."""
+
+        self.capacity = np.array([resource.capacity for resource in instance.resources], np.int64)
+        self.renewable = np.array([resource.renewable for resource in instance.resources], bool)
+        self.demand = _demand_table(instance, modes)
+        """(M, m), in units."""
+        self.held = np.where(self.renewable & (self.duration > 0)[:, None], self.demand, 0)
+        """(M, m): units in use while a mode runs; 0 for budgets and for modes without duration."""
         self.load = np.where(self.renewable, self.duration[:, None], 1) * self.demand
         """(M, m): unit-periods of a renewable resource, units of a budget."""
-        self.shifts = [
-            shifts.of(way[3]) if duration else None
-            for way, duration in zip(ways, self.duration, strict=True)
+
+        shifts = Shifts(instance)
+        self.resource_shifts = [shifts.of([resource.name]) for resource in instance.resources]
+        self.shifts: list[Shift | None] = [
+            shifts.of(mode.demand) if duration else None
+            for mode, duration in zip(modes, self.duration, strict=True)
         ]
-        self.pauses = [activities[way[0]].pauses for way in ways]
+        """(M,): the shift of each mode, or `None` if no break affects it."""
+        self.has_breaks = any(self.shifts)
+        self.pauses = [instance.activities[owner].pauses for owner in owners]
+        """(M,): whether a mode may pause; if not, it must fit between two breaks."""
         self.last_start = [
             math.inf if shift is None else shift.last_start(int(duration), pauses=pauses)
             for shift, duration, pauses in zip(self.shifts, self.duration, self.pauses, strict=True)
         ]
-        """(M,): the last start that the breaks allow; infinite as a rule, -1 if there is none."""
-        within_capacity = np.all(self.held <= self.capacity, axis=1)
-        fits = within_capacity & (np.array(self.last_start) >= 0)
-        self.usable = np.where(self.most(fits)[self.owner], fits, within_capacity)
-        """(M,): whether capacities and breaks allow a mode. Breaks never remove the last mode of
-        an activity here, so that having none always means a demand above a capacity."""
-        self.resource_shifts = [shifts.of([name]) for name in column]
-        self.has_modes = any(each.modes for each in activities)
-        self.has_breaks = any(self.shifts)
-        is_paid = bool(np.all(self.renewable | (self.demand.sum(axis=0) <= self.capacity)))
+        """(M,): the last start that the breaks allow; usually infinite, -1 if there is none."""
+        self.usable = self._usable_modes()
+        """(M,): whether the capacities and breaks allow a mode."""
+
         self.dates = Dates(instance)
         self.minimises_tardiness = instance.objective == "weighted_tardiness"
-        is_special = self.has_modes or self.has_breaks or self.minimises_tardiness
-        self.is_plain = is_paid and not is_special
-        """Whether `anchored` leaves out nothing that matters."""
         self.arcs, fields = _arcs(instance)
-        """(arcs, 4): (i, j, w, e) says S_j >= S_i + w, or with e = 1 that j follows i's end."""
-        is_open = self.usable | ~self.most(self.usable)[self.owner]
-        shortest = self.least(np.where(is_open, self.duration, self.duration.max()))
-        smallest = self.least(np.where(is_open[:, None], self.demand, self.demand.max(initial=0)))
-        self.relaxed = View(
-            names=tuple(each.name for each in activities),
-            resource_names=tuple(column),
-            duration=shortest,
-            demand=smallest * self.renewable,
+        """(arcs, 4): source, target, lag and `from_end`. The target starts at least `lag` periods
+        after the source starts or, if `from_end` is 1, after it ends."""
+        self.relaxed = self._relaxed_view(instance, fields)
+        """Least durations and demands, without budgets or breaks. Every plan's starts suit it."""
+        self.anchored = self.dates.anchored(self.relaxed)
+        """`relaxed` with any time windows, written as lags to and from one more activity."""
+
+        budgets_suffice = bool(np.all(self.renewable | (self.demand.sum(axis=0) <= self.capacity)))
+        has_extensions = self.has_modes or self.has_breaks or self.minimises_tardiness
+        self.is_plain = budgets_suffice and not has_extensions
+        """Whether minimising the makespan of `anchored` solves the project exactly."""
+
+    def _usable_modes(self) -> NDArray[np.bool_]:
+        within_capacity = np.all(self.held <= self.capacity, axis=1)
+        fits = within_capacity & (np.array(self.last_start) >= 0)
+
+        # The breaks are ignored if no mode of an activity fits. An activity without a usable mode
+        # then always has a demand above a capacity, which is what its certificate will claim.
+        has_fitting_mode = self.most(fits)
+        return np.where(has_fitting_mode[self.owner], fits, within_capacity)
+
+    def _relaxed_view(self, instance: Fields, fields: tuple[str, ...]) -> View:
+        """Return the view with the least duration and demands of each activity's usable modes."""
+        # Without a usable mode, all modes count, so that the view shows the excessive demand.
+        has_usable_mode = self.most(self.usable)
+        counts = self.usable | ~has_usable_mode[self.owner]
+
+        duration = self.least(np.where(counts, self.duration, self.duration.max()))
+        demand = self.least(np.where(counts[:, None], self.demand, self.demand.max(initial=0)))
+        return View(
+            names=tuple(activity.name for activity in instance.activities),
+            resource_names=tuple(resource.name for resource in instance.resources),
+            duration=duration,
+            demand=np.where(self.renewable, demand, 0),
             capacity=self.capacity,
-            arcs=self._weighted(shortest),
+            arcs=self._start_to_start_arcs(duration),
             fields=fields,
         )
-        """Least durations and demands, no budgets, no breaks: the starts of any plan suit it."""
-        self.anchored = self.dates.anchored(self.relaxed)
-        """`relaxed` with the time windows, if there are any, as lags of one more activity."""
 
     def least(self, values: Any) -> Any:
-        """Return the least (n, ...) of values (M, ...) over the modes of each activity."""
+        """Return the minimum (n, ...) of values (M, ...) over the modes of each activity."""
         return np.minimum.reduceat(values, self.first)
 
     def most(self, values: Any) -> Any:
-        """Return the greatest (n, ...) of values (M, ...) over the modes of each activity."""
+        """Return the maximum (n, ...) of values (M, ...) over the modes of each activity."""
         return np.maximum.reduceat(values, self.first)
 
     def modes(self, activity: int) -> list[int]:
         """Return the usable modes of an activity."""
         first = int(self.first[activity])
-        return [each for each in range(first, first + self.count[activity]) if self.usable[each]]
+        return [mode for mode in range(first, first + self.count[activity]) if self.usable[mode]]
 
     def end(self, mode: int, start: Any) -> Any:
-        """Return the end of a mode, for a start or an array of them."""
-        shift, duration = self.shifts[mode], int(self.duration[mode])
+        """Return the end of a mode, including its pauses, for a start or an array of starts."""
+        shift = self.shifts[mode]
+        duration = int(self.duration[mode])
         return start + duration if shift is None else shift.end(start, duration)
 
     def missed(self, mode: int, start: Any) -> Any:
-        """Return the periods of break that forbid a start, or each of an array of them.
+        """Return how many periods of break forbid a start, or an array of starts; 0 allows it.
 
-        The first period must be one of work; all of them where the activity may not pause.
+        An activity must work in its first period, and in all its periods if it may not pause.
         """
-        shift, length = self.shifts[mode], 1 if self.pauses[mode] else int(self.duration[mode])
+        shift = self.shifts[mode]
         if shift is None:
-            return 0 * start
+            return 0 * start  # Zero, in the shape of `start`.
+
+        # If the resources stop working for good, a late start is forbidden because it never ends.
         if self.pauses[mode] and not shift.per_cycle:
-            is_off = shift.worked(start + 1) == shift.worked(start)
-            return 1 * (is_off | (start > self.last_start[mode]))
-        return length - shift.worked(start + length) + shift.worked(start)
+            starts_in_break = shift.worked(start + 1) == shift.worked(start)
+            is_forbidden = starts_in_break | (start > self.last_start[mode])
+            return 1 * is_forbidden  # Converts both a bool and an array to integers.
+
+        unbroken = 1 if self.pauses[mode] else int(self.duration[mode])
+        return unbroken - shift.worked(start + unbroken) + shift.worked(start)
 
     def next_start(self, mode: int, time: int) -> int:
         """Return the first start from `time` on that the breaks allow, or `NO_START`."""
         if time > self.last_start[mode]:
             return max(time, NO_START)
-        shift, length = self.shifts[mode], 1 if self.pauses[mode] else int(self.duration[mode])
-        while shift is not None and (later := int(shift.end(time, length)) - length) > time:
+        shift = self.shifts[mode]
+        if shift is None:
+            return time
+
+        # If a break delays the periods that must be unbroken, the start moves by that delay.
+        unbroken = 1 if self.pauses[mode] else int(self.duration[mode])
+        while (later := int(shift.end(time, unbroken)) - unbroken) > time:
             time = later
         return time
 
     def supply(self, horizon: int) -> list[int]:
-        """Return the most `load` (m,) that each resource can take until a horizon."""
-        periods = [horizon if s is None else int(s.worked(horizon)) for s in self.resource_shifts]
-        rows = zip(self.capacity.tolist(), periods, self.renewable, strict=True)
-        return [units * time if is_renewed else units for units, time, is_renewed in rows]
+        """Return the most `load` (m,) that each resource can take before a horizon."""
+        supply = []
+        for resource, units in enumerate(self.capacity.tolist()):
+            shift = self.resource_shifts[resource]
+            periods = horizon if shift is None else int(shift.worked(horizon))
+            supply.append(units * periods if self.renewable[resource] else units)
+        return supply
 
     @functools.cached_property
     def horizon(self) -> int:
-        """A makespan that suffices for a best plan, if there is any plan.
+        """A time by which some optimal plan ends, if there is any plan.
 
-        Once breaks repeat and all activities are released, a whole cycle that no activity and no
-        minimum lag covers can be cut out.
+        From some time on, all activities are released and the breaks repeat in cycles. A whole
+        cycle that no activity and no minimum lag covers can then be cut out of a plan. So each
+        activity adds at most its longest span or outgoing lag, and a gap shorter than a cycle.
         """
-        span, regular, cycle = self.duration.copy(), 0, 1
+        span = self.duration.copy()
+        repeats_from, cycle = 0, 1
         for mode, shift in enumerate(self.shifts):
-            if shift is not None:
-                regular, cycle = shift.regular, shift.cycle
-                span[mode] = -(-span[mode] // shift.per_cycle) * cycle if shift.per_cycle else 0
-        step = self.most(span)
-        np.maximum.at(step, self.arcs[:, 0], self.arcs[:, 2])
-        return max(regular, int(self.dates.earliest_start.max())) + int((step + cycle - 1).sum())
+            if shift is None:
+                continue
+            # These two values are the same in all shifts.
+            repeats_from, cycle = shift.regular, shift.cycle
+            if shift.per_cycle:
+                cycles_needed = -(-span[mode] // shift.per_cycle)
+                span[mode] = cycles_needed * cycle
+            else:
+                span[mode] = 0  # The mode must end before the cycles begin.
+
+        source, _, lag, _ = self.arcs.T
+        longest_step = self.most(span)
+        np.maximum.at(longest_step, source, lag)
+
+        last_release = int(self.dates.earliest_start.max())
+        return max(repeats_from, last_release) + int((longest_step + cycle - 1).sum())
 
     @functools.cached_property
     def worst(self) -> int:
-        """An objective value that suffices if there is any plan."""
+        """An upper bound on the optimum, if there is any plan: everything ends at `horizon`."""
         return self.value(np.full(len(self.first), self.horizon))
 
     @functools.cached_property
     def early(self) -> IntArray:
-        """(n,): times before which no plan starts an activity, by releases, lags and breaks."""
+        """(n,): lower bounds on the starts, from release times, lags and breaks."""
         early = earliest_starts(self.relaxed, self.dates.earliest_start)
         if not self.has_breaks:
             return early
-        leaving: list[list[list[int]]] = [[] for _ in self.first]
+
+        outgoing: list[list[list[int]]] = [[] for _ in self.first]
         for source, *arc in self.arcs.tolist():
-            leaving[source].append(arc)
-        # One pass: around a cycle of lags, breaks could put starts off for ever.
+            outgoing[source].append(arc)
+
+        # There is only one pass, because breaks could delay the starts on a cycle of lags for ever.
         for activity in np.argsort(early, kind="stable").tolist():
             modes = self.modes(activity)
             starts = [self.next_start(mode, int(early[activity])) for mode in modes]
             start = min([*starts, self.horizon])
             end = min([*map(self.end, modes, starts), self.horizon])
+
             early[activity] = start
-            for target, lag, from_end in leaving[activity]:
+            for target, lag, from_end in outgoing[activity]:
                 early[target] = max(early[target], (end if from_end else start) + lag)
         return early
 
@@ -194,55 +258,80 @@ class Project:
         return plan.start + self.realised(plan).duration
 
     def plan(self, start: IntArray, modes: IntArray) -> RcpspPlan:
-        """Return the plan of starts (n,) and of modes (n,) that count through all M."""
+        """Return the plan with these starts (n,) and modes (n,), numbered from 0 to M - 1."""
         if self.has_modes:
             return ModesPlan(start=start, mode=modes - self.first)
         return SchedulePlan(start=start)
 
     def chosen(self, plan: RcpspPlan) -> IntArray:
-        """Return the modes (n,) of a plan, counted through all M."""
+        """Return the modes (n,) of a plan, numbered from 0 to M - 1."""
         return self.first + (plan.mode if isinstance(plan, ModesPlan) else 0)
 
     def realised(self, plan: RcpspPlan) -> View:
-        """Return the plain project that a plan carries out; its durations include the pauses."""
+        """Return the view with the modes of a plan; its durations include the pauses."""
         modes = self.chosen(plan)
         span = self.duration[modes]
         if self.has_breaks:
-            span = np.array(list(map(self.end, modes.tolist(), plan.start.tolist()))) - plan.start
-        demand = self.demand[modes] * self.renewable
-        return replace(self.relaxed, duration=span, demand=demand, arcs=self._weighted(span))
+            end = np.array(list(map(self.end, modes.tolist(), plan.start.tolist())))
+            span = end - plan.start
+
+        demand = np.where(self.renewable, self.demand[modes], 0)
+        arcs = self._start_to_start_arcs(span)
+        return replace(self.relaxed, duration=span, demand=demand, arcs=arcs)
 
     def ready(self, plan: RcpspPlan) -> IntArray:
-        """Return the times (n,) from which on breaks alone put off each start."""
+        """Return the times (n,) from which each activity waits for nothing but a break.
+
+        For example, a start on Monday after a free weekend gives Saturday. If no break forbids the
+        period before a start, the result is the start itself.
+        """
         if not self.has_breaks:
             return plan.start
-        found = map(self._ready, self.chosen(plan).tolist(), plan.start.tolist())
-        return np.fromiter(found, np.int64)
+        times = map(self._ready, self.chosen(plan).tolist(), plan.start.tolist())
+        return np.fromiter(times, np.int64)
 
     def _ready(self, mode: int, start: int) -> int:
+        """Return the first time from which the next allowed start is `start`."""
         if start == 0 or not self.missed(mode, start - 1):
             return start
         return bisect.bisect_left(range(start), start, key=functools.partial(self.next_start, mode))
 
-    def _weighted(self, span: IntArray) -> IntArray:
+    def _start_to_start_arcs(self, span: IntArray) -> IntArray:
+        """Return the arcs (source, target, weight) of a view whose activities last `span` (n,)."""
         source, target, lag, from_end = self.arcs.T
-        return np.column_stack([source, target, lag + from_end * span[source]])
+        return np.column_stack([source, target, np.where(from_end, lag + span[source], lag)])
+
+
+def _demand_table(instance: Fields, modes: list[ResolvedMode]) -> IntArray:
+    """Return the units (M, m) that each mode needs of each resource."""
+    column_of = {resource.name: column for column, resource in enumerate(instance.resources)}
+    demand = np.zeros((len(modes), len(instance.resources)), np.int64)
+    for row, mode in enumerate(modes):
+        for name, units in mode.demand.items():
+            demand[row, column_of[name]] = units
+    return demand
 
 
 def _arcs(instance: Fields) -> tuple[IntArray, tuple[str, ...]]:
-    place = {activity.name: number for number, activity in enumerate(instance.activities)}
+    """Return `Project.arcs`, and the input field that each arc comes from."""
+    from_start, from_end = 0, 1
+    index_of = {activity.name: number for number, activity in enumerate(instance.activities)}
     arcs: list[tuple[int, int, int, int]] = []
     fields: list[str] = []
+
     for number, activity in enumerate(instance.activities):
         for name in activity.successors:
-            arcs.append((number, place[name], 0, 1))
+            arcs.append((number, index_of[name], 0, from_end))
             fields.append(f"activities[{number}].successors")
+
     for number, lag in enumerate(instance.time_lags):
-        source, target = place[lag.source], place[lag.target]
+        source, target = index_of[lag.source], index_of[lag.target]
         if lag.min is not None:
-            arcs.append((source, target, instance.periods(lag.min), 0))
+            arcs.append((source, target, instance.periods(lag.min), from_start))
             fields.append(f"time_lags[{number}].min")
+        # A maximum lag is a negative minimum lag in the opposite direction.
         if lag.max is not None:
-            arcs.append((target, source, -instance.periods(lag.max), 0))
+            arcs.append((target, source, -instance.periods(lag.max), from_start))
             fields.append(f"time_lags[{number}].max")
+
     return np.array(arcs, np.int64).reshape(-1, 4), tuple(fields)

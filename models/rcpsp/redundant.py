@@ -1,9 +1,12 @@
-"""Resources that follow from those of an instance, and say more about intervals than they do.
+"""Redundant resource constraints, from dual feasible functions and from cliques.
 
-A dual feasible function f keeps sums: if demands fit beside each other, sum f(r_i) <= f(C). What
-it makes of a resource is therefore kept by every schedule, and may leave less slack (Carlier,
-Clautiaux, Moukrim 2007; Clautiaux, Alves, Valerio de Carvalho 2010). A clique is a resource of one
-unit.
+A function f is *dual feasible* if demands r_i that fit into a capacity C together still fit after
+the mapping: sum r_i <= C implies sum f(r_i) <= f(C). Every schedule therefore respects the mapped
+resource, on which energy arguments may find less slack (Carlier, Clautiaux, Moukrim 2007;
+Clautiaux, Alves, Valerio de Carvalho 2010). For example, a demand of 6 out of 10 may count as the
+whole capacity if all other demands are at least 5.
+
+A *clique* is a set of activities of which no two can overlap. It acts as a resource of one unit.
 """
 
 from collections.abc import Iterator
@@ -12,79 +15,94 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.rcpsp.cliques import grown
+from planner.models.rcpsp.cliques import greedy_cliques
 from planner.models.rcpsp.view import View
 
-_PARAMETERS = 64
+# Each constraint makes propagation slower. These limits are tuning values.
+_MAX_PARAMETERS = 64
 """Values tried for the parameter of each function."""
-_DERIVED = 2
-"""Functions kept per resource, those that leave least slack."""
-_CLIQUES = 4
+_MAPPINGS_PER_RESOURCE = 2
+_MAX_CLIQUES = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
-    """A demand that every schedule keeps at every time: sum of `weight` of what runs."""
+class Cumulative:
+    """A constraint: at any time, the demands of the running activities sum to at most capacity."""
 
-    weight: IntArray
-    """(n,), zero for activities that hold nothing."""
+    demand: IntArray
+    """(n,), by activity."""
     capacity: int
 
 
-def rows(view: View) -> tuple[Row, ...]:
-    """Return the resources of a project, what functions make of them, and its longest cliques."""
-    found = []
+def cumulative_constraints(view: View) -> tuple[Cumulative, ...]:
+    """Return the project's resources, their tightest mappings, and its best cliques."""
+    constraints = []
     for resource, capacity in enumerate(view.capacity.tolist()):
-        held = np.where(view.duration > 0, view.demand[:, resource], 0)
-        if held.any():
-            row = Row(held, capacity)
-            found += [row, *_derived(row, view.duration)]
-    for members in grown(view)[:_CLIQUES]:
-        weight = np.zeros(view.activities, np.int64)
-        weight[members] = 1
-        found.append(Row(weight, 1))
-    return tuple(found)
+        # An activity without duration uses no resources.
+        demand = np.where(view.duration > 0, view.demand[:, resource], 0)
+        if demand.any():
+            original = Cumulative(demand, capacity)
+            constraints += [original, *_tightest_mappings(original, view.duration)]
+
+    for members in greedy_cliques(view)[:_MAX_CLIQUES]:
+        unit_demand = np.zeros(view.activities, np.int64)
+        unit_demand[members] = 1
+        constraints.append(Cumulative(unit_demand, 1))
+    return tuple(constraints)
 
 
-def cut_both_ends(weight: IntArray, capacity: int, small: int) -> Row:
-    """Return f_0: below `small` nothing, above C - small all, between it stays (Fekete, Schepers).
+def cut_both_ends(demand: IntArray, capacity: int, threshold: int) -> Cumulative:
+    """Apply the function f_0 of Fekete and Schepers, with a `threshold` from 1 to C / 2.
 
-    `small` is from 1 to C / 2.
+    A demand below the threshold becomes 0. A demand above C - threshold fits only beside such small
+    ones, and becomes C. All others stay.
     """
-    kept = np.where(weight < small, 0, weight)
-    return Row(np.where(weight > capacity - small, capacity, kept), capacity)
+    without_small = np.where(demand < threshold, 0, demand)
+    return Cumulative(np.where(demand > capacity - threshold, capacity, without_small), capacity)
 
 
-def in_units_of(weight: IntArray, capacity: int, unit: int) -> Row:
-    """Return f_CCM: small demands rounded down to `unit`, large ones as what they leave.
+def in_units_of(demand: IntArray, capacity: int, unit: int) -> Cumulative:
+    """Apply the function of Carlier, Clautiaux and Moukrim, with a `unit` from 1 to C / 2.
 
-    `unit` is from 1 to C / 2.
+    A demand below C / 2 is rounded down to whole units. A demand above C / 2 gets all the units
+    that do not fit beside it. All values are doubled, so that a demand of C / 2 gets exactly half.
     """
-    whole = capacity // unit
-    large = 2 * (whole - (capacity - weight) // unit)
-    value = np.where(2 * weight == capacity, whole, 2 * (weight // unit))
-    return Row(np.where(2 * weight > capacity, large, value), 2 * whole)
+    units = capacity // unit
+    if_small = 2 * (demand // unit)
+    if_large = 2 * (units - (capacity - demand) // unit)
+
+    mapped = np.where(2 * demand > capacity, if_large, if_small)
+    mapped[2 * demand == capacity] = units
+    return Cumulative(mapped, 2 * units)
 
 
-def _derived(row: Row, duration: IntArray) -> list[Row]:
-    """Return the functions of a resource that ask for the largest share of it."""
-    base = row.weight / row.capacity
-    made = [each for each in _transformed(row) if (each.weight / each.capacity > base).any()]
-    made.sort(key=lambda each: -float(each.weight @ duration) / each.capacity)
-    return made[:_DERIVED]
+def _tightest_mappings(original: Cumulative, duration: IntArray) -> list[Cumulative]:
+    """Return the mappings of a resource with the most total work per unit of capacity."""
+    # A mapping adds nothing unless some activity takes a larger share of the capacity in it.
+    original_share = original.demand / original.capacity
+    useful = [
+        mapped
+        for mapped in _distinct_mappings(original)
+        if (mapped.demand / mapped.capacity > original_share).any()
+    ]
+
+    useful.sort(key=lambda mapped: -float(mapped.demand @ duration) / mapped.capacity)
+    return useful[:_MAPPINGS_PER_RESOURCE]
 
 
-def _transformed(row: Row) -> Iterator[Row]:
-    # Between two demands a parameter changes nothing that its neighbours do not.
-    values = np.unique(np.concatenate([row.weight, row.weight + 1, row.capacity - row.weight]))
-    values = values[(values >= 1) & (2 * values <= row.capacity)][:_PARAMETERS]
+def _distinct_mappings(original: Cumulative) -> Iterator[Cumulative]:
+    """Yield the results of both functions for several parameters, without duplicates."""
+    demand, capacity = original.demand, original.capacity
+
+    # The parameters tried lie at the demands and their complements, around which f_0 changes.
+    parameters = np.unique(np.concatenate([demand, demand + 1, capacity - demand]))
+    parameters = parameters[(parameters >= 1) & (2 * parameters <= capacity)]
+
     seen = set()
-    for value in values.tolist():
-        for made in (
-            cut_both_ends(row.weight, row.capacity, value),
-            in_units_of(row.weight, row.capacity, value),
-        ):
-            key = (made.capacity, made.weight.tobytes())
+    for parameter in parameters[:_MAX_PARAMETERS].tolist():
+        for function in (cut_both_ends, in_units_of):
+            mapped = function(demand, capacity, parameter)
+            key = (mapped.capacity, mapped.demand.tobytes())
             if key not in seen:
                 seen.add(key)
-                yield made
+                yield mapped

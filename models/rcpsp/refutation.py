@@ -1,8 +1,15 @@
-"""A refutation of a horizon: facts of which each is shown by assuming its opposite.
+"""Verifies a proof by shaving that a project cannot end by a horizon (Martin, Shmoys 1996).
 
-To refute "ends by T", facts about starts and orders are added one by one. The opposite of each must
-lead the rules of `windows` to a contradiction, and so must all facts together (shaving: Martin,
-Shmoys 1996). Checking a fact is one propagation, however hard it was to find.
+Each activity has a *window* of possible starts, which constraint propagation shrinks. The proof is
+a list of *facts*, each a row of three integers:
+
+    (NOT_BEFORE, i, t)   activity i starts at time t or later
+    (NOT_AFTER, i, t)    activity i starts at time t or earlier
+    (IN_ORDER, i, j)     activity i ends before activity j starts
+
+A fact holds if its negation propagates to a contradiction, and is then added to the windows. The
+horizon is refuted when the facts themselves lead to a contradiction. Checking a fact is cheap,
+however hard it was to find.
 """
 
 from dataclasses import replace
@@ -11,81 +18,95 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.view import View
-from planner.models.rcpsp.windows import Frame, Windows, fits, frame, opening, ordered, propagate
+from planner.models.rcpsp.windows import Frame, Windows, fits, opening, ordered, propagate
+from planner.models.rcpsp.windows import frame as frame_of
 
 NOT_BEFORE, NOT_AFTER, IN_ORDER = 0, 1, 2
-"""Facts (0, i, t): i starts at t or later; (1, i, t): at t or earlier; (2, i, j): i before j."""
-STEPS, WORK = 4000, 50_000_000
-"""Facts in one refutation, and facts times activities times periods, so that a check is short."""
+"""The kinds of facts."""
+
+# These tuning values keep a verification short.
+MAX_FACTS = 4000
+MAX_WORK = 50_000_000
+"""Limit on facts times activities times periods."""
 
 
-def refuted_value(view: View, horizon: int, steps: IntArray) -> int | None:
-    """Return the least makespan, in periods, that is left beyond a horizon that facts refute.
+def refuted_value(view: View, horizon: int, facts: IntArray) -> int | None:
+    """Return the lower bound on the makespan that `facts` (k, 3) prove, or `None` if they fail.
 
-    Horizon and facts (k, 3) count in the `period` of the view. `None` where a fact does not follow
-    from those before it, or they end in no contradiction. The instance is not `find_impossible`,
-    and `is_shaped` holds.
+    The horizon and the facts count in multiples of `view.period`, the common divisor of all
+    durations and lags. The result counts in ordinary periods.
+
+    The caller has checked `is_shaped`, and that the project has neither a positive cycle of lags
+    nor a demand above a capacity.
     """
-    return (horizon + 1) * view.period if _refutes(view.coarse(), horizon, steps) else None
+    if not _refutes(view.coarse(), horizon, facts):
+        return None
+    return (horizon + 1) * view.period
 
 
 def most_steps(view: View, horizon: int) -> int:
     """Return how many facts a refutation may have."""
-    return min(STEPS, WORK // (view.activities * (horizon + 1)))
+    return min(MAX_FACTS, MAX_WORK // (view.activities * (horizon + 1)))
 
 
-def is_shaped(view: View, horizon: int, steps: IntArray) -> bool:
-    """Return whether numbers of facts name what is there, within the sizes that are checked."""
-    if not fits(view, horizon) or len(steps) > most_steps(view, horizon):
+def is_shaped(view: View, horizon: int, facts: IntArray) -> bool:
+    """Return whether the facts are well formed, and the proof is small enough to be verified."""
+    if not fits(view, horizon) or len(facts) > most_steps(view, horizon):
         return False
-    if not len(steps):
+    if not len(facts):
         return True
-    if steps.shape[1] != 3:
+    if facts.shape[1] != 3:
         return False
-    rule, activity, third = steps.T
-    most = np.where(rule == IN_ORDER, view.activities - 1, horizon)
-    return bool(
-        ((rule >= NOT_BEFORE) & (rule <= IN_ORDER) & (activity >= 0) & (third >= 0)).all()
-        and ((activity < view.activities) & (third <= most)).all()
-    )
+
+    # The operand is a second activity for an order, and otherwise a time.
+    kind, activity, operand = facts.T
+    max_operand = np.where(kind == IN_ORDER, view.activities - 1, horizon)
+    is_kind = (kind >= NOT_BEFORE) & (kind <= IN_ORDER)
+    is_activity = (activity >= 0) & (activity < view.activities)
+    is_operand = (operand >= 0) & (operand <= max_operand)
+    return bool((is_kind & is_activity & is_operand).all())
 
 
-def follows(of: Frame, windows: Windows, fact: list[int]) -> bool:
-    """Return whether the rules exclude the opposite of a fact."""
-    rule, first, second = fact
-    if rule == NOT_BEFORE:
-        opposite = with_fact(of, windows, [NOT_AFTER, first, second - 1])
-    elif rule == NOT_AFTER:
-        opposite = with_fact(of, windows, [NOT_BEFORE, first, second + 1])
-    elif of.apart[first, second]:
-        opposite = with_fact(of, windows, [IN_ORDER, second, first])
+def follows(frame: Frame, windows: Windows, fact: list[int]) -> bool:
+    """Return whether the negation of a fact propagates to a contradiction."""
+    kind, activity, operand = fact
+    if kind == NOT_BEFORE:
+        negation = [NOT_AFTER, activity, operand - 1]
+    elif kind == NOT_AFTER:
+        negation = [NOT_BEFORE, activity, operand + 1]
+    elif frame.apart[activity, operand]:
+        negation = [IN_ORDER, operand, activity]
     else:
-        # Two that may run together need no order.
+        # The two activities may overlap, so refuting the reverse order would not prove this one.
         return False
-    return propagate(of, opposite) is None
+    return propagate(frame, with_fact(frame, windows, negation)) is None
 
 
-def with_fact(of: Frame, windows: Windows, fact: list[int]) -> Windows:
-    """Return the windows with a fact taken for true."""
-    rule, first, second = fact
-    if rule == IN_ORDER:
-        return ordered(of, windows, first, second)
-    if rule == NOT_BEFORE:
+def with_fact(frame: Frame, windows: Windows, fact: list[int]) -> Windows:
+    """Return the windows with a fact added, before any propagation."""
+    kind, activity, operand = fact
+    if kind == IN_ORDER:
+        return ordered(frame, windows, activity, operand)
+
+    if kind == NOT_BEFORE:
         early = windows.early.copy()
-        early[first] = max(early[first], second)
+        early[activity] = max(early[activity], operand)
         return replace(windows, early=early)
+
     late = windows.late.copy()
-    late[first] = min(late[first], second)
+    late[activity] = min(late[activity], operand)
     return replace(windows, late=late)
 
 
-def _refutes(view: View, horizon: int, steps: IntArray) -> bool:
-    of = frame(view, horizon)
-    windows = propagate(of, opening(of))
-    for fact in steps.tolist():
+def _refutes(view: View, horizon: int, facts: IntArray) -> bool:
+    frame = frame_of(view, horizon)
+
+    # Propagation returns `None` on a contradiction, which completes the proof.
+    windows = propagate(frame, opening(frame))
+    for fact in facts.tolist():
         if windows is None:
             return True
-        if not follows(of, windows, fact):
+        if not follows(frame, windows, fact):
             return False
-        windows = propagate(of, with_fact(of, windows, fact))
+        windows = propagate(frame, with_fact(frame, windows, fact))
     return windows is None

@@ -20,14 +20,21 @@ def delays(
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """`count` draws in which every activity takes up to a `share` longer, rounded at random."""
     rng = np.random.default_rng(seed)
-    planned, owner = instance.project.duration, instance.project.owner
-    paths = [
-        f"activities[{at}]{mode}.duration"
-        for at, activity in enumerate(instance.activities)
-        for mode in [f".modes[{each}]" for each in range(len(activity.modes))] or [""]
-    ]
+    planned = instance.project.duration
+    activity_of_mode = instance.project.owner
+
+    # There is one planned duration per mode, where an activity without `modes` counts as one.
+    paths = []
+    for number, activity in enumerate(instance.activities):
+        if not activity.modes:
+            paths.append(f"activities[{number}].duration")
+        for mode in range(len(activity.modes)):
+            paths.append(f"activities[{number}].modes[{mode}].duration")
+
     for draw in range(count):
-        stretch, rounding = rng.random((2, len(instance.activities)))[:, owner]
+        # All modes of an activity share its random numbers. Adding a uniform number before the
+        # floor rounds without bias, so that short activities are sometimes delayed too.
+        stretch, rounding = rng.random((2, len(instance.activities)))[:, activity_of_mode]
         actual = np.floor(planned * (1 + share * stretch) + rounding).astype(int)
-        late = np.flatnonzero(actual > planned)
-        yield f"draw {draw + 1}", {paths[at]: int(actual[at]) for at in late}
+        delayed = np.flatnonzero(actual > planned)
+        yield f"draw {draw + 1}", {paths[mode]: int(actual[mode]) for mode in delayed}

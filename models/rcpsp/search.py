@@ -1,10 +1,16 @@
-"""A complete search for a schedule within a horizon, small enough to be repeated by a check.
+"""Depth-first search over resource conflicts, small enough for a verification to repeat it.
 
-Activities start as early as the lags allow. Where they then need more than a resource has, one
-of a minimal set that asks for too much at once must wait for another to end: each such order is
-tried (Bartusch, Moehring, Radermacher 1988). Orders that the distances forbid are left out.
+Activities start as early as the lags allow. If they then exceed a capacity, a *conflict* is a
+minimal set of them that does so. In any schedule, one of its members ends before another starts, so
+the search branches on each such order (Bartusch, Moehring, Radermacher 1988).
+
+A node of the search is a matrix `distance` (n + 2, n + 2) of longest paths, which requires
+S_j - S_i >= distance[i, j] of the starts S. After the n activities come the *origin*, which stands
+for time 0, and the *sink*, which stands for the project's end. The origin's row thus holds the
+earliest starts. Each order, and the horizon, is one more arc.
 """
 
+import itertools
 from dataclasses import dataclass
 
 import numpy as np
@@ -16,157 +22,190 @@ from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.lags import NEVER, distances, heads
 from planner.models.rcpsp.view import View
 
+# These tuning values limit the time of a search.
 LARGEST = 60
-"""Activities up to which a search is tried."""
+"""The most activities for which a search is tried."""
 STEPS = 4000
-"""Nodes of the search tree after which it is given up."""
-ENUMERATED, _PATIENCE = 12, 200_000
-"""Activities up to which `optimum` tries everything, and its steps."""
+"""The default limit on the nodes of a search."""
+_OPTIMUM_MAX_ACTIVITIES = 12
+_OPTIMUM_MAX_NODES = 200_000
 
 
 @dataclass(frozen=True, slots=True)
 class Searched:
-    """What a search found."""
+    """The outcome of a search."""
 
     start: IntArray | None
-    """A schedule within the horizon, (n,), or `None`."""
+    """The starts (n,) of a schedule within the horizon, or `None` if none was found."""
     is_complete: bool
-    """Whether everything was tried: without a schedule, there is none."""
+    """Whether the search finished. If it did so without a schedule, there is none."""
     steps: int
+    """Nodes visited."""
 
 
 def search(view: View, horizon: int | None, steps: int = STEPS) -> Searched:
-    """Look for a schedule with a makespan of at most `horizon` (any, if `None`).
+    """Look for a schedule with a makespan of at most `horizon`, or for any if that is `None`.
 
-    Gives up after `steps` nodes, or at once for more than `LARGEST` activities.
+    The search gives up after `steps` nodes, or at once for more than `LARGEST` activities.
     """
-    if view.activities > LARGEST or heads(view).cycle:
-        return Searched(None, view.activities <= LARGEST, 0)
+    if view.activities > LARGEST:
+        return Searched(start=None, is_complete=False, steps=0)
+    if heads(view).cycle:
+        return Searched(start=None, is_complete=True, steps=0)
+
     root = _root(view, horizon)
-    apart = _too_much(view)
+    cannot_overlap = _pairs_above_capacity(view)
+    origin = view.activities
+
     stack = [] if root is None else [root]
-    done = 0
+    visited = 0
     while stack:
-        if done >= steps:
-            return Searched(None, False, done)
-        done += 1
-        table = _settle(view, stack.pop(), apart)
-        if table is None:
+        if visited >= steps:
+            return Searched(start=None, is_complete=False, steps=visited)
+        visited += 1
+
+        distance = _with_forced_orders(view, stack.pop(), cannot_overlap)
+        if distance is None:
             continue
-        start = table[view.activities, : view.activities]
-        clash = _clash(view, start)
-        if clash is None:
-            return Searched(start.copy(), True, done)
-        stack.extend(_resolved(view, table, clash))
-    return Searched(None, True, done)
+
+        start = distance[origin, : view.activities]
+        conflict = _first_conflict(view, start)
+        if conflict is None:
+            return Searched(start=start.copy(), is_complete=True, steps=visited)
+        stack.extend(_children(view, distance, conflict))
+    return Searched(start=None, is_complete=True, steps=visited)
 
 
 def optimum(instance: Rcpsp) -> float | None:
-    """Return the least makespan in periods, or `None`: no plan, or too many activities.
-
-    Schedules are asked to be shorter and shorter, until there is none.
-    """
+    """Return the optimal makespan in periods; `None` without a plan, or for a large project."""
     view = instance.view
-    if view.activities > ENUMERATED or find_impossible(view) is not None:
+    if view.activities > _OPTIMUM_MAX_ACTIVITIES or find_impossible(view) is not None:
         return None
+
+    # Ask for ever shorter schedules, until there is none.
     best: int | None = None
     while True:
-        found = search(view, None if best is None else best - 1, _PATIENCE)
-        if not found.is_complete:
+        horizon = None if best is None else best - 1
+        outcome = search(view, horizon, _OPTIMUM_MAX_NODES)
+        if not outcome.is_complete:
             return None
-        if found.start is None:
+        if outcome.start is None:
             return None if best is None else float(best)
-        best = int((found.start + view.duration).max())
+        best = int((outcome.start + view.duration).max())
 
 
 def _root(view: View, horizon: int | None) -> IntArray | None:
-    """Return the distances of activities, time 0 (at n) and the end (at n + 1), or `None`."""
+    """Return the initial distances, or `None` if the lags alone exceed the horizon."""
     n = view.activities
-    table = np.full((n + 2, n + 2), NEVER, np.int64)
-    table[:n, :n] = distances(view)
-    np.fill_diagonal(table, 0)
-    table[:n, n + 1] = (table[:n, :n] + view.duration).max(axis=1)
-    table[n, :n] = table[:n, :n].max(axis=0)
-    table[n, n + 1] = max(0, int((table[n, :n] + view.duration).max()))
-    return table if horizon is None else _with(table, n + 1, n, -horizon)
+    origin, sink = n, n + 1
+    distance = np.full((n + 2, n + 2), NEVER, np.int64)
+    distance[:n, :n] = distances(view)
+    np.fill_diagonal(distance, 0)
+
+    # Every activity ends before the sink, and starts after the origin.
+    distance[:n, sink] = (distance[:n, :n] + view.duration).max(axis=1)
+    distance[origin, :n] = distance[:n, :n].max(axis=0)
+    distance[origin, sink] = max(0, int((distance[origin, :n] + view.duration).max()))
+
+    if horizon is None:
+        return distance
+    return _with_arc(distance, sink, origin, -horizon)
 
 
-def _with(table: IntArray, source: int, target: int, weight: int) -> IntArray | None:
-    """Return the distances with one more arc; `None` where it closes a positive cycle."""
-    if weight + table[target, source] > 0:
+def _with_arc(distance: IntArray, source: int, target: int, weight: int) -> IntArray | None:
+    """Return the distances with one more arc, or `None` if it closes a positive cycle."""
+    if weight + distance[target, source] > 0:
         return None
-    reached = table[:, source, None] + (weight + table[target])
-    longer: IntArray = np.maximum(table, reached)
-    longer[longer < NEVER // 2] = NEVER
-    return longer
+
+    via_arc = distance[:, source, None] + (weight + distance[target])
+    updated: IntArray = np.maximum(distance, via_arc)
+    # Adding to `NEVER` has changed it slightly, but it still means that there is no path.
+    updated[updated < NEVER // 2] = NEVER
+    return updated
 
 
-def _too_much(view: View) -> NDArray[np.bool_]:
-    """Return whether two activities ask for more than there is of a resource (n, n)."""
-    apart = np.zeros((view.activities, view.activities), dtype=bool)
+def _pairs_above_capacity(view: View) -> NDArray[np.bool_]:
+    """Return whether two activities together exceed the capacity of some resource (n, n)."""
+    exceed = np.zeros((view.activities, view.activities), dtype=bool)
     for resource, capacity in enumerate(view.capacity):
-        held = np.where(view.duration > 0, view.demand[:, resource], 0)
-        apart |= (held[:, None] + held > capacity) & (held[:, None] > 0) & (held > 0)
-    np.fill_diagonal(apart, False)
-    return apart
+        demand = np.where(view.duration > 0, view.demand[:, resource], 0)
+        both_use_it = (demand[:, None] > 0) & (demand > 0)
+        exceed |= both_use_it & (demand[:, None] + demand > capacity)
+    np.fill_diagonal(exceed, False)
+    return exceed
 
 
-def _settle(view: View, table: IntArray, apart: NDArray[np.bool_]) -> IntArray | None:
-    """Return the distances with every order of two activities that is forced by now."""
-    n, wait = view.activities, view.duration[:, None]
+def _with_forced_orders(
+    view: View, distance: IntArray, cannot_overlap: NDArray[np.bool_]
+) -> IntArray | None:
+    """Order each pair that cannot overlap and has only one possible order.
+
+    Returns the new distances, or `None` if some such pair has no possible order.
+    """
+    n = view.activities
+    duration = view.duration[:, None]
     while True:
-        inner = table[:n, :n]
-        ordered = inner >= wait
-        allowed = wait + inner.T <= 0
-        loose = apart & ~ordered & ~ordered.T
-        if (loose & ~allowed & ~allowed.T).any():
+        # Entry [i, j] is about i ending before j starts. That order is possible unless its arc
+        # would close a positive cycle.
+        between = distance[:n, :n]
+        precedes = between >= duration
+        can_precede = duration + between.T <= 0
+
+        is_undecided = cannot_overlap & ~precedes & ~precedes.T
+        if (is_undecided & ~can_precede & ~can_precede.T).any():
             return None
-        forced = np.argwhere(loose & allowed & ~allowed.T)
+        forced = np.argwhere(is_undecided & can_precede & ~can_precede.T)
         if not len(forced):
-            return table
+            return distance
+
         first, second = forced[0].tolist()
-        longer = _with(table, first, second, int(view.duration[first]))
-        if longer is None:
+        updated = _with_arc(distance, first, second, int(view.duration[first]))
+        if updated is None:
             return None
-        table = longer
+        distance = updated
 
 
-def _clash(view: View, start: IntArray) -> list[int] | None:
-    """Return a minimal set of activities that together exceed a resource first, or `None`."""
-    times, held = view.usage(start)
-    over = np.argwhere(held > view.capacity)
-    if not len(over):
+def _first_conflict(view: View, start: IntArray) -> list[int] | None:
+    """Return a conflict at the first time at which a capacity is exceeded, or `None`."""
+    times, usage = view.usage(start)
+    overloads = np.argwhere(usage > view.capacity)
+    if not len(overloads):
         return None
-    moment, resource = int(times[over[0, 0]]), int(over[0, 1])
-    running = (start <= moment) & (moment < start + view.duration)
+
+    time_index, resource = overloads[0].tolist()
+    time = int(times[time_index])
     demand = view.demand[:, resource]
-    chosen: list[int] = []
+    is_running = (start <= time) & (time < start + view.duration)
+    users = np.flatnonzero(is_running & (demand > 0)).tolist()
+
+    # Take the largest demands until they exceed the capacity. No member can then be left out,
+    # since the others fit even without the smallest one.
+    conflict: list[int] = []
     total = 0
-    for each in sorted(np.flatnonzero(running & (demand > 0)).tolist(), key=lambda i: -demand[i]):
-        chosen.append(each)
-        total += int(demand[each])
+    for activity in sorted(users, key=lambda user: -demand[user]):
+        conflict.append(activity)
+        total += int(demand[activity])
         if total > view.capacity[resource]:
             break
-    # The last one is needed, for the others fit; each of them may still be too small to matter.
-    for each in list(chosen):
-        if total - demand[each] > view.capacity[resource]:
-            chosen.remove(each)
-            total -= int(demand[each])
-    return chosen
+    return conflict
 
 
-def _resolved(view: View, table: IntArray, clash: list[int]) -> list[IntArray]:
-    """Return the distances for each order of two activities of a clash, the best one last."""
-    n = view.activities
-    found: list[tuple[int, IntArray]] = []
-    for first in clash:
-        for second in clash:
-            if first == second:
-                continue
-            wait = int(view.duration[first])
-            longer = _with(table, first, second, wait)
-            if longer is not None:
-                delay = int(table[n, first]) + wait - int(table[n, second])
-                found.append((delay, longer))
-    found.sort(key=lambda each: -each[0])
-    return [longer for _, longer in found]
+def _children(view: View, distance: IntArray, conflict: list[int]) -> list[IntArray]:
+    """Return the distances for each possible order of two members of a conflict.
+
+    The order that delays its second activity least comes last, so that the stack visits it first.
+    """
+    origin = view.activities
+    earliest_start = distance[origin]
+
+    children: list[IntArray] = []
+    delays: list[int] = []
+    for first, second in itertools.permutations(conflict, 2):
+        duration = int(view.duration[first])
+        child = _with_arc(distance, first, second, duration)
+        if child is not None:
+            children.append(child)
+            delays.append(int(earliest_start[first]) + duration - int(earliest_start[second]))
+
+    order = sorted(range(len(children)), key=lambda index: -delays[index])
+    return [children[index] for index in order]

@@ -1,4 +1,8 @@
-"""A schedule as a table and as bars: when each activity runs and what it holds."""
+"""A schedule as a table with one row per activity, and as the bars of a Gantt chart.
+
+An activity that pauses during a break of its resources has one bar for each stretch of work.
+Columns for modes, pauses, time windows and dates appear only if the project uses these features.
+"""
 
 from typing import Any
 
@@ -18,63 +22,77 @@ from planner.models.rcpsp.project import Project
 
 
 def table(instance: Rcpsp, plan: RcpspPlan) -> Table:
-    """Return one row per activity in the order of starts, with the units of each resource held."""
+    """Return one row per activity in the order of starts, with its demand for each resource."""
     project = instance.project
-    view, modes = project.realised(plan), project.chosen(plan)
-    order = np.argsort(plan.start, kind="stable")
+    view = project.realised(plan)
+    modes = project.chosen(plan)
+    by_start = np.argsort(plan.start, kind="stable")
 
-    def make(rows: IntArray) -> list[Column]:
-        at = order[rows]
-        start, demand = plan.start[at], project.demand[modes[at]]
-        end, paused = start + view.duration[at], view.duration[at] - project.duration[modes[at]]
-        return [
-            Column("activity", pick(view.names, at)),
+    def make_columns(rows: IntArray) -> list[Column]:
+        activity = by_start[rows]
+        mode = modes[activity]
+        start = plan.start[activity]
+        end = start + view.duration[activity]
+
+        columns = [
+            Column("activity", pick(view.names, activity)),
             Column("start", start, "periods"),
             Column("end", end, "periods"),
-            *([Column("paused", paused, "periods")] if project.has_breaks else []),
-            *_date_columns(project.dates, at, end),
-            *(Column(*each) for each in _texts(instance, modes[at], start, end).items()),
-            *(Column(name, demand[:, k]) for k, name in enumerate(view.resource_names)),
         ]
+        if project.has_breaks:
+            # The view's durations include the pauses, whereas those of the modes are pure work.
+            paused = view.duration[activity] - project.duration[mode]
+            columns.append(Column("paused", paused, "periods"))
 
-    return Table("activities", view.activities, make)
+        columns += _due_and_window_columns(project.dates, activity, end)
+        for name, texts in _mode_and_date_texts(instance, mode, start, end).items():
+            columns.append(Column(name, texts))
+        for resource, name in enumerate(view.resource_names):
+            columns.append(Column(name, project.demand[mode, resource]))
+        return columns
+
+    return Table("activities", view.activities, make_columns)
 
 
 def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
-    """Return a lane per activity in the order of starts, with a bar per stretch of work.
-
-    Group 1 is the critical path. The slack of an activity is how much later lags and dates allow
-    it to start; it is left out where breaks make durations depend on starts.
-    """
+    """Return a lane per activity in the order of starts, with a bar per stretch of work."""
     project, calendar = instance.project, instance.calendar
-    view, modes = project.realised(plan), project.chosen(plan)
-    order = np.argsort(plan.start, kind="stable")
-    bars = [
-        (lane, *stretch)
-        for lane, each in enumerate(order)
-        for stretch in _stretches(project, modes[each], plan.start[each])
-    ]
+    view = project.realised(plan)
+    modes = project.chosen(plan)
+    activity_end = plan.start + view.duration
+    by_start = np.argsort(plan.start, kind="stable")
+
+    bars = []
+    for number, member in enumerate(by_start):
+        for stretch in _stretches(project, modes[member], plan.start[member]):
+            bars.append((number, *stretch))
+    # From here on, these four arrays have one entry per bar.
     lane, start, end = np.array(bars, np.int64).T
-    at = order[lane]
+    activity = by_start[lane]
+
     details = {"duration": end - start}
-    dates, ends = project.dates, plan.start + view.duration
+    # With breaks, durations depend on starts, so longest paths would not give the slack.
     if not project.has_breaks:
-        deadline = np.minimum(dates.latest_end, ends.max())
-        if project.minimises_tardiness:
-            deadline = np.minimum(deadline, np.maximum(dates.due, ends))
-        details["slack"] = latest_starts(view, deadline)[at] - start
-    for each in _date_columns(dates, at, ends[at]):
-        details[each.name] = np.array([None if np.isnan(x) else int(x) for x in each.values])
-    details |= _texts(instance, modes[at], start, end)
-    for k, name in enumerate(view.resource_names):
-        # A budget is charged with the first stretch, so that its column adds up.
-        counts = project.renewable[k] | (np.diff(lane, prepend=-1) > 0)
-        details[f"demand_{name}"] = project.demand[modes[at], k] * counts
+        deadline = _harmless_ends(project, activity_end)
+        details["slack"] = latest_starts(view, deadline)[activity] - start
+    for column in _due_and_window_columns(project.dates, activity, activity_end[activity]):
+        values = [None if np.isnan(value) else int(value) for value in column.values]
+        details[column.name] = np.array(values)
+    details |= _mode_and_date_texts(instance, modes[activity], start, end)
+
+    # A budget is charged only to the first bar of an activity, so that its column adds up.
+    is_first_bar = np.diff(lane, prepend=-1) > 0
+    for resource, name in enumerate(view.resource_names):
+        is_charged = project.renewable[resource] | is_first_bar
+        demand = project.demand[modes[activity], resource]
+        details[f"demand_{name}"] = np.where(is_charged, demand, 0)
+
+    is_critical = np.isin(activity, critical(project, plan))
     return Timeline(
-        lanes=[view.names[each] for each in order],
+        lanes=[view.names[member] for member in by_start],
         groups=("other activities", "critical path"),
         lane=lane,
-        group=np.isin(at, critical(project, plan)).astype(np.int64),
+        group=is_critical.astype(np.int64),
         start=start,
         end=end,
         lane_kind="activity",
@@ -84,45 +102,67 @@ def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
     )
 
 
-def _date_columns(dates: Dates, at: IntArray, end: IntArray) -> list[Column]:
-    """Return those dates of activities `at` (k,) that the project uses, and the tardiness."""
-
-    def column(name: str, values: IntArray, is_given: NDArray[np.bool_], unit: Unit) -> Column:
-        return Column(name, np.where(is_given[at], values, np.nan), unit)
-
-    found = []
-    is_released, has_deadline = dates.earliest_start > 0, dates.latest_end < OPEN
-    has_due = dates.due < OPEN
-    if is_released.any():
-        found.append(column("earliest_start", dates.earliest_start[at], is_released, "periods"))
-    if has_deadline.any():
-        found.append(column("latest_end", dates.latest_end[at], has_deadline, "periods"))
-    if has_due.any():
-        found.append(column("due", dates.due[at], has_due, "periods"))
-        if (dates.weight[has_due] != 1).any():
-            found.append(column("weight", dates.weight[at], has_due, "1"))
-        found.append(column("tardiness", np.maximum(end - dates.due[at], 0), has_due, "periods"))
-    return found
+def _harmless_ends(project: Project, end: IntArray) -> IntArray:
+    """Return the latest ends (n,) that keep the deadlines, the makespan and the objective."""
+    latest: IntArray = np.minimum(project.dates.latest_end, end.max())
+    if project.minimises_tardiness:
+        # An activity may slip until its due date, or not at all if it is late already.
+        latest = np.minimum(latest, np.maximum(project.dates.due, end))
+    return latest
 
 
 def _stretches(project: Project, mode: int, start: int) -> list[tuple[int, int]]:
+    """Return the start and end of each unbroken stretch of work of one activity."""
+    # A shift is the set of periods in which all resources of the mode work.
     shift = project.shifts[mode]
     if shift is None:
         return [(start, project.end(mode, start))]
-    periods = shift.period(shift.worked(start) + np.arange(project.duration[mode]))
-    parts = np.split(periods, np.flatnonzero(np.diff(periods) > 1) + 1)
-    return [(part[0], part[-1] + 1) for part in parts]
+
+    working_periods = shift.period(shift.worked(start) + np.arange(project.duration[mode]))
+    after_pause = np.flatnonzero(np.diff(working_periods) > 1) + 1
+    return [(run[0], run[-1] + 1) for run in np.split(working_periods, after_pause)]
 
 
-def _texts(
+def _due_and_window_columns(dates: Dates, activity: IntArray, end: IntArray) -> list[Column]:
+    """Return the time windows, due dates and tardiness of some activities (k,) with these ends.
+
+    A cell is NaN if the activity has no such date.
+    """
+
+    def column(name: str, values: IntArray, is_given: NDArray[np.bool_], unit: Unit) -> Column:
+        return Column(name, np.where(is_given[activity], values, np.nan), unit)
+
+    has_release = dates.earliest_start > 0
+    has_deadline = dates.latest_end < OPEN
+    has_due = dates.due < OPEN
+
+    columns = []
+    if has_release.any():
+        release = dates.earliest_start[activity]
+        columns.append(column("earliest_start", release, has_release, "periods"))
+    if has_deadline.any():
+        columns.append(column("latest_end", dates.latest_end[activity], has_deadline, "periods"))
+    if has_due.any():
+        due = dates.due[activity]
+        columns.append(column("due", due, has_due, "periods"))
+        if (dates.weight[has_due] != 1).any():
+            columns.append(column("weight", dates.weight[activity], has_due, "1"))
+        columns.append(column("tardiness", np.maximum(end - due, 0), has_due, "periods"))
+    return columns
+
+
+def _mode_and_date_texts(
     instance: Rcpsp, modes: IntArray, start: IntArray, end: IntArray
 ) -> dict[str, NDArray[Any]]:
-    """Return the columns of modes and of dates, where a project has such."""
-    found = {}
+    """Return the names of the modes and the calendar dates by column, if the project has them."""
+    texts = {}
     if instance.project.has_modes:
-        found["mode"] = np.array(instance.project.mode_names, object)[modes]
-    if (calendar := instance.calendar) is not None:
-        ends = calendar.ends(end)
-        found["start_date"] = np.where(end > start, calendar.begins(start), ends)
-        found["end_date"] = ends
-    return found
+        texts["mode"] = np.array(instance.project.mode_names, object)[modes]
+
+    calendar = instance.calendar
+    if calendar is not None:
+        # An end is dated by the period before it, so a milestone would end before it begins.
+        end_date = calendar.ends(end)
+        texts["start_date"] = np.where(end > start, calendar.begins(start), end_date)
+        texts["end_date"] = end_date
+    return texts

@@ -1,9 +1,21 @@
-"""Lower bounds on the weighted tardiness: a Lagrangian relaxation, and trees on top of it.
+"""Lower bounds on the weighted tardiness, by a time-indexed Lagrangian relaxation.
 
-Capacities per period, budgets and some arcs are moved into the objective. The other arcs form a
-forest, on which dynamic programming finds the cheapest mode and start of every activity. All
-numbers are multiples of 1 / `SCALE` and small enough for floating point to add them exactly.
-For the makespan, every activity is due at the horizon: a positive bound then refutes that horizon.
+There are n activities with M modes in all. An *arc* is a precedence or a time lag. The bound takes
+three steps:
+
+1. The capacities in each period, the budgets and the arcs are moved into the objective with
+   non-negative multipliers. Each *cell*, a pair of a mode and a start, then has its own cost.
+2. Some arcs are *kept* as constraints. They form a forest, so dynamic programming finds the
+   cheapest choice of one cell per activity that respects them.
+3. Optionally, a branch-and-bound tree repeats this on restricted cells, and raises the bound.
+
+Only the periods before the proof's *horizon* have multipliers. `project.horizon` is another,
+usually later time, by which some optimal plan ends.
+
+If the objective is the makespan, every activity is due at the proof's horizon with weight 1. A
+positive bound then shows that no plan ends by that horizon.
+
+All numbers are multiples of 1 / `SCALE`, and small enough for floating point to add them exactly.
 """
 
 import math
@@ -21,15 +33,15 @@ SCALE = 4096
 """Units of a stored multiplier in one unit of the objective."""
 EXACT = 2**51
 """Sums of integers up to this size are exact in floating point, and so are their differences."""
-CELLS = 2_000_000
-"""The most periods times modes, where a mode counts once more for each arc that leaves it."""
+MAX_CELLS = 2_000_000
+"""Limit on the size of the relaxation's tables. A tuning value."""
 ROUNDINGS = 5
-"""Rounded copies that a resource can have."""
+"""The most rounded copies of one resource; see `capacities`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Multipliers:
-    """Non-negative prices, in units of the objective."""
+    """Non-negative Lagrange multipliers, in units of the objective."""
 
     periods: FloatArray
     """(horizon, renewable resources and their rounded copies): per unit and period."""
@@ -40,14 +52,14 @@ class Multipliers:
 
     @classmethod
     def of(cls, project: Project, proof: Lagrangian) -> "Multipliers":
-        """Return those of a proof that `is_shaped`."""
+        """Return the multipliers of a proof that has passed `is_shaped`."""
         periods = proof.periods.reshape(proof.horizon, _priced_resources(project, proof))
         return cls(periods / SCALE, proof.budgets / SCALE, proof.arcs / SCALE)
 
 
 @dataclass(frozen=True, slots=True)
 class _Edge:
-    """An arc of the forest, seen from its root."""
+    """A kept arc, whose `parent` is the activity nearer to the root of its tree."""
 
     child: int
     parent: int
@@ -57,63 +69,98 @@ class _Edge:
 
 def longest_horizon(project: Project) -> int:
     """Return the most periods that may have multipliers."""
-    rows = len(project.owner) + int(project.count[project.arcs[:, 0]].sum())
-    return min(project.horizon, CELLS // rows)
+    # The tables have a row for each mode, and another for each arc that leaves it.
+    source, *_ = project.arcs.T
+    rows = len(project.owner) + int(project.count[source].sum())
+    return min(project.horizon, MAX_CELLS // rows)
 
 
 def capacities(project: Project, rounded: IntArray | None) -> tuple[IntArray, IntArray]:
     """Return demands (M, k) and capacities (k,) of the renewable resources and `rounded` copies.
 
-    A copy rounds a share x down to floor((j + 1) x) / j, unless (j + 1) x is whole. Shares that
-    add up to at most 1 still do afterwards (a dual feasible function of Fekete and Schepers).
+    A copy with the parameter j rounds a share x of the capacity to floor((j + 1) x) / j, unless
+    (j + 1) x is an integer. Shares that add up to at most 1 still do so afterwards (a dual feasible
+    function of Fekete and Schepers), so every plan respects the copy as well.
+
+    With r renewable resources, an entry c of `rounded` means resource c mod r and j = 1 + c // r.
     """
-    held, capacity = project.held[:, project.renewable], project.capacity[project.renewable]
+    demand = project.held[:, project.renewable]
+    capacity = project.capacity[project.renewable]
     if rounded is None or not len(rounded):
-        return held, capacity
-    level, resource = np.divmod(rounded, len(capacity))
-    parts = level + 1
-    fitting = np.minimum(held, capacity)[:, resource]
-    whole, rest = np.divmod((parts + 1) * fitting, np.maximum(capacity[resource], 1))
-    return np.c_[held, whole * (parts + (rest > 0))], np.r_[capacity, parts * (parts + 1)]
+        return demand, capacity
+
+    quotient, resource = np.divmod(rounded, len(capacity))
+    j = quotient + 1
+    clipped_demand = np.minimum(demand, capacity)[:, resource]
+    floored, remainder = np.divmod((j + 1) * clipped_demand, np.maximum(capacity[resource], 1))
+
+    # A capacity of j (j + 1) makes both floored / j and the unchanged floored / (j + 1) integers.
+    copy_demand = floored * np.where(remainder > 0, j + 1, j)
+    return np.c_[demand, copy_demand], np.r_[capacity, j * (j + 1)]
 
 
 def _priced_resources(project: Project, proof: Lagrangian) -> int:
-    return int(project.renewable.sum()) + (0 if proof.rounded is None else len(proof.rounded))
+    """Return the number of multipliers per period."""
+    copies = 0 if proof.rounded is None else len(proof.rounded)
+    return int(project.renewable.sum()) + copies
 
 
 def is_shaped(project: Project, proof: Lagrangian) -> bool:
-    """Return whether a proof refers to what exists, within the sizes that are checked exactly."""
-    renewable = project.renewable
-    parts = (proof.periods, proof.budgets, proof.arcs)
-    resources = _priced_resources(project, proof)
-    sizes = [proof.horizon * resources, int((~renewable).sum()), len(project.arcs)]
-    if not 0 <= proof.horizon <= longest_horizon(project) or list(map(len, parts)) != sizes:
+    """Return whether a proof is well formed, and small enough to be verified exactly."""
+    if not 0 <= proof.horizon <= longest_horizon(project):
         return False
-    if any((part < 0).any() for part in (*parts, proof.kept)):
+
+    multipliers = (proof.periods, proof.budgets, proof.arcs)
+    expected_sizes = [
+        proof.horizon * _priced_resources(project, proof),
+        int((~project.renewable).sum()),
+        len(project.arcs),
+    ]
+    if [len(values) for values in multipliers] != expected_sizes:
         return False
-    if (proof.kept >= len(project.arcs)).any():
+    if any((values < 0).any() for values in multipliers):
         return False
+    if (proof.kept < 0).any() or (proof.kept >= len(project.arcs)).any():
+        return False
+
     copies = [] if proof.rounded is None else proof.rounded.tolist()
-    if len(set(copies) & set(range(ROUNDINGS * int(renewable.sum())))) < len(copies):
+    possible_copies = set(range(ROUNDINGS * int(project.renewable.sum())))
+    if len(set(copies)) < len(copies) or not possible_copies.issuperset(copies):
         return False
-    branches = proof.branches if isinstance(proof, TardinessProof) else None
-    if branches is not None and not tree.is_shaped(project, project.horizon, branches):
-        return False
-    units = int((project.demand.sum(axis=0) + project.capacity).max(initial=0))
-    if copies:
-        units = max(units, ROUNDINGS * (ROUNDINGS + 1) * (len(project.owner) + 1))
-    priced = sum(sum(part.tolist()) for part in parts) * max(units, 2 * proof.horizon)
+
+    if isinstance(proof, TardinessProof) and proof.branches is not None:
+        if not tree.is_shaped(project, project.horizon, proof.branches):
+            return False
+    return _largest_sum(project, proof) <= EXACT
+
+
+def _largest_sum(project: Project, proof: Lagrangian) -> int:
+    """Return an upper bound on the sums in the relaxation, in multiples of their smallest step."""
+    # A multiplier is multiplied by units of a resource or, for an arc, by a difference of times.
+    max_units = int((project.demand.sum(axis=0) + project.capacity).max(initial=0))
+    if proof.rounded is not None and len(proof.rounded):
+        max_copy_capacity = ROUNDINGS * (ROUNDINGS + 1)
+        max_units = max(max_units, max_copy_capacity * (len(project.owner) + 1))
+    total = sum(sum(values.tolist()) for values in (proof.periods, proof.budgets, proof.arcs))
+    max_penalty = total * max(max_units, 2 * proof.horizon)
+
     # A start at the horizon ends no later than twice the horizon.
-    highest = 2 * project.horizon * len(project.first)
+    latest_end = 2 * project.horizon
     if project.minimises_tardiness:
-        highest = project.dates.weighted_tardiness(2 * project.horizon)
-    return priced + highest * (SCALE if priced else 1) <= EXACT
+        max_tardiness = project.dates.weighted_tardiness(latest_end)
+    else:
+        max_tardiness = latest_end * len(project.first)
+
+    # Without multipliers all costs are integers, so the step is 1 instead of 1 / SCALE.
+    if not max_penalty:
+        return max_tardiness
+    return max_penalty + max_tardiness * SCALE
 
 
 def _bound(project: Project, proof: Lagrangian) -> float:
     relaxation = Relaxation(project, proof.horizon, proof.kept, proof.rounded)
-    cost, offset = relaxation.priced(Multipliers.of(project, proof))
-    return relaxation.least(cost) + offset
+    cost, constant = relaxation.priced(Multipliers.of(project, proof))
+    return relaxation.least(cost) + constant
 
 
 def overruns(project: Project, proof: OverrunProof) -> bool:
@@ -122,18 +169,23 @@ def overruns(project: Project, proof: OverrunProof) -> bool:
 
 
 def proved(project: Project, proof: TardinessProof, claimed: float) -> int:
-    """Return the bound that a proof gives; its tree is followed for the value `claimed`."""
-    # Without any plan, every bound holds.
-    value = max(0, math.ceil(min(_bound(project, proof), project.worst + 1)))
-    if proof.branches is not None and value < claimed <= project.worst + 1:
+    """Return the Lagrangian bound, or the higher `claimed` one if the proof's tree confirms it."""
+    # The relaxation may be infinite. A bound above `project.worst` already excludes every plan.
+    max_bound = project.worst + 1
+    bound = max(0, math.ceil(min(_bound(project, proof), max_bound)))
+
+    if proof.branches is not None and bound < claimed <= max_bound:
         goal = math.ceil(claimed)
         if Rules(project, proof, goal - 1).refutes(proof.branches):
             return goal
-    return value
+    return bound
 
 
 class Relaxation:
-    """Tables (M, horizon + 1) by mode and start; the last column stands for all later starts."""
+    """The relaxed problem, as tables (M, horizon + 1) by mode and start.
+
+    The last column stands for all starts from the horizon on.
+    """
 
     def __init__(
         self, project: Project, horizon: int, kept: IntArray, rounded: IntArray | None
@@ -141,123 +193,167 @@ class Relaxation:
         self._project = project
         self.held, self.capacity = capacities(project, rounded)
         self._times = np.arange(horizon + 1)
+        self._rows_of = list(map(slice, project.first, project.first + project.count))
+        """By activity, the rows of its modes."""
+        self._roots, self._edges = _forest(project, kept)
         owner, dates = project.owner, project.dates
+
+        # The last column is optimistic: it takes the earliest of its starts, and no break bars it.
         start = np.tile(self._times, (len(owner), 1))
         start[:, -1] = np.maximum(horizon, project.early[owner])
         end = np.array([project.end(mode, row) for mode, row in enumerate(start)])
-        missed = np.array([project.missed(mode, row) for mode, row in enumerate(start)])
-        missed[:, -1] = 0
-        is_open = (missed == 0) & project.usable[:, None]
-        is_open &= (start >= project.early[owner, None]) & (end <= dates.latest_end[owner, None])
-        tardiness = np.maximum(end - horizon, 0.0)
+        avoids_breaks = np.array([project.missed(mode, row) for mode, row in enumerate(start)]) == 0
+        avoids_breaks[:, -1] = True
+
+        in_window = (start >= project.early[owner, None]) & (end <= dates.latest_end[owner, None])
+        is_allowed = avoids_breaks & project.usable[:, None] & in_window
         if project.minimises_tardiness:
             tardiness = dates.weight[owner, None] * np.maximum(end - dates.due[owner, None], 0.0)
-        self._tardiness = np.where(is_open, tardiness, np.inf)
+        else:
+            tardiness = np.maximum(end - horizon, 0.0)
+        self._tardiness = np.where(is_allowed, tardiness, np.inf)
+
         self.end = np.minimum(end, horizon)
-        self._rows = list(map(slice, project.first, project.first + project.count))
-        self.reach = [
-            np.clip((end if from_end else start)[self._rows[source]] + lag, 0, horizon)
-            for source, _, lag, from_end in project.arcs.tolist()
-        ]
-        """Per arc, by mode and start of its source: the first column left to its target."""
-        self._roots, self._edges = _forest(project, kept)
+        """The column in which each cell ends."""
+        self.reach: list[IntArray] = []
+        """Per arc, and by cell of its source: the first column in which the target may start."""
+        for source, _, lag, from_end in project.arcs.tolist():
+            source_time = end if from_end else start
+            self.reach.append(np.clip(source_time[self._rows_of[source]] + lag, 0, horizon))
 
     def priced(self, prices: Multipliers) -> tuple[FloatArray, float]:
         """Return the cost of each cell, and the constant term of the Lagrangian function."""
-        project, renewable = self._project, self._project.renewable
-        until = np.pad(prices.periods.cumsum(axis=0), ((1, 0), (0, 0)))
-        held_until = np.einsum("mk,tk->mt", self.held.astype(float), until)
-        cost = self._tardiness + (np.take_along_axis(held_until, self.end, axis=1) - held_until)
-        cost += (project.demand[:, ~renewable] @ prices.budgets)[:, None]
+        project = self._project
+        is_budget = ~project.renewable
+
+        # Prefix sums over time give the cost of running a mode from 0 until t. A cell pays the
+        # difference between its end and its start.
+        price_until = np.pad(prices.periods.cumsum(axis=0), ((1, 0), (0, 0)))
+        cost_until = np.einsum("mk,tk->mt", self.held.astype(float), price_until)
+        cost = self._tardiness + (np.take_along_axis(cost_until, self.end, axis=1) - cost_until)
+        cost += (project.demand[:, is_budget] @ prices.budgets)[:, None]
+
+        # An arc adds its multiplier times (reach of the source - start of the target).
         for arc in np.flatnonzero(prices.arcs).tolist():
-            source, target = project.arcs[arc, :2]
-            cost[self._rows[source]] += prices.arcs[arc] * self.reach[arc]
-            cost[self._rows[target]] -= prices.arcs[arc] * self._times
-        worth = until[-1] @ self.capacity
-        worth += prices.budgets @ project.capacity[~renewable]
-        return cost, -float(worth)
+            source, target, _, _ = project.arcs[arc]
+            cost[self._rows_of[source]] += prices.arcs[arc] * self.reach[arc]
+            cost[self._rows_of[target]] -= prices.arcs[arc] * self._times
+
+        priced_supply = price_until[-1] @ self.capacity
+        priced_supply += prices.budgets @ project.capacity[is_budget]
+        return cost, -float(priced_supply)
 
     def least(self, cost: FloatArray) -> float:
-        """Return the least sum of one cell per activity that respects the arcs of the forest.
+        """Return the least sum of one cell per activity that respects the kept arcs.
 
-        Adds to each cell of `cost` the least cost of the subtree below it.
+        This changes `cost`: from the leaves up, each cell gains the least cost of its subtree.
         """
         for edge in reversed(self._edges):
-            below, reach = cost[self._rows[edge.child]], self.reach[edge.arc]
+            child_cost = cost[self._rows_of[edge.child]]
+            reach = self.reach[edge.arc]
             if edge.child_is_source:
-                by_reach = np.full(len(self._times), np.inf)
-                np.minimum.at(by_reach, reach.ravel(), below.ravel())
-                cost[self._rows[edge.parent]] += np.minimum.accumulate(by_reach)
+                # A parent that starts at t allows the child's cells whose reach is at most t.
+                least_by_reach = np.full(len(self._times), np.inf)
+                np.minimum.at(least_by_reach, reach.ravel(), child_cost.ravel())
+                cost[self._rows_of[edge.parent]] += np.minimum.accumulate(least_by_reach)
             else:
-                from_then_on = np.minimum.accumulate(below.min(axis=0)[::-1])[::-1]
-                cost[self._rows[edge.parent]] += from_then_on[reach]
-        return float(self._project.least(cost.min(axis=1))[self._roots].sum())
+                # A cell of the parent allows all of the child's starts from its reach on.
+                least_from = np.minimum.accumulate(child_cost.min(axis=0)[::-1])[::-1]
+                cost[self._rows_of[edge.parent]] += least_from[reach]
+
+        least_by_activity = self._project.least(cost.min(axis=1))
+        return float(least_by_activity[self._roots].sum())
 
     def cheapest(self, cost: FloatArray) -> tuple[IntArray, IntArray]:
-        """Return the mode (n,), counted per activity, and the column (n,) that `least` chose."""
-        cell = [(0, 0)] * len(self._rows)
+        """Return the optimal modes (n,), numbered per activity, and their columns (n,).
+
+        `cost` must have been through `least`. The cells are chosen from the roots down.
+        """
+        columns = len(self._times)
+        cell = [(0, 0)] * len(self._rows_of)
         for root in self._roots:
-            cell[root] = divmod(int(cost[self._rows[root]].argmin()), len(self._times))
+            cell[root] = divmod(int(cost[self._rows_of[root]].argmin()), columns)
+
         for edge in self._edges:
-            mode, time = cell[edge.parent]
+            parent_mode, parent_start = cell[edge.parent]
             reach = self.reach[edge.arc]
-            fits = reach <= time if edge.child_is_source else self._times >= reach[mode, time]
-            allowed = np.where(fits, cost[self._rows[edge.child]], np.inf)
-            cell[edge.child] = divmod(int(allowed.argmin()), len(self._times))
-        modes, times = np.array(cell).T
-        return modes, times
+            if edge.child_is_source:
+                respects_arc = reach <= parent_start
+            else:
+                respects_arc = self._times >= reach[parent_mode, parent_start]
+            child_cost = np.where(respects_arc, cost[self._rows_of[edge.child]], np.inf)
+            cell[edge.child] = divmod(int(child_cost.argmin()), columns)
+
+        modes, starts = np.array(cell).T
+        return modes, starts
 
 
 def _forest(project: Project, kept: IntArray) -> tuple[list[int], list[_Edge]]:
-    """Return the roots and the edges, parents first, of a forest of the `kept` arcs."""
-    around: list[list[_Edge]] = [[] for _ in project.first]
+    """Return the roots and the edges, parents first, of a spanning forest of the `kept` arcs."""
+    edges_from: list[list[_Edge]] = [[] for _ in project.first]
     for arc in kept.tolist():
-        source, target = project.arcs[arc, :2].tolist()
-        around[source].append(_Edge(target, source, arc, child_is_source=False))
-        around[target].append(_Edge(source, target, arc, child_is_source=True))
+        source, target, _, _ = project.arcs[arc].tolist()
+        edges_from[source].append(_Edge(target, source, arc, child_is_source=False))
+        edges_from[target].append(_Edge(source, target, arc, child_is_source=True))
+
+    # A depth-first search drops the arcs that would close a cycle.
     roots: list[int] = []
     edges: list[_Edge] = []
     seen: set[int] = set()
-    for root in range(len(around)):
+    for root in range(len(edges_from)):
         if root in seen:
             continue
         roots.append(root)
         seen.add(root)
-        waiting = list(around[root])
-        while waiting:
-            edge = waiting.pop()
+        stack = list(edges_from[root])
+        while stack:
+            edge = stack.pop()
             if edge.child not in seen:
                 seen.add(edge.child)
                 edges.append(edge)
-                waiting += around[edge.child]
+                stack += edges_from[edge.child]
     return roots, edges
 
 
 class Rules(tree.Rules):
-    """What follows if the weighted tardiness is at most `most`; the project's horizon `fits`."""
+    """Propagation in a tree, for plans whose weighted tardiness is at most `max_tardiness`.
 
-    def __init__(self, project: Project, proof: TardinessProof, most: int) -> None:
+    A *case* is a node of the tree: a boolean table of the cells that it still allows, with starts
+    up to `project.horizon`. That horizon must pass `tree.fits`.
+    """
+
+    def __init__(self, project: Project, proof: TardinessProof, max_tardiness: int) -> None:
         super().__init__(project, project.horizon, no_prices(project))
-        self._most, self._last = most, proof.horizon
-        dates, owner = project.dates, project.owner[:, None]
-        self._tardiness = dates.weight[owner] * np.maximum(self._end - dates.due[owner], 0)
+        self._max_tardiness = max_tardiness
+        self._last_column = proof.horizon
+
+        weight = project.dates.weight[project.owner, None]
+        due = project.dates.due[project.owner, None]
+        self._tardiness = weight * np.maximum(self._end - due, 0)
+
         self._relaxation = Relaxation(project, proof.horizon, proof.kept, proof.rounded)
-        self._priced, self._offset = self._relaxation.priced(Multipliers.of(project, proof))
+        self._cell_cost, self._constant = self._relaxation.priced(Multipliers.of(project, proof))
 
     def narrowed(self, case: tree.Case) -> tree.Case | None:
-        """Return what the rules leave of a case; `None` if its Lagrangian bound is too high."""
-        left = super().narrowed(case)
-        if left is None:
+        """Propagate, and then refute the case (`None`) if its Lagrangian bound is too high."""
+        remaining = super().narrowed(case)
+        if remaining is None:
             return None
-        is_open = np.c_[left[:, : self._last], left[:, self._last :].any(axis=1)]
-        bound = self._relaxation.least(np.where(is_open, self._priced, np.inf)) + self._offset
-        self.passes += 1
-        return left if bound <= self._most else None
 
-    def _in_time(self, case: tree.Case, is_open: tree.Case) -> tree.Case:
-        """Also remove the starts that cost too much beside the cheapest of the other activities."""
-        cheapest = np.where(case, self._tardiness, self._most + 1).min(axis=1)
-        least = self.project.least(cheapest)
-        affordable = least + (self._most - least.sum())
-        is_cheap: tree.Case = self._tardiness <= affordable[self.project.owner, None]
-        return super()._in_time(case, is_open) & is_cheap
+        # The relaxation merges all late starts into its last column.
+        has_late_start = remaining[:, self._last_column :].any(axis=1)
+        is_allowed = np.c_[remaining[:, : self._last_column], has_late_start]
+        cost = np.where(is_allowed, self._cell_cost, np.inf)
+        bound = self._relaxation.least(cost) + self._constant
+        self.passes += 1
+        return remaining if bound <= self._max_tardiness else None
+
+    def _allowed_starts(self, case: tree.Case, is_open: tree.Case) -> tree.Case:
+        """Also remove the cells whose tardiness, plus the least of all others, is too high."""
+        least_by_mode = np.where(case, self._tardiness, self._max_tardiness + 1).min(axis=1)
+        least_by_activity = self.project.least(least_by_mode)
+        slack = self._max_tardiness - least_by_activity.sum()
+
+        limit = (least_by_activity + slack)[self.project.owner, None]
+        is_affordable: tree.Case = self._tardiness <= limit
+        return super()._allowed_starts(case, is_open) & is_affordable

@@ -1,8 +1,17 @@
-"""A case distinction over modes and starts in which no case leaves a plan within a horizon.
+"""Verifies a branch-and-bound tree which proves that a multi-mode project exceeds a horizon T.
 
-A case is a table (M, T + 1) of the starts that each mode still has. The rules only strike out what
-no plan of the case uses. The check follows a stored tree; it does not search.
+There are n activities with M modes in all. A node of the tree is a *case*: a boolean table
+(M, T + 1) that marks the starts which each mode may still take. A mode is *open* while it has a
+start left. At each node, propagation removes the entries that no plan of the case can use. The case
+is refuted once some activity has no open mode. Otherwise the next stored branch splits it:
+
+    (BY_MODE, i, k)    activity i takes its k-th mode, or another one
+    (BY_START, i, t)   activity i starts by time t, or later
+
+The verification only follows the stored branches; it does not search.
 """
+
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,134 +25,237 @@ from planner.models.rcpsp.project import Project
 Case = NDArray[np.bool_]
 
 BY_MODE, BY_START = 0, 1
-"""Branches (0, i, k): i has its k-th mode, or another; (1, i, t): i starts by t, or later."""
-ACTIVITIES, CELLS, PAIRED = 400, 2_000_000, 500_000
-"""The most activities, cells of a case times resources, and cells times activities for pairs."""
+"""The kinds of branches."""
+
+# These tuning values let a verification finish within seconds.
+MAX_ACTIVITIES = 400
+MAX_EFFORT = 2_000_000
+"""Limit on the `effort` of one pass."""
+MAX_PAIR_CELLS = 500_000
+"""Limit on the tables of the rule for pairs of activities, which is skipped above it."""
 WORK = 100_000_000
-"""Branches times `effort`, so that a check takes seconds."""
+"""Limit on the number of branches times `effort`."""
+_PASS_OVERHEAD = 10_000
+"""The fixed cost of one pass, in the unit of `effort`."""
+
+_HUGE = -NEVER
+"""2**60: larger than any cost or demand, and safe from overflow in 64 bits."""
+
+
+class _Windows(NamedTuple):
+    """The extreme times (n,) of each activity over its open modes."""
+
+    earliest_start: IntArray
+    earliest_end: IntArray
+    latest_start: IntArray
 
 
 def effort(project: Project, horizon: int) -> int:
-    """Return what one pass of the rules costs, in cells."""
-    return 10_000 + len(project.owner) * (horizon + 1) * (int(project.renewable.sum()) + 2)
+    """Return the cost of one pass of propagation, in table cells."""
+    cells = len(project.owner) * (horizon + 1)
+    # The timetable reads a case once per renewable resource; the other rules count as two more.
+    return _PASS_OVERHEAD + cells * (int(project.renewable.sum()) + 2)
 
 
 def fits(project: Project, horizon: int) -> bool:
-    """Return whether project and horizon are small enough for the rules."""
-    return len(project.first) <= ACTIVITIES and horizon >= 0 and effort(project, horizon) <= CELLS
+    """Return whether the project and the horizon are small enough for a tree."""
+    activities = len(project.first)
+    return activities <= MAX_ACTIVITIES and horizon >= 0 and effort(project, horizon) <= MAX_EFFORT
 
 
 def is_shaped(project: Project, horizon: int, branches: IntArray) -> bool:
-    """Return whether branches name what is there, within the sizes that are checked."""
+    """Return whether the branches are well formed, and the tree is small enough to be verified."""
     if not fits(project, horizon) or len(branches) * effort(project, horizon) > WORK:
         return False
     if not len(branches):
         return True
     if branches.shape[1] != 3 or branches.min() < 0:
         return False
-    return all(
-        rule <= BY_START
-        and activity < len(project.first)
-        and third < (horizon if rule == BY_START else project.count[activity])
-        for rule, activity, third in branches.tolist()
-    )
+
+    for kind, activity, operand in branches.tolist():
+        if kind > BY_START or activity >= len(project.first):
+            return False
+        operand_limit = horizon if kind == BY_START else project.count[activity]
+        if operand >= operand_limit:
+            return False
+    return True
 
 
 class Rules:
-    """What follows if a project ends by a horizon; it `fits` and has no positive cycle."""
+    """Propagation and branching for plans that end by a horizon.
+
+    `fits` must hold, and the lags must have no positive cycle. `prices` are the multipliers of one
+    extra knapsack constraint on the modes.
+    """
 
     def __init__(self, project: Project, horizon: int, prices: PricesProof) -> None:
-        self.project, self.passes = project, 0
-        self._times, self._modes = np.arange(horizon + 1), np.arange(len(project.owner))
-        end = np.array([project.end(mode, self._times) for mode in self._modes.tolist()])
-        missed = np.array([project.missed(mode, self._times) for mode in self._modes.tolist()])
-        self.root: Case = (end <= horizon) & (missed == 0) & project.usable[:, None]
+        self.project = project
+        self.passes = 0
+        """Passes of propagation so far, by which a search measures its work."""
+        self._times = np.arange(horizon + 1)
+        self._modes = np.arange(len(project.owner))
+
+        # The root holds the starts that the horizon, the breaks and the time windows allow.
+        modes = self._modes.tolist()
+        end = np.array([project.end(mode, self._times) for mode in modes])
+        avoids_breaks = np.array([project.missed(mode, self._times) for mode in modes]) == 0
+        self.root: Case = (end <= horizon) & avoids_breaks & project.usable[:, None]
         self.root &= self._times >= project.dates.earliest_start[project.owner, None]
         self.root &= end <= project.dates.latest_end[project.owner, None]
+
         self._end = np.minimum(end, horizon)
+        """(M, T + 1): the end for each mode and start."""
         self._end_cell = self._end + (horizon + 1) * self._modes[:, None]
+        """The same ends as indices into a flattened table (M, T + 1)."""
+
+        # The least time (n, n) from the start, or the end, of activity i to the start of j. A path
+        # from an end begins with a precedence, which has no lag.
         self._from_start = distances(project.relaxed)
         self._from_end = np.full_like(self._from_start, NEVER)
-        for source, target, _, _ in project.arcs[project.arcs[:, 3] == 1].tolist():
-            self._from_end[source] = np.maximum(self._from_end[source], self._from_start[target])
-        self._held = project.held[:, project.renewable]
+        for source, target, _, is_precedence in project.arcs.tolist():
+            if is_precedence:
+                via_successor = self._from_start[target]
+                self._from_end[source] = np.maximum(self._from_end[source], via_successor)
+
+        self._demand = project.held[:, project.renewable]
         self._capacity = project.capacity[project.renewable]
-        self._apart = None
-        if self.root.size * len(project.first) <= PAIRED and len(self._modes) ** 2 <= PAIRED:
-            self._apart = (self._held[:, None] + self._held > self._capacity).any(axis=2)
-            self._apart &= project.owner[:, None] != project.owner
         self._cost, self._limit = _knapsacks(project, horizon, prices)
 
+        self._conflicts = None
+        """(M, M): whether modes of two different activities together exceed a capacity."""
+        pair_cells = max(self.root.size * len(project.first), len(modes) ** 2)
+        if pair_cells <= MAX_PAIR_CELLS:
+            self._conflicts = (self._demand[:, None] + self._demand > self._capacity).any(axis=2)
+            self._conflicts &= project.owner[:, None] != project.owner
+
     def refutes(self, branches: IntArray) -> bool:
-        """Return whether nothing is left if each open case takes the next branch."""
-        cases, left = [self.root], branches.tolist()[::-1]
+        """Return whether the branches (k, 3), in depth-first order, refute every case."""
+        cases = [self.root]
+        unused_branches = branches.tolist()[::-1]
         while cases:
             case = self.narrowed(cases.pop())
-            if case is not None:
-                if not left:
-                    return False
-                cases += self.split(case, *left.pop())
+            if case is None:
+                continue
+            if not unused_branches:
+                return False
+            cases += self.split(case, *unused_branches.pop())
         return True
 
-    def split(self, case: Case, rule: int, activity: int, third: int) -> list[Case]:
-        """Return the two cases of a branch."""
-        others = (self.project.owner != activity)[:, None]
-        side = self._times <= third
-        if rule == BY_MODE:
-            side = (self._modes == self.project.first[activity] + third)[:, None]
-        return [case & (others | ~side), case & (others | side)]
+    def split(self, case: Case, kind: int, activity: int, operand: int) -> list[Case]:
+        """Return the two children of a case: the branch's condition fails, and it holds."""
+        if kind == BY_MODE:
+            holds = (self._modes == self.project.first[activity] + operand)[:, None]
+        else:
+            holds = self._times <= operand
+
+        is_other_activity = (self.project.owner != activity)[:, None]
+        return [case & (is_other_activity | ~holds), case & (is_other_activity | holds)]
 
     def narrowed(self, case: Case) -> Case | None:
-        """Return what the rules leave of a case; `None` where some activity has nothing left."""
-        size = -1
-        while size != (size := int(np.count_nonzero(case))):
+        """Propagate until nothing changes; return the smaller case, or `None` if it is refuted."""
+        size = int(np.count_nonzero(case))
+        while True:
             is_open = np.logical_or.reduce(case, axis=1)
-            if not self.project.most(is_open).all():
+            has_open_mode = self.project.most(is_open)
+            if not has_open_mode.all():
                 return None
+
             self.passes += 1
-            case = self._in_time(case, is_open) & self._affordable(is_open)[:, None]
-        return case
+            case = self._allowed_starts(case, is_open) & self._affordable_modes(is_open)[:, None]
 
-    def _affordable(self, is_open: Case) -> Case:
-        """Return the modes (M,) that fit into every knapsack beside the cheapest of the others."""
-        least = self.project.least(np.where(is_open[:, None], self._cost, -NEVER))
-        extra = self._cost - least[self.project.owner]
-        found: Case = np.all(extra <= self._limit - least.sum(axis=0), axis=1)
-        return found
+            previous_size, size = size, int(np.count_nonzero(case))
+            if size == previous_size:
+                return case
 
-    def _in_time(self, case: Case, is_open: Case) -> Case:
-        project, times, end, owner = self.project, self._times, self._end, self.project.owner
-        first, last = case.argmax(axis=1), times[-1] - case[:, ::-1].argmax(axis=1)
-        first_end = np.where(is_open, end[self._modes, first], len(times))
-        first, last = np.where(is_open, first, len(times)), np.where(is_open, last, -1)
-        early, done, late = project.least(first), project.least(first_end), project.most(last)
-        # Longest paths, from starts and from ends.
-        after = np.maximum(early[:, None] + self._from_start, done[:, None] + self._from_end)
+    def _affordable_modes(self, is_open: Case) -> Case:
+        """Return the modes (M,) that fit every knapsack beside the cheapest of the others."""
+        least_cost = self.project.least(np.where(is_open[:, None], self._cost, _HUGE))
+        slack = self._limit - least_cost.sum(axis=0)
+        extra_cost = self._cost - least_cost[self.project.owner]
+        affordable: Case = np.all(extra_cost <= slack, axis=1)
+        return affordable
+
+    def _allowed_starts(self, case: Case, is_open: Case) -> Case:
+        """Return a copy of the case without the starts that lags or capacities exclude."""
+        windows = self._windows(case, is_open)
+
         case = case.copy()
-        case &= times >= after.max(axis=0)[owner, None]
-        case &= times <= (late - self._from_start).min(axis=1)[owner, None]
-        case &= end <= (late - self._from_end).min(axis=1)[owner, None]
-        # Time tables: from its latest start to its earliest end an activity holds its least demand.
-        least = project.least(np.where(is_open[:, None], self._held, -NEVER))
-        sure = least.T[:, :, None] * ((late[:, None] <= times) & (times < done[:, None]))
-        free = (self._capacity[:, None] - sure.sum(axis=1))[:, None] + sure
-        is_full = (self._held.T[:, :, None] > free[:, owner]).any(axis=0)
-        full_before = is_full.cumsum(axis=1) - is_full
-        case &= full_before.take(self._end_cell) == full_before
-        if self._apart is not None:
-            # A mode that fits beside no open mode of an activity runs before or after it.
-            other, mode = np.nonzero(project.least(self._apart | ~is_open[:, None]) & is_open)
-            pair, time = np.nonzero((times < done[other, None]) & (end[mode] > late[other, None]))
-            case[mode[pair], time] = False
+        self._apply_lags(case, windows)
+        self._apply_timetable(case, is_open, windows)
+        self._apply_disjunctions(case, is_open, windows)
         return case
+
+    def _windows(self, case: Case, is_open: Case) -> _Windows:
+        horizon = self._times[-1]
+        first_start = case.argmax(axis=1)
+        first_end = self._end[self._modes, first_start]
+        last_start = horizon - case[:, ::-1].argmax(axis=1)
+
+        # A closed mode gets a time outside the table, which never decides a minimum or maximum.
+        return _Windows(
+            earliest_start=self.project.least(np.where(is_open, first_start, horizon + 1)),
+            earliest_end=self.project.least(np.where(is_open, first_end, horizon + 1)),
+            latest_start=self.project.most(np.where(is_open, last_start, -1)),
+        )
+
+    def _apply_lags(self, case: Case, windows: _Windows) -> None:
+        """Remove the starts that leave too little time from or to another activity."""
+        earliest_start, earliest_end, latest_start = windows
+        owner = self.project.owner
+
+        via_start = earliest_start[:, None] + self._from_start
+        via_end = earliest_end[:, None] + self._from_end
+        case &= self._times >= np.maximum(via_start, via_end).max(axis=0)[owner, None]
+
+        case &= self._times <= (latest_start - self._from_start).min(axis=1)[owner, None]
+        case &= self._end <= (latest_start - self._from_end).min(axis=1)[owner, None]
+
+    def _apply_timetable(self, case: Case, is_open: Case, windows: _Windows) -> None:
+        """Remove the starts that overlap a period which other activities fill for certain.
+
+        From its latest start to its earliest end, an activity uses at least its least demand.
+        """
+        times = self._times
+        least_demand = self.project.least(np.where(is_open[:, None], self._demand, _HUGE))
+        must_run = (windows.latest_start[:, None] <= times) & (
+            times < windows.earliest_end[:, None]
+        )
+
+        # These have the axes (resource, activity, time). An activity does not block itself.
+        certain_use = least_demand.T[:, :, None] * must_run
+        available = (self._capacity[:, None] - certain_use.sum(axis=1))[:, None] + certain_use
+        is_blocked = (self._demand.T[:, :, None] > available[:, self.project.owner]).any(axis=0)
+
+        # A start stays if as many blocked periods lie before its end as before the start itself.
+        blocked_before = is_blocked.cumsum(axis=1) - is_blocked
+        case &= blocked_before.take(self._end_cell) == blocked_before
+
+    def _apply_disjunctions(self, case: Case, is_open: Case, windows: _Windows) -> None:
+        """Keep a mode from overlapping an activity whose open modes all conflict with it."""
+        if self._conflicts is None:
+            return
+
+        # Over booleans, the minimum asks whether this holds for all modes of the other activity.
+        always_conflicts = self.project.least(self._conflicts | ~is_open[:, None])
+        other, mode = np.nonzero(always_conflicts & is_open)
+
+        too_early_to_follow = self._times < windows.earliest_end[other, None]
+        too_late_to_precede = self._end[mode] > windows.latest_start[other, None]
+        pair, start = np.nonzero(too_early_to_follow & too_late_to_precede)
+        case[mode[pair], start] = False
 
 
 def _knapsacks(project: Project, horizon: int, prices: PricesProof) -> tuple[IntArray, IntArray]:
-    """Return costs (M, k) and limits (k,): of each resource, of all budgets, and of the prices."""
-    supply, budgets = np.array(project.supply(horizon), np.int64), ~project.renewable
-    costs, limits = [project.load, project.load @ budgets], [*supply, supply @ budgets]
+    """Return costs (M, k) and limits (k,) that the sum over the chosen modes must respect."""
+    # The total load must fit each resource until the horizon, and all budgets taken together.
+    supply = np.array(project.supply(horizon), np.int64)
+    is_budget = ~project.renewable
+    costs = [project.load, project.load[:, is_budget].sum(axis=1)]
+    limits = [*supply, supply[is_budget].sum()]
+
+    # The prices combine lags and resources into one more knapsack, unless it would overflow.
     priced = Priced(project, prices)
-    if max(priced.cost.sum(), abs(priced.limit(horizon))) < -NEVER:
+    if max(priced.cost.sum(), abs(priced.limit(horizon))) < _HUGE:
         costs.append(priced.cost.astype(np.int64))
         limits.append(priced.limit(horizon))
     return np.column_stack(costs), np.array(limits, np.int64)

@@ -1,11 +1,17 @@
-"""Cross-field validation of an instance."""
+"""Validation errors that involve several fields of an instance.
+
+The checks cover names and references, due dates, lengths and dates against the calendar, and
+breaks. A *shift* is the set of periods in which all resources of a mode work; every activity must
+fit into the shift of at least one of its modes.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
+from fractions import Fraction
 
 from planner.models.base.errors import Issue, repeated
 from planner.models.rcpsp.breaks import Shifts, extent
-from planner.models.rcpsp.calendar import DAY
+from planner.models.rcpsp.calendar import DAY, Calendar
 from planner.models.rcpsp.fields import LONGEST, Activity, Fields, TimeLag
 
 INPUT_ERRORS = {
@@ -66,44 +72,55 @@ INPUT_ERRORS = {
     ),
 }
 
-PATTERN = 20_000_000
-"""Periods until all breaks have repeated, times the sets of resources that work together."""
+MAX_SHIFT_CELLS = 20_000_000
+"""Limit on the number of shifts times the periods stored for each. A tuning value."""
+_NAMES_SHOWN = 8
+"""The most known names that the fix for an unknown name lists."""
 
 Loc = tuple[str | int, ...]
+"""The path of a field, such as `("activities", 3, "duration")`."""
 
 
 def find_issues(instance: Fields) -> Iterator[Issue]:
-    """Yield repeated names, references that lead nowhere and lags that say nothing."""
+    """Yield all validation errors that involve several fields."""
     activities = [activity.name for activity in instance.activities]
     resources = [resource.name for resource in instance.resources]
     yield from repeated(("activities",), activities)
     yield from repeated(("resources",), resources)
+
     known = set(activities)
-    for place, activity in enumerate(instance.activities):
-        loc: Loc = ("activities", place)
-        yield from _mode_issues(loc, activity, resources)
+    for index, activity in enumerate(instance.activities):
+        yield from _mode_issues(("activities", index), activity, resources)
         for number, name in enumerate(activity.successors):
-            at = (*loc, "successors", number)
+            loc = ("activities", index, "successors", number)
             if name == activity.name:
-                yield _own(at, name)
+                yield _self_reference(loc, name)
             elif name not in known:
-                yield _unknown("activity", at, name, activities)
-    for place, lag in enumerate(instance.time_lags):
-        yield from _lag_issues(place, lag, known, activities)
+                yield _unknown("activity", loc, name, activities)
+
+    for index, lag in enumerate(instance.time_lags):
+        yield from _lag_issues(index, lag, known, activities)
     yield from _due_issues(instance)
-    of_time = [*_length_issues(instance), *_break_issues(instance)]
-    yield from of_time or (*_crossed(instance), *_shift_issues(instance))
+
+    # The last two checks compute with lengths and breaks, which must therefore be valid.
+    time_issues = [*_length_issues(instance), *_break_issues(instance)]
+    yield from time_issues
+    if not time_issues:
+        yield from _crossed_lag_issues(instance)
+        yield from _shift_issues(instance)
 
 
 def _due_issues(instance: Fields) -> Iterator[Issue]:
-    for place, activity in enumerate(instance.activities):
+    for index, activity in enumerate(instance.activities):
+        # 1 is the default weight.
         if activity.due is None and activity.weight > 1:
             yield Issue(
                 code="due-missing",
-                loc=("activities", place, "weight"),
+                loc=("activities", index, "weight"),
                 message=f"`{activity.name}` has a `weight` but no `due`",
                 fix="Add `due`, or remove `weight`. `due: 0` weights its completion time.",
             )
+
     has_due = any(activity.due is not None for activity in instance.activities)
     if instance.objective == "weighted_tardiness" and not has_due:
         yield Issue(
@@ -115,149 +132,214 @@ def _due_issues(instance: Fields) -> Iterator[Issue]:
 
 
 def _mode_issues(loc: Loc, activity: Activity, resources: Sequence[str]) -> Iterator[Issue]:
-    if (activity.duration is None) != bool(activity.modes):
-        has = "both `duration` and" if activity.modes else "neither `duration` nor"
-        message = f"`{activity.name}` has {has} `modes`"
+    has_duration = activity.duration is not None
+    has_modes = bool(activity.modes)
+    if has_duration == has_modes:
+        if has_modes:
+            message = f"`{activity.name}` has both `duration` and `modes`"
+        else:
+            message = f"`{activity.name}` has neither `duration` nor `modes`"
         yield Issue(code="duration-or-modes", loc=loc, message=message, fix="Give one of the two.")
+
+    # A mode without a name is called by its number.
     names = [mode.name or str(number) for number, mode in enumerate(activity.modes, 1)]
     yield from repeated((*loc, "modes"), names)
-    demands = [((*loc, "modes", at), mode.demand) for at, mode in enumerate(activity.modes)]
-    for at, demand in [(loc, activity.demand), *demands]:
+
+    demands = [(loc, activity.demand)]
+    demands += [((*loc, "modes", index), mode.demand) for index, mode in enumerate(activity.modes)]
+    for owner_loc, demand in demands:
         for resource in demand:
             if resource not in resources:
-                yield _unknown("resource", (*at, "demand", resource), resource, resources)
-
-
-def _lengths(instance: Fields) -> Iterator[tuple[Loc, int | str | None]]:
-    for place, activity in enumerate(instance.activities):
-        yield ("activities", place, "duration"), activity.duration
-        yield ("activities", place, "earliest_start"), activity.earliest_start
-        yield ("activities", place, "latest_end"), activity.latest_end
-        yield ("activities", place, "due"), activity.due
-        for number, mode in enumerate(activity.modes):
-            yield ("activities", place, "modes", number, "duration"), mode.duration
-    for place, lag in enumerate(instance.time_lags):
-        yield ("time_lags", place, "min"), lag.min
-        yield ("time_lags", place, "max"), lag.max
-
-
-def _length_issues(instance: Fields) -> Iterator[Issue]:
-    """Yield what is wrong with units; once where one change of the calendar fixes all."""
-    texts = [(loc, text) for loc, text in _lengths(instance) if isinstance(text, str)]
-    calendar = instance.calendar
-    if calendar is None:
-        for place, resource in enumerate(instance.resources):
-            texts += [(("resources", place, "days_off"), text) for text in resource.days_off]
-        for loc, text in texts[:1]:
-            message = f"`{text}` needs a `calendar`"
-            fix = "Add `calendar: {start: 2027-03-01}` with your date, or count in periods."
-            yield Issue(code="calendar-missing", loc=loc, message=message, fix=fix)
-        return
-    for loc, text in texts:
-        is_date = DAY.fullmatch(text)
-        is_signed = is_date or loc[-1] in ("min", "max", "due")
-        least = -LONGEST if is_signed else 0
-        periods = instance.moment(text, is_end=True) if is_date else calendar.periods(text)
-        if not least <= periods <= LONGEST:
-            message = f"`{text}` is not within {least:,} to {LONGEST:,} periods"
-            yield Issue(
-                code="out-of-range", loc=loc, message=message, fix="Use a value in this range."
-            )
-    texts = [(loc, text) for loc, text in texts if not DAY.fullmatch(text)]
-    for loc, text in [each for each in texts if calendar.periods(each[1]) % 1][:1]:
-        minutes = [calendar.minutes(each) for _, each in texts]
-        common = math.gcd(60, len(calendar.clock), *map(int, minutes))
-        period = "1 h" if common == 60 else f"{common} min"
-        fix = f"Set `period: {period}` in the `calendar`; bare numbers are then in this unit."
-        if any(each % 1 for each in minutes):
-            fix = "Round durations and lags to whole periods; the shortest period is `1 min`."
-        message = f"`{text}` is not a multiple of the period `{calendar.period}`"
-        yield Issue(code="period-too-coarse", loc=loc, message=message, fix=fix)
-
-
-def _break_issues(instance: Fields) -> Iterator[Issue]:
-    for place, resource in enumerate(instance.resources):
-        loc: Loc = ("resources", place)
-        if resource.has_breaks and not resource.renewable:
-            message = f"`{resource.name}` is a budget and has breaks"
-            yield Issue(code="break-invalid", loc=loc, message=message, fix="Remove them.")
-        for number, each in enumerate(resource.breaks):
-            if not 0 < each.end - each.begin < (math.inf if each.every is None else each.every):
-                yield Issue(
-                    code="break-invalid",
-                    loc=(*loc, "breaks", number),
-                    message=f"the break from {each.begin} to {each.end} is empty or never ends",
-                    fix="Make `to` the first period after it, and `every` longer than the break.",
-                )
-
-
-def _shift_issues(instance: Fields) -> Iterator[Issue]:
-    resting = {each.name for each in instance.resources if each.has_breaks}
-    if not resting:
-        return
-    needs = [
-        (place, mode, instance.periods(length), frozenset(resting.intersection(demand)))
-        for place, activity in enumerate(instance.activities)
-        for mode, (_, length, demand) in enumerate(activity.ways())
-    ]
-    most = PATTERN // (len({need[3] for need in needs}) + len(resting))
-    if sum(extent(instance)) > most:
-        message = f"the breaks take more than {most:,} periods to end or to repeat together"
-        fix = "Use longer periods, leave out distant dates, or give breaks the same `every`."
-        yield Issue(code="out-of-range", loc=("resources",), message=message, fix=fix)
-        return
-    shifts = Shifts(instance)
-    fitting = {
-        place
-        for place, _, duration, names in needs
-        if not duration
-        or (shift := shifts.of(names)) is None
-        or shift.last_start(duration, pauses=instance.activities[place].pauses) >= 0
-    }
-    for place, mode, duration, names in needs:
-        if place in fitting or mode > 0:
-            continue
-        activity = instance.activities[place]
-        length = 1 if activity.pauses else duration
-        whose = ", ".join(f"`{name}`" for name in sorted(names))
-        lacking = "period" if length == 1 else f"{length} periods in a row"
-        others = " for its first mode, and no other mode fits" if len(activity.modes) > 1 else ""
-        yield Issue(
-            code="break-invalid",
-            loc=("activities", place),
-            message=f"the recurring breaks of {whose} leave `{activity.name}` no {lacking}{others}",
-            fix="Shorten the breaks" + ("." if length == 1 else ", or set `pauses: true`."),
-        )
+                yield _unknown("resource", (*owner_loc, "demand", resource), resource, resources)
 
 
 def _lag_issues(
-    place: int, lag: TimeLag, known: set[str], activities: Sequence[str]
+    index: int, lag: TimeLag, known: set[str], activities: Sequence[str]
 ) -> Iterator[Issue]:
-    loc: Loc = ("time_lags", place)
+    loc: Loc = ("time_lags", index)
     for field, name in (("from", lag.source), ("to", lag.target)):
         if name not in known:
             yield _unknown("activity", (*loc, field), name, activities)
+
     if lag.source == lag.target:
-        yield _own((*loc, "to"), lag.target)
+        yield _self_reference((*loc, "to"), lag.target)
     if lag.min is None and lag.max is None:
         message = f"the lag from `{lag.source}` to `{lag.target}` has neither `min` nor `max`"
         yield Issue(code="lag-empty", loc=loc, message=message, fix="Give at least one of the two.")
 
 
-def _crossed(instance: Fields) -> Iterator[Issue]:
-    for place, lag in enumerate(instance.time_lags):
+def _crossed_lag_issues(instance: Fields) -> Iterator[Issue]:
+    for index, lag in enumerate(instance.time_lags):
         if lag.min is None or lag.max is None:
             continue
         if instance.periods(lag.min) > instance.periods(lag.max):
-            message, fix = (
-                f"`min` {lag.min} is above `max` {lag.max}",
-                "Lower `min` or raise `max`.",
+            yield Issue(
+                code="lags-crossed",
+                loc=("time_lags", index),
+                message=f"`min` {lag.min} is above `max` {lag.max}",
+                fix="Lower `min` or raise `max`.",
             )
-            yield Issue(code="lags-crossed", loc=("time_lags", place), message=message, fix=fix)
+
+
+def _time_fields(instance: Fields) -> Iterator[tuple[Loc, int | str | None]]:
+    """Yield the path and the value of every field that may hold a length or a date."""
+    for index, activity in enumerate(instance.activities):
+        yield ("activities", index, "duration"), activity.duration
+        yield ("activities", index, "earliest_start"), activity.earliest_start
+        yield ("activities", index, "latest_end"), activity.latest_end
+        yield ("activities", index, "due"), activity.due
+        for number, mode in enumerate(activity.modes):
+            yield ("activities", index, "modes", number, "duration"), mode.duration
+
+    for index, lag in enumerate(instance.time_lags):
+        yield ("time_lags", index, "min"), lag.min
+        yield ("time_lags", index, "max"), lag.max
+
+
+def _length_issues(instance: Fields) -> Iterator[Issue]:
+    """Yield the errors of times that are written as texts, such as `3 d` or `2027-03-01`."""
+    texts = [(loc, value) for loc, value in _time_fields(instance) if isinstance(value, str)]
+    calendar = instance.calendar
+    if calendar is None:
+        yield from _missing_calendar_issues(instance, texts)
+        return
+
+    for loc, text in texts:
+        if DAY.fullmatch(text):
+            periods: int | Fraction = instance.moment(text, is_end=True)
+            may_be_negative = True  # A date may lie before the project's start.
+        else:
+            periods = calendar.periods(text)
+            may_be_negative = loc[-1] in ("min", "max", "due")
+
+        lowest = -LONGEST if may_be_negative else 0
+        if not lowest <= periods <= LONGEST:
+            message = f"`{text}` is not within {lowest:,} to {LONGEST:,} periods"
+            yield Issue(
+                code="out-of-range", loc=loc, message=message, fix="Use a value in this range."
+            )
+
+    lengths = [(loc, text) for loc, text in texts if not DAY.fullmatch(text)]
+    yield from _coarse_period_issues(calendar, lengths)
+
+
+def _missing_calendar_issues(instance: Fields, texts: list[tuple[Loc, str]]) -> Iterator[Issue]:
+    """Yield an error for the first text or day off only, since one calendar fixes them all."""
+    uses = list(texts)
+    for index, resource in enumerate(instance.resources):
+        uses += [(("resources", index, "days_off"), day) for day in resource.days_off]
+
+    if uses:
+        loc, text = uses[0]
+        message = f"`{text}` needs a `calendar`"
+        fix = "Add `calendar: {start: 2027-03-01}` with your date, or count in periods."
+        yield Issue(code="calendar-missing", loc=loc, message=message, fix=fix)
+
+
+def _coarse_period_issues(calendar: Calendar, lengths: list[tuple[Loc, str]]) -> Iterator[Issue]:
+    """Yield an error for the first fractional number of periods, with a period that suits all."""
+    fractional = [(loc, text) for loc, text in lengths if calendar.periods(text) % 1]
+    if not fractional:
+        return
+
+    minutes = [calendar.minutes(text) for _, text in lengths]
+    if any(value % 1 for value in minutes):
+        fix = "Round durations and lags to whole periods; the shortest period is `1 min`."
+    else:
+        # The suggested period divides an hour, the working day and every length.
+        minutes_per_day = len(calendar.clock)
+        divisor = math.gcd(60, minutes_per_day, *map(int, minutes))
+        period = "1 h" if divisor == 60 else f"{divisor} min"
+        fix = f"Set `period: {period}` in the `calendar`; bare numbers are then in this unit."
+
+    loc, text = fractional[0]
+    message = f"`{text}` is not a multiple of the period `{calendar.period}`"
+    yield Issue(code="period-too-coarse", loc=loc, message=message, fix=fix)
+
+
+def _break_issues(instance: Fields) -> Iterator[Issue]:
+    for index, resource in enumerate(instance.resources):
+        loc: Loc = ("resources", index)
+        if resource.has_breaks and not resource.renewable:
+            message = f"`{resource.name}` is a budget and has breaks"
+            yield Issue(code="break-invalid", loc=loc, message=message, fix="Remove them.")
+
+        for number, break_ in enumerate(resource.breaks):
+            length = break_.end - break_.begin
+            never_ends = break_.every is not None and length >= break_.every
+            if length <= 0 or never_ends:
+                yield Issue(
+                    code="break-invalid",
+                    loc=(*loc, "breaks", number),
+                    message=f"the break from {break_.begin} to {break_.end} is empty or never ends",
+                    fix="Make `to` the first period after it, and `every` longer than the break.",
+                )
+
+
+def _shift_issues(instance: Fields) -> Iterator[Issue]:
+    """Yield an error if the shifts are too large to store, or else each activity that fits none."""
+    with_breaks = {resource.name for resource in instance.resources if resource.has_breaks}
+    if not with_breaks:
+        return
+
+    # A shift is stored for each resource with breaks, and for each set of them that a mode uses.
+    # Each one covers the periods until the breaks begin to repeat, and then one cycle.
+    resource_sets = set()
+    for activity in instance.activities:
+        for mode in activity.ways():
+            resource_sets.add(frozenset(with_breaks.intersection(mode.demand)))
+    max_periods = MAX_SHIFT_CELLS // (len(resource_sets) + len(with_breaks))
+    beginning, cycle = extent(instance)
+    if beginning + cycle > max_periods:
+        message = f"the breaks take more than {max_periods:,} periods to end or to repeat together"
+        fix = "Use longer periods, leave out distant dates, or give breaks the same `every`."
+        yield Issue(code="out-of-range", loc=("resources",), message=message, fix=fix)
+        return
+
+    shifts = Shifts(instance)
+    for index, activity in enumerate(instance.activities):
+        if not _has_fitting_mode(instance, activity, shifts):
+            yield _unfit_activity(instance, index, with_breaks)
+
+
+def _has_fitting_mode(instance: Fields, activity: Activity, shifts: Shifts) -> bool:
+    """Return whether the breaks allow some start for at least one mode of an activity."""
+    for mode in activity.ways():
+        duration = instance.periods(mode.duration)
+        if not duration:
+            return True
+        shift = shifts.of(mode.demand)
+        if shift is None or shift.last_start(duration, pauses=activity.pauses) >= 0:
+            return True
+    return False
+
+
+def _unfit_activity(instance: Fields, index: int, with_breaks: set[str]) -> Issue:
+    """Return the error for an activity that never fits between breaks, by its first mode."""
+    activity = instance.activities[index]
+    first_mode = activity.ways()[0]
+    resources = sorted(with_breaks.intersection(first_mode.demand))
+    names = ", ".join(f"`{name}`" for name in resources)
+
+    unbroken = 1 if activity.pauses else instance.periods(first_mode.duration)
+    if unbroken == 1:
+        lacking = "period"
+        fix = "Shorten the breaks."
+    else:
+        lacking = f"{unbroken} periods in a row"
+        fix = "Shorten the breaks, or set `pauses: true`."
+
+    message = f"the recurring breaks of {names} leave `{activity.name}` no {lacking}"
+    if len(activity.modes) > 1:
+        message += " for its first mode, and no other mode fits"
+    return Issue(code="break-invalid", loc=("activities", index), message=message, fix=fix)
 
 
 def _unknown(kind: str, loc: Loc, name: str, known: Sequence[str]) -> Issue:
-    shown = ", ".join(f"`{each}`" for each in known[:8]) + (", ..." if len(known) > 8 else "")
+    """Return the error for an undefined name; `kind` is `resource` or `activity`."""
+    shown = ", ".join(f"`{known_name}`" for known_name in known[:_NAMES_SHOWN])
+    if len(known) > _NAMES_SHOWN:
+        shown += ", ..."
     return Issue(
         code="unknown-resource" if kind == "resource" else "unknown-activity",
         loc=loc,
@@ -266,7 +348,7 @@ def _unknown(kind: str, loc: Loc, name: str, known: Sequence[str]) -> Issue:
     )
 
 
-def _own(loc: Loc, name: str) -> Issue:
+def _self_reference(loc: Loc, name: str) -> Issue:
     return Issue(
         code="self-lag",
         loc=loc,

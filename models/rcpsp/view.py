@@ -1,4 +1,14 @@
-"""An instance as arrays: durations, demands, capacities and the arcs of the lag graph."""
+"""A single-mode project as arrays: durations, demands, capacities and the lag graph.
+
+Precedences and time lags both become arcs (i, j, w) of the *lag graph*, which require
+S_j - S_i >= w of the starts S:
+
+- A successor j of activity i is the arc (i, j, d_i), where d_i is the duration of i.
+- A minimum lag x from i to j is the arc (i, j, x).
+- A maximum lag x from i to j is the backward arc (j, i, -x).
+
+A view knows nothing of modes, budgets and breaks; `project.Project` has those.
+"""
 
 from dataclasses import dataclass, replace
 
@@ -6,14 +16,13 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 
+SOURCE, TARGET, WEIGHT = 0, 1, 2
+"""The columns of a table of arcs."""
+
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """Arrays of n activities, m resources and the arcs of the lag graph.
-
-    An arc (i, j, w) says S_j - S_i >= w of the starts S. A successor is an arc of weight d_i, a
-    minimum lag one of its own weight, a maximum lag x from i to j the arc (j, i, -x).
-    """
+    """Arrays of n activities, m resources and the arcs of the lag graph."""
 
     names: tuple[str, ...]
     resource_names: tuple[str, ...]
@@ -24,9 +33,9 @@ class View:
     capacity: IntArray
     """(m,), in units."""
     arcs: IntArray
-    """(arcs, 3): from, to, weight in periods."""
+    """(arcs, 3): source, target and weight in periods."""
     fields: tuple[str, ...]
-    """Field of the instance that each arc comes from."""
+    """Per arc, the input field that it comes from, such as `time_lags[2].max`."""
     has_origin: bool = False
     """Whether the last activity is a milestone that stands for time 0 and precedes all others.
     Time windows are then lags to and from it."""
@@ -48,59 +57,71 @@ class View:
 
     @property
     def period(self) -> int:
-        """Longest period of which all durations and lags are multiples, at least 1."""
-        return max(1, int(np.gcd.reduce([*self.duration, *self.arcs[:, 2]])))
+        """The greatest common divisor of all durations and lags, at least 1."""
+        return max(1, int(np.gcd.reduce([*self.duration, *self.arcs[:, WEIGHT]])))
 
     def coarse(self) -> "View":
-        """Return the project counted in `period`.
+        """Return the same project with all times divided by `period`.
 
-        Some best plan starts everything at a sum of durations and lags, so that none is lost.
+        This keeps the optimum, because in some optimal plan every start is a sum of durations and
+        lags.
         """
         arcs = self.arcs.copy()
-        arcs[:, 2] //= self.period
+        arcs[:, WEIGHT] //= self.period
         return replace(self, duration=self.duration // self.period, arcs=arcs)
 
     def among(self, members: IntArray) -> "View":
         """Return the project of some activities (k,) alone, with the arcs between them."""
-        place = np.full(self.activities, -1)
-        place[members] = np.arange(len(members))
-        kept = np.flatnonzero((place[self.arcs[:, :2]] >= 0).all(axis=1))
+        new_index = np.full(self.activities, -1)
+        new_index[members] = np.arange(len(members))
+
+        source, target, weight = self.arcs.T
+        renumbered_arcs = np.column_stack([new_index[source], new_index[target], weight])
+        inner_arcs = np.flatnonzero((new_index[source] >= 0) & (new_index[target] >= 0))
+
+        # The origin is recognised by being the last activity, so it must stay the last.
+        keeps_origin = self.has_origin and bool(new_index[-1] == len(members) - 1)
         return replace(
             self,
-            names=tuple(self.names[each] for each in members),
+            names=tuple(self.names[activity] for activity in members),
             duration=self.duration[members],
             demand=self.demand[members],
-            arcs=np.column_stack([place[self.arcs[kept, :2]], self.arcs[kept, 2]]),
-            fields=tuple(self.fields[each] for each in kept),
-            has_origin=self.has_origin and bool(place[-1] == len(members) - 1),
+            arcs=renumbered_arcs[inner_arcs],
+            fields=tuple(self.fields[arc] for arc in inner_arcs),
+            has_origin=keeps_origin,
         )
 
     def with_origin(self, start: IntArray) -> IntArray:
-        """Return the starts (n,) in this view from those of a plan."""
+        """Return the starts of a plan, followed by time 0 for the origin if there is one."""
         return np.append(start, 0) if self.has_origin else start
 
     def without_origin(self, start: IntArray) -> IntArray:
-        """Return the starts of a plan from those (n,) in this view."""
+        """Return the starts for a plan: relative to the origin and without it, if there is one."""
         return start[:-1] - start[-1] if self.has_origin else start
 
     def heaviest(self) -> dict[tuple[int, int], tuple[int, str]]:
-        """Return the greatest weight from one activity to another, and its field."""
-        found: dict[tuple[int, int], tuple[int, str]] = {}
+        """Map each (source, target) to the (weight, field) of the heaviest arc between them."""
+        heaviest: dict[tuple[int, int], tuple[int, str]] = {}
         for (source, target, weight), field in zip(self.arcs.tolist(), self.fields, strict=True):
-            known = found.get((source, target))
-            if known is None or weight > known[0]:
-                found[source, target] = (weight, field)
-        return found
+            if (source, target) in heaviest:
+                known_weight, _ = heaviest[source, target]
+                if weight <= known_weight:
+                    continue
+            heaviest[source, target] = (weight, field)
+        return heaviest
 
     def usage(self, start: IntArray) -> tuple[IntArray, IntArray]:
-        """Return when usage changes (k,) and the units held from then on (k, m).
+        """Return the times (k,) of all starts and ends, and the units in use from each on (k, m).
 
-        Activities hold their demand in the half-open interval from start to end, so that one may
-        begin in the period in which another ends.
+        An activity uses its resources in the half-open interval [start, end), so another one may
+        start at the time at which it ends.
         """
-        ends = start + self.duration
-        times, place = np.unique(np.concatenate([start, ends]), return_inverse=True)
+        end = start + self.duration
+        times, time_index = np.unique(np.concatenate([start, end]), return_inverse=True)
+        start_index = time_index[: self.activities]
+        end_index = time_index[self.activities :]
+
         change = np.zeros((len(times), self.resources), np.int64)
-        np.add.at(change, place[: self.activities], self.demand)
-        np.subtract.at(change, place[self.activities :], self.demand)
+        np.add.at(change, start_index, self.demand)
+        np.subtract.at(change, end_index, self.demand)
         return times, np.cumsum(change, axis=0)

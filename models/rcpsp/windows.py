@@ -1,7 +1,16 @@
-"""What the time windows of all activities imply if the project ends by a horizon.
+"""Constraint propagation on the start windows of a project that must end by a horizon.
 
-Every rule only shrinks windows and removes no schedule within the horizon, so that an empty window
-or an interval with too much work shows that there is none (destructive bounds: Klein, Scholl 1999).
+An activity's *window* runs from its earliest to its latest start. Three rules shrink the windows:
+
+1. Time lags: an activity cannot start before the earliest start of another plus their lag.
+2. Disjunctions: of two activities that cannot overlap, one may be forced to come first.
+3. Timetabling: from its latest start to its earliest end, an activity runs for certain. These
+   *compulsory parts* use capacity, which can push other activities away.
+
+When nothing changes any more, energetic reasoning looks for an interval with too much work.
+
+No rule removes a schedule that ends by the horizon. So an empty window or an overloaded interval
+proves that there is none (destructive bounds: Klein, Scholl 1999).
 """
 
 from dataclasses import dataclass, field, replace
@@ -12,163 +21,223 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp.cliques import incompatible
 from planner.models.rcpsp.lags import NEVER, distances, heads, tails
-from planner.models.rcpsp.redundant import rows
+from planner.models.rcpsp.redundant import cumulative_constraints
 from planner.models.rcpsp.view import View
 
-ACTIVITIES, HORIZON = 400, 2000
-"""The largest project: tables of pairs and of interval ends stay small."""
-_AT_ONCE = 128
-"""Beginnings of intervals that are added up together."""
+MAX_ACTIVITIES = 400
+"""The rules keep tables of all pairs of activities. A tuning value."""
+HORIZON = 2000
+"""The longest horizon, since the rules keep tables by period. A tuning value."""
+_BATCH_SIZE = 128
+"""Beginnings of intervals that energetic reasoning tests in one pass. A tuning value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """What the rules read: a project that is small enough, and a horizon."""
+    """The data that stay fixed during propagation, for n activities and r resources."""
 
     view: View
     horizon: int
     between: IntArray
-    """(n, n): longest paths, `NEVER` where there is none."""
+    """(n, n): the least time from start to start that the lags imply, or `NEVER` without any."""
     apart: NDArray[np.bool_]
-    """(n, n): who can never run together with whom."""
-    weight: IntArray
-    """(r, n): demands on the resources, and on those that follow from them."""
+    """(n, n): whether two activities can never overlap."""
+    demand: IntArray
+    """(r, n): demands on the project's resources, and on redundant ones derived from them."""
     capacity: IntArray
     """(r, 1)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Windows:
-    """The earliest and the latest start of every activity, (n,) each, and orders found so far."""
+    """The earliest and the latest start of every activity, (n,) each, and the orders so far."""
 
     early: IntArray
     late: IntArray
     between: IntArray = field(repr=False)
-    """(n, n): least time from start to start."""
+    """(n, n): the least time from start to start, by the lags and the orders added since."""
 
     @property
     def is_empty(self) -> bool:
-        """Whether some activity cannot start any more."""
+        """Whether some activity has no start left."""
         return bool((self.early > self.late).any())
 
 
 def frame(view: View, horizon: int) -> Frame:
-    """Return what the rules read; the lags have no cycle and `fits` holds."""
-    found = rows(view)
-    weight = np.array([row.weight for row in found], np.int64).reshape(-1, view.activities)
-    capacity = np.array([row.capacity for row in found], np.int64)[:, None]
-    return Frame(view, horizon, distances(view), incompatible(view), weight, capacity)
+    """Return the fixed data. The lags must have no positive cycle, and `fits` must hold."""
+    resources = cumulative_constraints(view)
+    demand = np.array([resource.demand for resource in resources], np.int64)
+    capacity = np.array([resource.capacity for resource in resources], np.int64)
+    return Frame(
+        view=view,
+        horizon=horizon,
+        between=distances(view),
+        apart=incompatible(view),
+        demand=demand.reshape(-1, view.activities),
+        capacity=capacity[:, None],
+    )
 
 
 def fits(view: View, horizon: int) -> bool:
-    """Return whether project and horizon are small enough for the rules."""
-    return view.activities <= ACTIVITIES and 0 <= horizon <= HORIZON
+    """Return whether the project and the horizon are small enough for the rules."""
+    return view.activities <= MAX_ACTIVITIES and 0 <= horizon <= HORIZON
 
 
-def opening(of: Frame) -> Windows:
-    """Return the windows that heads and tails leave."""
-    late = of.horizon - tails(of.view).length
-    return Windows(heads(of.view).length, late, of.between)
+def opening(frame: Frame) -> Windows:
+    """Return the initial windows, from the longest paths before and after each activity."""
+    early = heads(frame.view).length
+    late = frame.horizon - tails(frame.view).length
+    return Windows(early, late, frame.between)
 
 
-def ordered(of: Frame, windows: Windows, first: int, second: int) -> Windows:
-    """Return the windows with `first` ending before `second` starts."""
-    table = windows.between
-    wait = int(of.view.duration[first])
-    longer = np.maximum(table, table[:, first, None] + (wait + table[second]))
-    longer[longer < NEVER // 2] = NEVER
-    return replace(windows, between=longer)
+def ordered(frame: Frame, windows: Windows, first: int, second: int) -> Windows:
+    """Return the windows with the added constraint that `first` ends before `second` starts."""
+    between = windows.between
+    duration = int(frame.view.duration[first])
+
+    # A longest path from i to j may now use the new arc: i to first, the arc, second to j.
+    updated = np.maximum(between, between[:, first, None] + (duration + between[second]))
+    # Adding to `NEVER` has changed it slightly, but it still means that there is no path.
+    updated[updated < NEVER // 2] = NEVER
+    return replace(windows, between=updated)
 
 
-def propagate(of: Frame, windows: Windows) -> Windows | None:
-    """Return the windows to which the rules lead, or `None` where nothing fits any more."""
-    if (np.diagonal(windows.between) > 0).any():
+def propagate(frame: Frame, windows: Windows) -> Windows | None:
+    """Apply the rules until nothing changes; return the windows, or `None` on a contradiction."""
+    has_positive_cycle = (np.diagonal(windows.between) > 0).any()
+    if has_positive_cycle:
         return None
+
     while True:
-        early, late = _along_arcs(windows)
-        early, late = _in_order(of, early, late)
+        early, late = _apply_lags(windows)
+        early, late = _apply_disjunctions(frame, early, late)
         if (early > late).any():
             return None
-        early, late = _beside_fixed(of, early, late)
-        following = replace(windows, early=early, late=late)
-        if following.is_empty:
+
+        early, late = _apply_timetable(frame, early, late)
+        narrowed = replace(windows, early=early, late=late)
+        if narrowed.is_empty:
             return None
+
         if (early == windows.early).all() and (late == windows.late).all():
-            return None if _overloaded(of, following) else following
-        windows = following
+            return None if _has_overloaded_interval(frame, narrowed) else narrowed
+        windows = narrowed
 
 
-def _along_arcs(windows: Windows) -> tuple[IntArray, IntArray]:
-    """Return starts no earlier and no later than the least times between them allow."""
+def _apply_lags(windows: Windows) -> tuple[IntArray, IntArray]:
+    """Return the earliest and latest starts that S_j >= S_i + between[i, j] allows."""
     early = np.maximum(windows.early, (windows.early[:, None] + windows.between).max(axis=0))
     late = np.minimum(windows.late, (windows.late - windows.between).min(axis=1))
     return early, late
 
 
-def _in_order(of: Frame, early: IntArray, late: IntArray) -> tuple[IntArray, IntArray]:
-    """Return the windows after an activity waits for each one that can only come before it.
+def _apply_disjunctions(frame: Frame, early: IntArray, late: IntArray) -> tuple[IntArray, IntArray]:
+    """Return the earliest and latest starts after all forced orders of pairs."""
+    duration = frame.view.duration
+    early_end = early + duration
 
-    Of two that cannot run together, i comes first if j could not end before the latest start of i.
-    """
-    duration = of.view.duration
-    first = of.apart & ((early + duration) > late[:, None])
-    ends = np.where(first, (early + duration)[:, None], 0)
-    begins = np.where(first, late - duration[:, None], of.horizon)
-    return np.maximum(early, ends.max(axis=0)), np.minimum(late, begins.min(axis=1))
+    # If i and j cannot overlap, and j cannot end by the latest start of i, then i precedes j.
+    precedes = frame.apart & (early_end > late[:, None])
+
+    # Then j starts after the earliest end of i, and i ends before the latest start of j.
+    not_before = np.where(precedes, early_end[:, None], 0).max(axis=0)
+    not_after = np.where(precedes, late - duration[:, None], frame.horizon).min(axis=1)
+    return np.maximum(early, not_before), np.minimum(late, not_after)
 
 
-def _beside_fixed(of: Frame, early: IntArray, late: IntArray) -> tuple[IntArray, IntArray]:
-    """Return windows moved past periods that compulsory parts fill (timetable propagation)."""
-    duration = of.view.duration
-    ends = early + duration
-    spare = _spare_capacity(of, np.minimum(late, ends), ends)
+def _apply_timetable(frame: Frame, early: IntArray, late: IntArray) -> tuple[IntArray, IntArray]:
+    """Return the earliest and latest starts, moved past periods that compulsory parts fill."""
+    duration = frame.view.duration
+    early_end = early + duration
+
+    # The compulsory part is [late, early_end), which is empty for a wide window.
+    part_begin = np.minimum(late, early_end)
+    spare = _spare_capacity(frame, part_begin, early_end)
     if (spare < 0).any():
-        return late + 1, late
-    blocked = (of.weight.astype(np.int32)[:, :, None] > spare.astype(np.int32)[:, None]).any(axis=0)
-    who, when = np.divmod(np.flatnonzero(blocked), of.horizon + 1)
-    # Only periods that the earliest or the latest start would use, but not both, move a window.
-    ahead = (when >= early[who]) & (when < np.minimum(late, ends)[who])
-    behind = (when >= np.maximum(late, ends)[who]) & (when < (late + duration)[who])
-    first, last = early.copy(), late.copy()
-    np.maximum.at(first, who[ahead], when[ahead] + 1)
-    np.minimum.at(last, who[behind], when[behind] - duration[who[behind]])
-    return first, last
+        return late + 1, late  # Empty windows signal the contradiction.
+
+    # List the pairs of an activity and a period in which some resource has too little left for it.
+    exceeds_spare = frame.demand.astype(np.int32)[:, :, None] > spare.astype(np.int32)[:, None]
+    activity, period = np.divmod(np.flatnonzero(exceeds_spare.any(axis=0)), frame.horizon + 1)
+
+    # A pair matters if the earliest or the latest start would use that period. The activity's own
+    # compulsory part is left out, because `spare` has already counted its demand there.
+    after_part = np.maximum(late, early_end)
+    blocks_early = (period >= early[activity]) & (period < part_begin[activity])
+    blocks_late = (period >= after_part[activity]) & (period < (late + duration)[activity])
+
+    new_early, new_late = early.copy(), late.copy()
+    np.maximum.at(new_early, activity[blocks_early], period[blocks_early] + 1)
+    advanced = activity[blocks_late]
+    np.minimum.at(new_late, advanced, period[blocks_late] - duration[advanced])
+    return new_early, new_late
 
 
-def _spare_capacity(of: Frame, begin: IntArray, end: IntArray) -> FloatArray:
-    """Return the free units (r, horizon + 1) if each activity runs from `begin` to `end`."""
-    count, size = len(of.weight), of.horizon + 1
-    place, weight = size * np.arange(count)[:, None], of.weight.ravel()
-    change = np.bincount((place + begin).ravel(), weight, count * size)
-    change -= np.bincount((place + end).ravel(), weight, count * size)
-    spare: FloatArray = of.capacity - change.reshape(count, size).cumsum(axis=1, dtype=np.float64)
+def _spare_capacity(frame: Frame, begin: IntArray, end: IntArray) -> FloatArray:
+    """Return the free units (r, horizon + 1) if each activity runs from `begin` to `end` (n,)."""
+    resources = len(frame.demand)
+    periods = frame.horizon + 1
+
+    # `bincount` adds each demand at its begin and removes it at its end, in the flattened table.
+    row_offset = periods * np.arange(resources)[:, None]
+    demand = frame.demand.ravel()
+    change = np.bincount((row_offset + begin).ravel(), demand, resources * periods)
+    change -= np.bincount((row_offset + end).ravel(), demand, resources * periods)
+
+    usage = change.reshape(resources, periods).cumsum(axis=1, dtype=np.float64)
+    spare: FloatArray = frame.capacity - usage
     return spare
 
 
-def _overloaded(of: Frame, windows: Windows) -> bool:
-    """Return whether some interval [a, b) must hold more work than its capacity allows.
+def _has_overloaded_interval(frame: Frame, windows: Windows) -> bool:
+    """Return whether some interval [a, b) must hold more work than a resource supplies.
 
-    For a fixed a the least work of an activity inside is a ramp in b: it begins at the larger one
-    of a and the latest start, and rises by one per period up to the smaller one of the duration
-    and what is left of it after a if it starts earliest (Baptiste, Le Pape, Nuijten 2001).
+    For a fixed a, the least time that an activity spends in the interval is a ramp in b (Baptiste,
+    Le Pape, Nuijten 2001). From b = max(a, latest start) on, it rises by one per period until it
+    reaches min(duration, earliest end - a). So two cumulative sums give the work for all b at once.
     """
-    duration, size = of.view.duration, of.horizon + 2
-    ends = windows.early + duration
-    is_suspect = np.zeros((len(of.weight), of.horizon + 1), dtype=bool)
-    is_suspect[:, np.concatenate([windows.early, windows.late, ends])] = True
-    for start in (windows.early, windows.late, (windows.early + windows.late) // 2):
-        # What is overloaded whatever the starts are is so with these, which few intervals are.
-        left = _spare_capacity(of, start, start + duration)[:, ::-1].cumsum(axis=1)
-        is_suspect &= (left < np.maximum.accumulate(left, axis=1))[:, ::-1]
-    suspects = np.argwhere(is_suspect)
-    for first in range(0, len(suspects), _AT_ONCE):
-        row, begins = suspects[first : first + _AT_ONCE].T
-        rise = np.maximum(0, np.minimum(duration, ends - begins[:, None]))
-        foot = np.maximum(windows.late, begins[:, None]) + size * np.arange(len(row))[:, None]
-        weight = of.weight[row].ravel()
-        slope = np.bincount(foot.ravel(), weight, len(row) * size)
-        slope -= np.bincount((foot + rise).ravel(), weight, len(row) * size)
-        slope[size * np.arange(len(row)) + begins] -= of.capacity[row, 0]
-        if slope.reshape(len(row), size).cumsum(axis=1).cumsum(axis=1).max() > 0:
+    duration = frame.view.duration
+    early_end = windows.early + duration
+    columns = frame.horizon + 2
+
+    candidates = _candidate_beginnings(frame, windows)
+    for first in range(0, len(candidates), _BATCH_SIZE):
+        resource, begin = candidates[first : first + _BATCH_SIZE].T
+        rows = len(resource)
+
+        # The ramps (rows, n), with one row per candidate.
+        ramp_begin = np.maximum(windows.late, begin[:, None])
+        ramp_height = np.maximum(0, np.minimum(duration, early_end - begin[:, None]))
+
+        # The slope of (work - supply) changes where a ramp begins or ends, and at a, where the
+        # supply begins. `bincount` collects these changes in a flattened table (rows, columns).
+        row_offset = columns * np.arange(rows)
+        ramp_cell = ramp_begin + row_offset[:, None]
+        demand = frame.demand[resource].ravel()
+        slope_change = np.bincount(ramp_cell.ravel(), demand, rows * columns)
+        slope_change -= np.bincount((ramp_cell + ramp_height).ravel(), demand, rows * columns)
+        slope_change[row_offset + begin] -= frame.capacity[resource, 0]
+
+        excess_work = slope_change.reshape(rows, columns).cumsum(axis=1).cumsum(axis=1)
+        if excess_work.max() > 0:
             return True
     return False
+
+
+def _candidate_beginnings(frame: Frame, windows: Windows) -> IntArray:
+    """Return the pairs (resource, a) for which an interval [a, b) may be overloaded."""
+    duration = frame.view.duration
+
+    # Only the earliest starts, latest starts and earliest ends are tried for a.
+    is_candidate = np.zeros((len(frame.demand), frame.horizon + 1), dtype=bool)
+    is_candidate[:, np.concatenate([windows.early, windows.late, windows.early + duration])] = True
+
+    # An interval that is overloaded for all starts is also overloaded for these three choices of
+    # starts. Testing them is cheap, and leaves few candidates.
+    for start in (windows.early, windows.late, (windows.early + windows.late) // 2):
+        # With time reversed, this sums the spare capacity from each a to the horizon. The interval
+        # [a, b) is overloaded if the sum from a is smaller than the sum from b.
+        spare_from = _spare_capacity(frame, start, start + duration)[:, ::-1].cumsum(axis=1)
+        begins_overload = spare_from < np.maximum.accumulate(spare_from, axis=1)
+        is_candidate &= begins_overload[:, ::-1]
+    return np.argwhere(is_candidate)

@@ -1,4 +1,4 @@
-"""How reasons write activities and times."""
+"""Formats activities and times for the explanations of a result."""
 
 import numpy as np
 
@@ -6,20 +6,28 @@ from planner.models.rcpsp.calendar import Calendar
 from planner.models.rcpsp.view import View
 
 SHOWN = 12
-"""Names written out in one reason."""
+"""The most items that one explanation lists."""
 
 
-def listed(view: View, numbers: list[int]) -> str:
-    """Return the names of the first few activities, without the origin of time windows."""
+def listed(view: View, activities: list[int]) -> str:
+    """Return the names of the first `SHOWN` activities, and the count of the others."""
+    # The origin is a dummy last activity that stands for time 0. The user never wrote it.
     if view.has_origin:
-        numbers = [each for each in numbers if each != view.activities - 1]
-    shown = ", ".join(view.names[each] for each in numbers[:SHOWN])
-    return shown + (f" and {len(numbers) - SHOWN} more" if len(numbers) > SHOWN else "")
+        activities = [activity for activity in activities if activity != view.activities - 1]
+
+    text = ", ".join(view.names[activity] for activity in activities[:SHOWN])
+    if len(activities) > SHOWN:
+        text += f" and {len(activities) - SHOWN} more"
+    return text
 
 
 def dated(calendar: Calendar | None, time: int, *, is_end: bool) -> str:
-    """Return a time in periods, followed by its date if there is a calendar."""
-    if calendar is None or time < is_end:  # Nothing ends before the first period does.
+    """Return a time in periods, followed by its date if the calendar has one for it."""
+    # An end takes the date of the period before it, so time 0 has a date only as a start.
+    first_dated_time = 1 if is_end else 0
+    if calendar is None or time < first_dated_time:
         return str(time)
+
     times = np.array([time], np.int64)
-    return f"{time} ({(calendar.ends(times) if is_end else calendar.begins(times))[0]})"
+    (date,) = calendar.ends(times) if is_end else calendar.begins(times)
+    return f"{time} ({date})"

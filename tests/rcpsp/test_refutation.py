@@ -13,7 +13,7 @@ from planner.models.rcpsp.certificate import BoundsCertificate, RefutationProof
 from planner.models.rcpsp.check import check_certificate
 from planner.models.rcpsp.explain import explain
 from planner.models.rcpsp.plan import SchedulePlan
-from planner.models.rcpsp.redundant import cut_both_ends, in_units_of, rows
+from planner.models.rcpsp.redundant import cumulative_constraints, cut_both_ends, in_units_of
 from planner.models.rcpsp.refutation import IN_ORDER, follows
 from planner.models.rcpsp.samples import draw
 from planner.models.rcpsp.search import optimum, search
@@ -112,7 +112,7 @@ def test_functions_keep_what_fits(capacity):
         most = np.zeros(capacity + 1, np.int64)
         # The most that can be packed into each capacity: an unbounded knapsack.
         for room in range(1, capacity + 1):
-            most[room] = max(row.weight[size] + most[room - size] for size in range(1, room + 1))
+            most[room] = max(row.demand[size] + most[room - size] for size in range(1, room + 1))
         assert most[capacity] <= row.capacity
 
 
@@ -124,10 +124,10 @@ def test_derived_resources_are_kept_by_every_schedule(seed):
     if find_impossible(view) is not None or found is None:
         return
     times, _ = view.usage(found)
-    for row in rows(view):
+    for row in cumulative_constraints(view):
         for moment in times.tolist():
             running = (found <= moment) & (moment < found + view.duration)
-            assert row.weight[running].sum() <= row.capacity
+            assert row.demand[running].sum() <= row.capacity
 
 
 @functools.cache
