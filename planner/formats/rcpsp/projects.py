@@ -1,24 +1,40 @@
-"""What the formats of projects share: lists of jobs and lines of numbers."""
+"""Shared parts of the readers of project files: lines of numbers, jobs, and the instance data.
+
+These formats call an activity a *job*. They give resources no names, so demands and capacities are
+lists in the file's order of resources.
+"""
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, NamedTuple
 
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
 
-@dataclass(frozen=True, slots=True)
-class Job:
-    """An activity: its name, periods, units of each resource, and the names of successors."""
+class NumberLine(NamedTuple):
+    """The integers on one line of a file."""
 
-    name: str
+    line: int
+    """Counted from 1."""
+    values: list[int]
+
+
+class JobMode(NamedTuple):
+    """One way to execute a job: its periods, and its units of each resource."""
+
     duration: int
     demand: Sequence[int]
-    successors: Sequence[str] = field(default=())
-    other_modes: Sequence[tuple[int, Sequence[int]]] = ()
-    """Periods and units of every mode after the first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """An activity with at least one mode, and the names of its successors."""
+
+    name: str
+    modes: Sequence[JobMode]
+    successors: Sequence[str] = ()
 
 
 def project(
@@ -29,29 +45,29 @@ def project(
     lags: Sequence[dict[str, Any]] = (),
     budgets: int = 0,
 ) -> InstanceData:
-    """Return the data of an instance; resources are R1, R2, ..., the last `budgets` N1, ..."""
-    holders = [f"R{number}" for number in range(1, len(capacity) - budgets + 1)]
-    holders += [f"N{number}" for number in range(1, budgets + 1)]
-    activities = []
-    for job in jobs:
-        modes: list[dict[str, Any]] = []
-        for duration, asked in [(job.duration, job.demand), *job.other_modes]:
-            demand = {holder: units for holder, units in zip(holders, asked, strict=True) if units}
-            modes.append({"duration": duration} | ({"demand": demand} if demand else {}))
-        row: dict[str, Any] = {"name": job.name}
-        row |= {"modes": modes} if job.other_modes else modes[0]
-        row |= {"successors": list(job.successors)} if job.successors else {}
-        activities.append(row)
+    """Return the data of an instance.
+
+    The last `budgets` resources are non-renewable and named N1, N2, ...; the others are R1, R2, ...
+    `source` describes the file, and `lags` are entries of the field `time_lags`.
+    """
+    renewable_names = [f"R{number}" for number in range(1, len(capacity) - budgets + 1)]
+    budget_names = [f"N{number}" for number in range(1, budgets + 1)]
+    resource_names = renewable_names + budget_names
+
+    resources = []
+    for resource_name, units in zip(resource_names, capacity, strict=True):
+        resource: dict[str, Any] = {"name": resource_name, "capacity": units}
+        if resource_name.startswith("N"):
+            resource["renewable"] = False
+        resources.append(resource)
+
     values: dict[str, Any] = {
         "problem": "rcpsp",
         "schema_version": 1,
         "name": name,
         "source": source,
-        "resources": [
-            {"name": holder, "capacity": units} | ({"renewable": False} if holder[0] == "N" else {})
-            for holder, units in zip(holders, capacity, strict=True)
-        ],
-        "activities": activities,
+        "resources": resources,
+        "activities": [_activity_data(job, resource_names) for job in jobs],
     }
     if lags:
         values["time_lags"] = list(lags)
@@ -59,23 +75,44 @@ def project(
     return InstanceData(values, comments=comments)
 
 
-def rows_of_numbers(file: Source, fix: str) -> list[tuple[int, list[int]]]:
-    """Return (line from 1, numbers) of every line that is not blank.
+def _activity_data(job: Job, resource_names: list[str]) -> dict[str, Any]:
+    """Return a job as an entry of `activities`, without demands of zero and empty fields."""
+    modes = []
+    for mode in job.modes:
+        mode_data: dict[str, Any] = {"duration": mode.duration}
+        named_demand = zip(resource_names, mode.demand, strict=True)
+        demand = {name: units for name, units in named_demand if units}
+        if demand:
+            mode_data["demand"] = demand
+        modes.append(mode_data)
 
-    Brackets round a number are left out. Raises `InputError` (`import-syntax`) for other text and
-    for a file without numbers.
+    activity: dict[str, Any] = {"name": job.name}
+    if len(modes) > 1:
+        activity["modes"] = modes
+    else:
+        activity |= modes[0]
+    if job.successors:
+        activity["successors"] = list(job.successors)
+    return activity
+
+
+def rows_of_numbers(file: Source, fix: str) -> list[NumberLine]:
+    """Return the integers of every line that is not blank; `[-3]` is read as -3.
+
+    Raises `InputError` (`import-syntax`) with the advice `fix` for other text, and for a file
+    without numbers.
     """
     rows = []
-    for number, line in enumerate(file.text.splitlines(), start=1):
-        words = re.sub(r"\[(-?\d{1,9})\]", r" \1 ", line).split()
+    for line, text in enumerate(file.text.splitlines(), start=1):
+        words = re.sub(r"\[(-?\d{1,9})\]", r" \1 ", text).split()
         if not words:
             continue
         if all(re.fullmatch(r"-?[0-9]{1,9}", word) for word in words):
-            rows.append((number, [int(word) for word in words]))
+            rows.append(NumberLine(line, [int(word) for word in words]))
         else:
-            file.add_error(
-                "import-syntax", "the line contains something other than numbers", fix, line=number
-            )
+            message = "the line contains something other than numbers"
+            file.add_error("import-syntax", message, fix, line=line)
+
     if not rows:
         file.add_error("import-syntax", "the file has no numbers", fix)
     file.stop_if_faulty()

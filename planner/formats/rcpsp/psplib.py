@@ -4,14 +4,31 @@ The format is that of ProGen (Kolisch, Sprecher, EJOR 96, 1996). Jobs keep their
 dummy source and sink included, so that starts can be compared job by job.
 """
 
+# The sections that are read look like this. A `.mm` file has several modes per job.
+#
+#     PRECEDENCE RELATIONS:
+#     jobnr.  #modes  #successors  successors
+#        1       1         1          2
+#        2       2         0
+#     REQUESTS/DURATIONS:
+#     jobnr.  mode  duration  R 1  N 1
+#        1      1       0      0    0
+#        2      1       5      2    6
+#               2       8      1    3
+#     RESOURCEAVAILABILITIES:
+#       R 1  N 1
+#         4   10
+#
+# R is a renewable resource, and N a non-renewable one: a budget for the whole project.
+
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 from planner.formats.accounting import note, note_unused_keys
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.formats.rcpsp.projects import Job, project
+from planner.formats.rcpsp.projects import Job, JobMode, project
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, whole
 from planner.formats.timelines import timeline_of
@@ -36,8 +53,27 @@ FORMAT = Format(
     write="planner.formats.rcpsp.psplib:write",
 )
 _FIX = "Use an unmodified file of PSPLIB or MMLIB."
-_RELATIONS, _REQUESTS, _CAPACITIES = "PRECEDENCE", "REQUESTS", "RESOURCEAVAILABILITIES"
+
+# A section is known by the first word of its heading.
 _PROJECT = "PROJECT"
+_RELATIONS = "PRECEDENCE"
+_REQUESTS = "REQUESTS"
+_CAPACITIES = "RESOURCEAVAILABILITIES"
+
+
+class _Row(NamedTuple):
+    """A line of a section that begins with a digit."""
+
+    line: int
+    words: list[str]
+
+
+class _Relation(NamedTuple):
+    """The entry of one job under the precedence relations."""
+
+    line: int
+    mode_count: int
+    successors: list[int]
 
 
 def signature(sample: Sample) -> Match:
@@ -52,27 +88,31 @@ def read(source: Path, options: Options) -> InstanceData:
     `import-unsupported`) with every error of the file.
     """
     file = Source(source)
-    parts = _sections(file)
-    successors = _relations(file, parts[_RELATIONS])
-    capacity = _capacities(file, parts[_CAPACITIES])
+    sections = _read_sections(file)
+    relations = _read_relations(file, sections[_RELATIONS])
+    capacity = _read_capacities(file, sections[_CAPACITIES])
     file.stop_if_faulty()
-    requests = _requests(file, parts[_REQUESTS], len(capacity))
-    budgets = _budgets(file, len(capacity))
+
+    # The requests can be read only once the number of resources is known.
+    modes_by_job = _read_requests(file, sections[_REQUESTS], len(capacity))
+    budgets = _count_budgets(file, len(capacity))
     file.stop_if_faulty()
-    if successors.keys() != requests.keys():
+    if relations.keys() != modes_by_job.keys():
         message = "the precedence relations and the requests list different jobs"
         file.stop("import-count", message, _FIX)
+
     jobs = []
-    for number, (line, count, after) in successors.items():
-        modes = requests[number]
-        if len(modes) != count:
-            message = f"job {number} has {count} modes, and requests for {len(modes)}"
+    for job, (line, mode_count, successors) in relations.items():
+        modes = modes_by_job[job]
+        if len(modes) != mode_count:
+            message = f"job {job} has {mode_count} modes, and requests for {len(modes)}"
             file.add_error("import-count", message, _FIX, line=line)
-        for other in after:
-            if other not in successors:
-                message = f"job {number} precedes job {other}, which does not exist"
+        for successor in successors:
+            if successor not in relations:
+                message = f"job {job} precedes job {successor}, which does not exist"
                 file.add_error("import-reference", message, _FIX, line=line)
-        jobs.append(Job(f"job{number}", *modes[0], [f"job{each}" for each in after], modes[1:]))
+        jobs.append(Job(f"job{job}", modes, [f"job{successor}" for successor in successors]))
+
     file.stop_if_faulty()
     return project(source.stem, f"{source.name} (PSPLIB)", jobs, capacity, budgets=budgets)
 
@@ -82,107 +122,126 @@ def write(result: "Result", instance: "Rcpsp", path: Path, options: Options) -> 
 
     Raises `CapabilityError` without a schedule, and for one in which an activity pauses.
     """
-    bars, plan = timeline_of(result, instance), cast("RcpspPlan", result.plan)
+    # The timeline has one lane per activity, and one more bar for each pause.
+    bars = timeline_of(result, instance)
     if len(bars) > len(bars.lanes):
         raise CapabilityError(
             "`psplib` cannot represent an activity that pauses; export `gantt-csv`"
         )
+
+    plan = cast("RcpspPlan", result.plan)
     view = instance.project.realised(plan)
     end = plan.start + view.duration
     columns = {"start": plan.start, "duration": view.duration, "end": end}
     if plan.kind == "modes":
         columns["mode"] = plan.mode + 1
+
     lines = [f"makespan {int(end.max())}", " ".join(["job", *columns])]
     lines += [" ".join(map(str, row)) for row in zip(view.names, *columns.values(), strict=True)]
     return write_file(path, "\n".join(lines) + "\n")
 
 
-def _sections(file: Source) -> dict[str, list[tuple[int, list[str]]]]:
-    """Return the rows of numbers below each of the headings that matter."""
-    found: dict[str, list[tuple[int, list[str]]]] = {}
-    rows: list[tuple[int, list[str]]] | None = None
-    for number, line in enumerate(file.text.splitlines(), start=1):
-        head = re.match(r"\s*([A-Z]{2,})", line.replace("RESOURCE AVAIL", "RESOURCEAVAIL"))
-        if head is not None:
-            rows = found.setdefault(head[1], [])
-        elif rows is not None and re.match(r"\s*\d", line):
-            rows.append((number, line.split()))
-    for head_ in (_RELATIONS, _REQUESTS, _CAPACITIES):
-        if not found.get(head_):
-            file.add_error("import-syntax", f"there is nothing below a heading `{head_}`", _FIX)
+def _read_sections(file: Source) -> dict[str, list[_Row]]:
+    """Return the rows of numbers below each heading, and note which data go unused."""
+    sections: dict[str, list[_Row]] = {}
+    rows: list[_Row] | None = None
+    for line, text in enumerate(file.text.splitlines(), start=1):
+        # A heading begins with a word in capitals. Some files put a space into the last heading.
+        heading = re.match(r"\s*([A-Z]{2,})", text.replace("RESOURCE AVAIL", "RESOURCEAVAIL"))
+        if heading is not None:
+            rows = sections.setdefault(heading[1], [])
+        elif rows is not None and re.match(r"\s*\d", text):
+            rows.append(_Row(line, text.split()))
+
+    for name in (_RELATIONS, _REQUESTS, _CAPACITIES):
+        if not sections.get(name):
+            file.add_error("import-syntax", f"there is nothing below a heading `{name}`", _FIX)
     file.stop_if_faulty()
+
     known = (_RELATIONS, _REQUESTS, _CAPACITIES, _PROJECT)
-    note_unused_keys((name for name in found if found[name] and name not in known), "Sections")
+    unused = (name for name in sections if sections[name] and name not in known)
+    note_unused_keys(unused, "Sections")
+
     # The third column is the release date, which is 0 in the published sets.
-    is_late = any(words[2:3] != ["0"] for _, words in found.get(_PROJECT, ()))
-    note("Horizon, release date, due date and tardiness cost are not used.", is_warning=is_late)
-    return found
+    has_release = any(row.words[2:3] != ["0"] for row in sections.get(_PROJECT, ()))
+    note("Horizon, release date, due date and tardiness cost are not used.", is_warning=has_release)
+    return sections
 
 
-def _budgets(file: Source, resources: int) -> int:
-    """Return how many resources are nonrenewable, by the head and by the names of the columns."""
-    counts = dict(re.findall(r"-\s*(nonrenewable|doubly) ?\w*\s*:\s*(\d{1,9})", file.text))
-    kinds = "".join(re.findall(r"\b([RND]) *\d", file.text.rpartition("AVAILABILITIES")[2]))
-    budgets = int(counts.get("nonrenewable", kinds.count("N")))
-    if int(counts.get("doubly", 0)) or "D" in kinds:
+def _read_relations(file: Source, rows: list[_Row]) -> dict[int, _Relation]:
+    """Return the precedence relations by job number."""
+    relations: dict[int, _Relation] = {}
+    for row in rows:
+        values = _integers(file, row, at_least=3)
+        if values is None:
+            continue
+
+        job, mode_count, successor_count, *successors = values
+        if job in relations or successor_count != len(successors):
+            message = f"job {job} is listed twice, or does not have {successor_count} successors"
+            file.add_error("import-count", message, _FIX, line=row.line)
+        relations[job] = _Relation(row.line, mode_count, successors)
+    return relations
+
+
+def _read_requests(file: Source, rows: list[_Row], resources: int) -> dict[int, list[JobMode]]:
+    """Return the modes by job number."""
+    modes_by_job: dict[int, list[JobMode]] = {}
+    current_modes: list[JobMode] = []
+    for row in rows:
+        values = _integers(file, row, at_least=3)
+        if values is None:
+            break
+
+        # A row has the mode, the duration and the demands. A job's first row also has its number.
+        mode_columns = 2 + resources
+        if len(values) == mode_columns + 1:
+            job = values.pop(0)
+            current_modes = modes_by_job.setdefault(job, [])
+
+        mode, duration, *demand = values
+        if len(demand) != resources or mode != len(current_modes) + 1:
+            message = (
+                f"this is not a job or its next mode, with a duration and {resources} requests"
+            )
+            file.stop("import-count", message, _FIX, line=row.line)
+        current_modes.append(JobMode(duration, demand))
+    return modes_by_job
+
+
+def _read_capacities(file: Source, rows: list[_Row]) -> list[int]:
+    first, *surplus = rows
+    if surplus:
+        message = "this is a second line of capacities"
+        file.add_error("import-count", message, _FIX, line=surplus[0].line)
+    return _integers(file, first, at_least=1) or []
+
+
+def _count_budgets(file: Source, resources: int) -> int:
+    """Return how many resources are non-renewable, and check that they are the last columns."""
+    # The file's header may declare counts, as in `- nonrenewable : 2 N`.
+    declared = dict(re.findall(r"-\s*(nonrenewable|doubly) ?\w*\s*:\s*(\d{1,9})", file.text))
+
+    # The capacities may have labels: `R 1  R 2  N 1` gives "RRN". D means doubly constrained.
+    _, _, capacity_text = file.text.rpartition("AVAILABILITIES")
+    labels = "".join(re.findall(r"\b([RND]) *\d", capacity_text))
+
+    budgets = int(declared.get("nonrenewable", labels.count("N")))
+    if int(declared.get("doubly", 0)) or "D" in labels:
         fix = "Write each as a renewable and a nonrenewable resource."
         file.add_error("import-unsupported", "the project has doubly constrained resources", fix)
-    elif budgets > resources or kinds not in {"", "R" * (resources - budgets) + "N" * budgets}:
+    elif budgets > resources or labels not in {"", "R" * (resources - budgets) + "N" * budgets}:
         message = f"the columns are not {resources} resources with {budgets} nonrenewable ones last"
         file.add_error("import-count", message, _FIX)
     return budgets
 
 
-def _numbers(file: Source, line: int, words: list[str], least: int) -> list[int] | None:
-    values = [whole(word) for word in words]
-    known = [value for value in values if value is not None]
-    if len(known) < len(values) or len(known) < least:
+def _integers(file: Source, row: _Row, at_least: int) -> list[int] | None:
+    """Return the words of a row as integers, or record an error and return `None`."""
+    parsed = [whole(word) for word in row.words]
+    integers = [value for value in parsed if value is not None]
+    if len(integers) < len(parsed) or len(integers) < at_least:
         message = "the line does not have the integers that its section requires"
-        file.add_error("import-syntax", message, _FIX, line=line)
+        file.add_error("import-syntax", message, _FIX, line=row.line)
         return None
-    return known
-
-
-def _relations(
-    file: Source, rows: list[tuple[int, list[str]]]
-) -> dict[int, tuple[int, int, list[int]]]:
-    """Return line, number of modes and successors of every job."""
-    found: dict[int, tuple[int, int, list[int]]] = {}
-    for line, words in rows:
-        values = _numbers(file, line, words, 3)
-        if values is None:
-            continue
-        job, modes, count, *after = values
-        if job in found or count != len(after):
-            message = f"job {job} is listed twice, or does not have {count} successors"
-            file.add_error("import-count", message, _FIX, line=line)
-        found[job] = (line, modes, after)
-    return found
-
-
-def _requests(
-    file: Source, rows: list[tuple[int, list[str]]], resources: int
-) -> dict[int, list[tuple[int, list[int]]]]:
-    """Return duration and demand of the modes of every job; only its first line need name it."""
-    found: dict[int, list[tuple[int, list[int]]]] = {}
-    modes: list[tuple[int, list[int]]] = []
-    for line, words in rows:
-        values = _numbers(file, line, words, 3)
-        if values is None:
-            break
-        if len(values) == resources + 3:
-            modes = found.setdefault(values.pop(0), [])
-        if len(values) != resources + 2 or values[0] != len(modes) + 1:
-            message = (
-                f"this is not a job or its next mode, with a duration and {resources} requests"
-            )
-            file.stop("import-count", message, _FIX, line=line)
-        modes.append((values[1], values[2:]))
-    return found
-
-
-def _capacities(file: Source, rows: list[tuple[int, list[str]]]) -> list[int]:
-    line, words = rows[0]
-    if rows[1:]:
-        file.add_error("import-count", "this is a second line of capacities", _FIX, line=rows[1][0])
-    return _numbers(file, line, words, 1) or []
+    return integers
