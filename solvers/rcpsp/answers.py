@@ -1,4 +1,4 @@
-"""From schedules and proofs to the answer of a method."""
+"""Conversion of a schedule and a proved lower bound into the `Answer` of a method."""
 
 from typing import Any
 
@@ -10,31 +10,34 @@ from planner.models.rcpsp.view import View
 from planner.solvers.contract import Answer
 
 IMPOSSIBLE = "the lags or a single activity exclude every plan"
-"""Why `auto` takes a method that needs no solver where that is so."""
+"""The reason that `auto` gives for choosing a method without a solver for such a project."""
 
 
 def answer_for(
-    view: View, start: IntArray | None, proved: tuple[int, Proof] | None, **more: Any
+    view: View, start: IntArray | None, proved: tuple[int, Proof] | None, **fields: Any
 ) -> Answer:
-    """Return the answer of a method: its schedule, if any, and the proof of its bound, if any.
+    """Return an answer with the starts (n,) and the lower bound with its proof, each if given.
 
-    `more` are other fields of `Answer`: `stopped_by`, `solver_bound`, `backends`, ...
+    `fields` are further fields of `Answer`, such as `stopped_by` or `backends`.
     """
     certificate = None
     if proved is not None:
-        certificate = BoundsCertificate(value=float(proved[0]), proof=proved[1])
+        bound, proof = proved
+        certificate = BoundsCertificate(value=float(bound), proof=proof)
     if start is None:
-        return Answer(certificate=certificate, **more)
-    start = view.without_origin(start)
+        return Answer(certificate=certificate, **fields)
+
+    # A view may have a dummy activity, the origin, that stands for time 0. Plans do not have it.
+    plan_start = view.without_origin(start)
     return Answer(
-        plan=SchedulePlan(start=start),
-        objective=float((view.with_origin(start) + view.duration).max()),
+        plan=SchedulePlan(start=plan_start),
+        objective=float((view.with_origin(plan_start) + view.duration).max()),
         certificate=certificate,
-        **more,
+        **fields,
     )
 
 
 def impossible(view: View) -> Answer | None:
-    """Return the answer where the lags or a single activity exclude every plan, else `None`."""
+    """Return the answer "infeasible" if the lags or one activity exclude every plan, or `None`."""
     certificate = find_impossible(view)
     return None if certificate is None else Answer(certificate=certificate, infeasible=True)

@@ -1,4 +1,13 @@
-"""Small projects: every way to resolve resource conflicts, in a search that the check repeats."""
+"""The method `branching`: branch and bound over resource conflicts, for small projects.
+
+`search` looks for a schedule whose makespan is at most a given horizon. It starts all activities as
+early as the lags allow, and branches on which activity waits wherever a resource is overloaded.
+This method lowers the horizon below each schedule found, until the search finds none.
+
+The verifier can repeat that last search, so an `ExhaustiveProof` needs to store nothing. Other
+bounds come from `best_bound(view, makespan)`, which tries expensive bounds only while it is below
+that makespan.
+"""
 
 from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.bounds import best_bound, find_impossible
@@ -8,72 +17,78 @@ from planner.models.rcpsp.search import LARGEST, search
 from planner.models.rcpsp.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.rcpsp.answers import IMPOSSIBLE, answer_for, impossible
+from planner.solvers.rcpsp.sgs import makespan
 
-SOON = 100
-"""Steps of the search that take some hundredths of a second, less than a solver needs to start."""
+QUICK_STEPS = 100
+"""Nodes that the search visits in some hundredths of a second, less than a solver needs to load."""
 
 
 def refuses(instance: Rcpsp) -> str | None:
-    """Say why an instance is not for this method, or return `None`."""
+    """Return why this method does not support the instance, or `None`."""
     if instance.view.activities > LARGEST:
         return f"it handles up to {LARGEST} activities; use `cpsat`"
     return None
 
 
 def fits(instance: Rcpsp) -> str | None:
-    """Say why the search is the best method, which it is where it ends soon, or return `None`."""
-    view, left = instance.view, SOON
+    """Return why `auto` should choose this method, if it ends within `QUICK_STEPS`, or `None`."""
+    view = instance.view
     if find_impossible(view) is not None:
         return IMPOSSIBLE
+
+    steps_left = QUICK_STEPS
     horizon: int | None = None
     while True:
-        found = search(view, horizon, left)
-        if not found.is_complete:
+        result = search(view, horizon, steps_left)
+        if not result.is_complete:
             return None
-        if found.start is None:
+        if result.start is None:
             return "a short search covers every order of the competing activities"
-        left -= found.steps
-        horizon = _makespan(view, found.start) - 1
+        steps_left -= result.steps
+        horizon = makespan(view, result.start) - 1
 
 
 def solve(instance: Rcpsp, run: Run) -> Answer:
-    """Return the best schedule: each must be shorter than the last, until there is none."""
+    """Search for ever shorter schedules, and return the last one."""
     view = instance.view
-    none = impossible(view)
-    if none is not None:
-        return none
+    infeasible = impossible(view)
+    if infeasible is not None:
+        return infeasible
+
     start: IntArray | None = None
     while run.stopping() is None:
-        horizon = None if start is None else _makespan(view, start) - 1
-        found = search(view, horizon)
-        if found.start is None:
-            return _end(view, start, found.is_complete)
-        start = found.start
+        horizon = None if start is None else makespan(view, start) - 1
+        result = search(view, horizon)
+        if result.start is None:
+            return _final_answer(view, start, result.is_complete)
+        start = result.start
         run.report("search", answer=answer_for(view, start, None))
-        proved = best_bound(view, _makespan(view, start))
-        if proved[0] >= _makespan(view, start):
-            return answer_for(view, start, proved)
+
+        # A schedule that meets a lower bound needs no further search.
+        bound, proof = best_bound(view, makespan(view, start))
+        if bound >= makespan(view, start):
+            return answer_for(view, start, (bound, proof))
     return answer_for(view, start, best_bound(view, 0), stopped_by=run.stopping())
 
 
-def exhaustive_proof(view: View, value: int, steps: int) -> tuple[int, Proof] | None:
-    """Return the proof that no makespan is below `value`, if a short search gives it."""
+def exhaustive_proof(view: View, bound: int, steps: int) -> tuple[int, Proof] | None:
+    """Return `bound` with a proof, if a search of `steps` nodes excludes all shorter makespans."""
     if view.activities > LARGEST:
         return None
-    found = search(view, value - 1, steps)
-    return (value, ExhaustiveProof()) if found.is_complete and found.start is None else None
+    result = search(view, bound - 1, steps)
+    if result.is_complete and result.start is None:
+        return bound, ExhaustiveProof()
+    return None
 
 
-def _makespan(view: View, start: IntArray) -> int:
-    return int((start + view.duration).max())
-
-
-def _end(view: View, start: IntArray | None, is_complete: bool) -> Answer:
-    notes = () if is_complete else ("The search stopped at its step limit.",)
-    if start is None:
-        if is_complete:
-            return Answer(certificate=ExhaustedCertificate(), infeasible=True)
-        return answer_for(view, None, best_bound(view, 0), notes=notes)
+def _final_answer(view: View, start: IntArray | None, is_complete: bool) -> Answer:
+    """Return the answer after a search that found nothing shorter than the best `start`, if any."""
     if is_complete:
-        return answer_for(view, start, (_makespan(view, start), ExhaustiveProof()))
-    return answer_for(view, start, best_bound(view, _makespan(view, start)), notes=notes)
+        if start is None:
+            return Answer(certificate=ExhaustedCertificate(), infeasible=True)
+        return answer_for(view, start, (makespan(view, start), ExhaustiveProof()))
+
+    notes = ("The search stopped at its step limit.",)
+    if start is None:
+        return answer_for(view, None, best_bound(view, 0), notes=notes)
+    return answer_for(view, start, best_bound(view, makespan(view, start)), notes=notes)

@@ -1,18 +1,28 @@
-"""The least makespan: a short search without a solver, then the portfolio, then a certificate.
+"""The method `cpsat` for the makespan of a project without modes, budgets or breaks.
 
-Most projects are closed by the first step, in less time than a solver needs to start.
+1. `opening` runs short heuristics and bounds. They solve most projects in less time than CP-SAT
+   needs to load.
+2. `solve` runs the portfolio of CP-SAT and heuristics.
+3. The verifier cannot check CP-SAT's bound, so `solve` then tries to prove that bound again.
+
+All steps improve one `Incumbent`, called `best`. It holds the best schedule (`start`) with its
+makespan (`upper_bound`), the best `lower_bound` of any kind, and the `verified_bound`, which has a
+proof. It `is_closed` once the requested gap is reached or the project is known to be infeasible.
+
+Most proofs come from *shaving*: assume that an activity starts at one end of its time window, and
+shrink the window if constraint propagation then fails. Each such trial is a *probe*.
 """
 
 import itertools
 
 import numpy as np
 
+from planner.models.rcpsp import windows
 from planner.models.rcpsp.bounds import best_bound
 from planner.models.rcpsp.certificate import ConflictCertificate
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.plan import SchedulePlan
 from planner.models.rcpsp.search import LARGEST, STEPS, search
-from planner.models.rcpsp.windows import fits
 from planner.solvers.contract import Answer, Run
 from planner.solvers.rcpsp import branching, sgs
 from planner.solvers.rcpsp.answers import answer_for, impossible
@@ -22,143 +32,182 @@ from planner.solvers.rcpsp.incumbent import SOLVER, Incumbent
 from planner.solvers.rcpsp.shaving import PROBES, Stop, proof_of, refuted
 from planner.solvers.rcpsp.tabu import Tabu, is_shop
 
-_OPENING = 400
-"""Activities up to which the first step breeds schedules."""
-_OPENING_VISITS = 500_000
+# These tuning values keep the opening within some tenths of a second.
+_MAX_OPENING_ACTIVITIES = 400
+_OPENING_POPULATION = 48
+_OPENING_PROBES = 60
+_OPENING_TABU_WORK = 500_000
 """Moves times activities in the first tabu search: about a quarter of a second."""
-_FIRST_PROBES = 60
-_WITHIN_REACH, _FEW = 1.1, 45
-"""Shaving seldom closes a larger ratio of makespan and bound, unless activities are this few."""
+
+_MAX_PROVABLE_RATIO = 1.1
+"""Shaving seldom closes a larger ratio of makespan to bound, unless there are few activities."""
+_FEW_ACTIVITIES = 45
+_CELLS_PER_PROBE = 2500
+"""Activities times periods above which a probe counts as more than one. A tuning value."""
 
 
 def opening(instance: Rcpsp, run: Run) -> Answer | None:
-    """Search for some tenths of a second; return the answer where nothing can be better.
+    """Search briefly without a solver, and return the answer if that closes the gap.
 
-    Otherwise the best schedule becomes the `previous` one of the run, which `solve` begins with.
+    Otherwise return `None`. The best schedule is left in `run.previous`, where `solve` finds it.
     """
-    view, probes = instance.view, min(_FIRST_PROBES, sgs.count(run, "probes", PROBES))
-    if (none := impossible(view)) is not None:
-        return none
-    best = _first(instance, run, generates=True)
+    view = instance.view
+    probes = min(_OPENING_PROBES, sgs.count_option(run, "probes", PROBES))
+    infeasible = impossible(view)
+    if infeasible is not None:
+        return infeasible
+
+    best = _initial_incumbent(instance, run, generate_schedule=True)
     if is_shop(view):
-        return _open_shop(best, probes)
+        return _job_shop_opening(best, probes)
     if best.start is not None:
         run.previous = SchedulePlan(start=view.without_origin(best.start))
-    if view.activities > (LARGEST if best.start is None else _OPENING):
+
+    # Without a schedule, the next step is branch and bound, which has a lower limit on the size.
+    max_activities = LARGEST if best.start is None else _MAX_OPENING_ACTIVITIES
+    if view.activities > max_activities:
         return best.answer() if best.is_closed else None
-    best.shave(lambda: run.stopping() is not None, is_deep=False)
+
+    best.shave(lambda: run.stopping() is not None, use_probes=False)
+
+    # Maximum time lags form cycles in the lag graph, which the genetic algorithm cannot handle.
     if has_cycle(view):
-        _branch(best)
+        _branch_briefly(best)
     elif best.start is not None and not best.is_closed:
         evolution = Evolution(view, run.rng("opening"))
-        generations = min(8, 1 + 360 // view.activities)
-        for start in evolution.schedules(best.start, 48, generations, lambda: 0.0):
+        generations = min(8, 1 + 360 // view.activities)  # Larger projects get fewer.
+        for start in evolution.schedules(
+            best.start, _OPENING_POPULATION, generations, time_spent=lambda: 0.0
+        ):
             best.offer("schedules", start)
             if best.is_closed or run.stopping() is not None:
                 break
     if best.start is None:
         return None
-    _certify(best, probes)
+
+    _try_to_prove_optimal(best, probes)
     run.previous = SchedulePlan(start=view.without_origin(best.start))
-    return _answer(best) if best.is_closed else None
+    return _left_shifted_answer(best) if best.is_closed else None
 
 
-def _open_shop(best: Incumbent, probes: int) -> Answer | None:
-    """Begin a job shop with a tabu search; breeding and shaving are slow over its many periods."""
+def _job_shop_opening(best: Incumbent, probes: int) -> Answer | None:
+    """Open with a tabu search: the genetic algorithm and shaving are slow on a shop's horizon."""
     view, run = best.view, best.run
-    assert best.start is not None  # A shop has no cycle, so that one was generated.
+    assert best.start is not None  # A shop has no cycle, so a schedule was generated.
     if not best.is_closed:
         tabu = Tabu(view, best.start, run.rng("opening"))
-        moves = min(10 * view.activities, _OPENING_VISITS // view.activities)
+        moves = min(10 * view.activities, _OPENING_TABU_WORK // view.activities)
         for start in tabu.improvements(moves, lambda: best.is_closed or bool(run.stopping())):
             best.offer("schedules", start)
-    if view.activities <= _FEW:
-        best.shave(lambda: run.stopping() is not None, is_deep=False)
-        _certify(best, probes)
+
+    if view.activities <= _FEW_ACTIVITIES:
+        best.shave(lambda: run.stopping() is not None, use_probes=False)
+        _try_to_prove_optimal(best, probes)
     run.previous = SchedulePlan(start=view.without_origin(best.start))
-    return _answer(best) if best.is_closed else None
+    return _left_shifted_answer(best) if best.is_closed else None
 
 
 def solve(instance: Rcpsp, run: Run) -> Answer:
-    """Return the best schedule and the strongest proof of its makespan."""
+    """Return the best schedule, with the best lower bound on the makespan that can be proved."""
     from planner.solvers.rcpsp.portfolio import Portfolio
 
-    view, probes = instance.view, sgs.count(run, "probes", PROBES)
-    if (none := impossible(view)) is not None:
-        return none
-    best = _first(instance, run, generates=run.previous is None)
-    if not fits(view, best.ceiling // view.period):
-        best.take_proof(best_bound(view, best.ceiling))
+    view = instance.view
+    probes = sgs.count_option(run, "probes", PROBES)
+    infeasible = impossible(view)
+    if infeasible is not None:
+        return infeasible
+
+    # A project too large for shaving gets the bounds from cliques and intervals instead.
+    best = _initial_incumbent(instance, run, generate_schedule=run.previous is None)
+    if not windows.fits(view, best.upper_bound // view.period):
+        best.take_proof(best_bound(view, best.upper_bound))
     if not is_shop(view):
-        best.shave(lambda: run.stopping() is not None, is_deep=False)
+        best.shave(lambda: run.stopping() is not None, use_probes=False)
+
     Portfolio(best).search()
     if best.start is None and best.is_closed:
-        word = Answer(infeasible=True, solver=SOLVER, backends=best.backends)
-        alone = search(view.among(best.conflict), None)
-        if alone.is_complete and alone.start is None:
-            return Answer(certificate=ConflictCertificate(members=best.conflict), infeasible=True)
-        return refuted(view, _after(best, probes)) or word
-    if best.floor >= best.ceiling:
-        _certify(best, probes)
-        if best.proved[0] < best.floor and run.stopping() is None:
-            best.take_proof(branching.exhaustive_proof(view, best.floor, min(STEPS, probes // 3)))
-        best.shave(_after(best, probes // 4))
-    return _answer(best)
+        return _infeasible_answer(best, probes)
+
+    # If the schedule is optimal, spend a limited effort on a proof that the verifier can check.
+    if best.lower_bound >= best.upper_bound:
+        _try_to_prove_optimal(best, probes)
+        if best.verified_bound < best.lower_bound and run.stopping() is None:
+            steps = min(STEPS, probes // 3)
+            best.take_proof(branching.exhaustive_proof(view, best.lower_bound, steps))
+        best.shave(_stop_after(best, probes // 4))
+    return _left_shifted_answer(best)
 
 
-def _first(instance: Rcpsp, run: Run, *, generates: bool) -> Incumbent:
-    """Return the quickest bound, with the previous schedule or a generated one."""
+def _initial_incumbent(instance: Rcpsp, run: Run, *, generate_schedule: bool) -> Incumbent:
+    """Return an incumbent with the quickest bound, and a previous or generated schedule if any."""
     view = instance.view
     best = Incumbent(view, run)
     if isinstance(run.previous, SchedulePlan):
         best.offer("schedules", view.with_origin(run.previous.start))
-    if generates and not has_cycle(view):
+    if generate_schedule and not has_cycle(view):
         best.offer("schedules", serial(network(view), sgs.priorities(view, "lft")))
+
+    # Report the bound now, so that it survives if the worker is ended before its first schedule.
     if best.start is None:
-        # The bound stands even if the worker is ended before its first schedule.
-        run.report("bounds", answer=answer_for(view, None, best.proved), bound=float(best.floor))
+        answer = answer_for(view, None, best.proved)
+        run.report("bounds", answer=answer, bound=float(best.lower_bound))
     return best
 
 
-def _branch(best: Incumbent) -> None:
-    """Look for a schedule that meets the bound, then for ever shorter ones, in a few steps."""
-    left = branching.SOON
-    found = search(best.view, best.floor, branching.SOON)
+def _branch_briefly(best: Incumbent) -> None:
+    """Use branch and bound for a schedule that meets the bound, then for ever shorter ones."""
+    result = search(best.view, best.lower_bound, branching.QUICK_STEPS)
+    steps_left = branching.QUICK_STEPS
     while True:
-        if found.start is not None:
-            best.offer("schedules", found.start)
+        if result.start is not None:
+            best.offer("schedules", result.start)
         if best.is_closed or best.run.stopping() is not None:
             return
-        found = search(best.view, best.wanted()[1], left)
-        if found.start is None:
-            if found.is_complete and best.start is not None:
-                best.take_proof(branching.exhaustive_proof(best.view, best.ceiling, left))
+
+        result = search(best.view, best.open_range().high, steps_left)
+        if result.start is None:
+            if result.is_complete and best.start is not None:
+                best.take_proof(branching.exhaustive_proof(best.view, best.upper_bound, steps_left))
             return
-        left -= found.steps
+        steps_left -= result.steps
 
 
-def _certify(best: Incumbent, probes: int) -> None:
-    """Try to refute everything below the best schedule at once."""
-    is_worth_it = probes > PROBES or best.view.activities <= _FEW
-    if best.proved[0] < best.ceiling and (
-        is_worth_it or best.ceiling <= _WITHIN_REACH * best.proved[0]
-    ):
-        best.take_proof(proof_of(best.view, best.ceiling, _after(best, probes)))
+def _infeasible_answer(best: Incumbent, probes: int) -> Answer:
+    """Return the answer for a project that CP-SAT found infeasible, with a proof if possible."""
+    result = search(best.view.among(best.conflict), None)
+    if result.is_complete and result.start is None:
+        return Answer(certificate=ConflictCertificate(members=best.conflict), infeasible=True)
+
+    by_shaving = refuted(best.view, _stop_after(best, probes))
+    return by_shaving or Answer(infeasible=True, solver=SOLVER, backends=best.backends)
 
 
-def _after(best: Incumbent, probes: int) -> Stop:
-    """Return what ends shaving: counted, so that every run gives the same certificate."""
-    cells = best.view.activities * best.ceiling // best.view.period
-    tried = itertools.count(step=max(1.0, cells / 2500))
-    return lambda: next(tried) >= probes or best.run.stopping() is not None
+def _try_to_prove_optimal(best: Incumbent, probes: int) -> None:
+    """Try to exclude all shorter makespans in one run of shaving, if that is likely to work."""
+    if best.verified_bound >= best.upper_bound:
+        return
+    user_raised_probes = probes > PROBES
+    is_small = best.view.activities <= _FEW_ACTIVITIES
+    has_small_gap = best.upper_bound <= _MAX_PROVABLE_RATIO * best.verified_bound
+    if user_raised_probes or is_small or has_small_gap:
+        best.take_proof(proof_of(best.view, best.upper_bound, _stop_after(best, probes)))
 
 
-def _answer(best: Incumbent) -> Answer:
-    """Return the answer, in which nothing starts later than it must where that is quickly done."""
+def _stop_after(best: Incumbent, probes: int) -> Stop:
+    """Return a stopping test that counts its calls, so that every run gives the same proof."""
+    cells = best.view.activities * best.upper_bound // best.view.period
+    probes_used = itertools.count(step=max(1.0, cells / _CELLS_PER_PROBE))
+    return lambda: next(probes_used) >= probes or best.run.stopping() is not None
+
+
+def _left_shifted_answer(best: Incumbent) -> Answer:
+    """Return the answer, with activities moved as early as possible if the serial scheme can."""
     view = best.view
-    if best.start is not None and view.activities <= sgs.LARGEST and not has_cycle(view):
-        early = serial(network(view), best.start.astype(np.float64))
-        best.offer("schedules", early)
-        if sgs.makespan(view, early) == best.ceiling:
-            best.start = early
+    if best.start is not None and view.activities <= sgs.MAX_ACTIVITIES and not has_cycle(view):
+        shifted = serial(network(view), best.start.astype(np.float64))
+        best.offer("schedules", shifted)
+
+        # `offer` keeps only a strictly shorter schedule.
+        if sgs.makespan(view, shifted) == best.upper_bound:
+            best.start = shifted
     return best.answer()

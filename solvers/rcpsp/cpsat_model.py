@@ -1,4 +1,15 @@
-"""The project as a constraint program: starts, lags, orders and cumulative resources."""
+"""The interval model of the RCPSP for CP-SAT.
+
+    minimise M   subject to   S_j - S_i >= w            for each arc (i, j, w) of the lag graph
+                              cumulative(S, d, r_k, C_k)  for each resource k
+                              M >= S_i + tail_i          for each activity i
+                              C_k M >= sum_i d_i r_ik    for each resource k (redundant)
+
+S are the starts, d the durations, r the demands, C the capacities and M the makespan. An activity's
+*head* and *tail* are the longest paths from time 0 to its start, and from its start to the end of
+the project. The model counts time in `view.period`, the greatest common divisor of durations and
+lags.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -12,88 +23,110 @@ from planner.models.rcpsp.lags import distances, heads, tails
 from planner.models.rcpsp.view import View
 from planner.solvers.engines.cp_model import load_cp_model
 
-PAIRS = 3000
-"""Orders of two activities that are made variables; conflicts are explained by them."""
-_PAIRED = 600
-"""Activities up to which such pairs are looked for."""
+# Larger projects get no order variables, whose number grows quadratically. Both are tuning values.
+_MAX_ORDER_VARIABLES = 3000
+_MAX_ORDERED_ACTIVITIES = 600
 
 
 @dataclass(frozen=True, slots=True)
-class Built:
-    """A model whose objective is the makespan."""
+class MakespanModel:
+    """A CP-SAT model that minimises the makespan, and the way to read its solutions."""
 
     model: Any
     period: int
-    """Periods of the instance in one of the model: all durations and lags are multiples of it."""
+    """Periods of the instance per time unit of the model."""
     starts: Callable[[FloatArray], IntArray]
-    """Gives the starts (n,), in periods of the instance, from the values of the variables."""
+    """Gives the starts (n,), in periods of the instance, from the values of all variables."""
 
 
-def shortest(
-    view: View, floor: int, ceiling: int, *, orders: bool = False, hint: IntArray | None = None
-) -> Built:
-    """Return the model of the shortest schedule, between `floor` and `ceiling`.
+def build(
+    view: View,
+    min_makespan: int,
+    max_makespan: int,
+    *,
+    order_variables: bool = False,
+    hint: IntArray | None = None,
+) -> MakespanModel:
+    """Return the model of all schedules with a makespan in the given range.
 
-    `ceiling` is at least the critical path, so that every start has a domain. With `orders`
-    there is a variable for each two activities that cannot run together. The search begins with
-    the starts `hint` (n,), which are multiples of the period.
+    `max_makespan` must be at least the critical path, so that every start has a domain. The search
+    begins with the starts `hint` (n,), which must be multiples of `view.period`.
     """
-    period, view = view.period, view.coarse()
+    period = view.period
+    coarse = view.coarse()
+    min_units = -(-min_makespan // period)  # Rounded up.
+    max_units = max_makespan // period
     cp_model = load_cp_model()
     model = cp_model.CpModel()
-    early, late = heads(view).length.tolist(), (ceiling // period - tails(view).length).tolist()
-    starts = [model.new_int_var(low, high, "") for low, high in zip(early, late, strict=True)]
-    for (source, target), (weight, _) in view.heaviest().items():
+
+    earliest = heads(coarse).length.tolist()
+    latest = (max_units - tails(coarse).length).tolist()
+    starts = [model.new_int_var(low, high, "") for low, high in zip(earliest, latest, strict=True)]
+    for (source, target), (weight, _) in coarse.heaviest().items():
         model.add(starts[target] - starts[source] >= weight)
-    _add_resources(model, view, starts)
-    makespan = model.new_int_var(-(-floor // period), ceiling // period, "makespan")
-    for start, tail in zip(starts, tails(view).length.tolist(), strict=True):
-        # Tails say more than the ends of the activities, and imply them.
+    _add_resources(model, coarse, starts)
+
+    # A tail is at least the duration, so these constraints imply that all activities end in time.
+    makespan = model.new_int_var(min_units, max_units, "makespan")
+    for start, tail in zip(starts, tails(coarse).length.tolist(), strict=True):
         model.add(makespan >= start + tail)
-    for capacity, work in zip(
-        view.capacity.tolist(), view.energy.sum(axis=0).tolist(), strict=True
-    ):
+    total_work = coarse.energy.sum(axis=0).tolist()
+    for capacity, work in zip(coarse.capacity.tolist(), total_work, strict=True):
         model.add(capacity * makespan >= work)
     model.minimize(makespan)
-    urgent = [starts[each] for each in np.argsort(late, kind="stable")]
-    model.add_decision_strategy(urgent, cp_model.CHOOSE_LOWEST_MIN, cp_model.SELECT_MIN_VALUE)
+
+    # Branch on the activity that can start first, and among those on the most urgent.
+    by_urgency = [starts[activity] for activity in np.argsort(latest, kind="stable")]
+    model.add_decision_strategy(by_urgency, cp_model.CHOOSE_LOWEST_MIN, cp_model.SELECT_MIN_VALUE)
     if hint is not None:
         for start, time in zip(starts, (hint // period).tolist(), strict=True):
             model.add_hint(start, time)
-        model.add_hint(makespan, int((hint // period + view.duration).max()))
-    if orders:
-        _add_orders(model, view, starts)
-    return Built(model, period, lambda values: values[: len(starts)].astype(np.int64) * period)
+        model.add_hint(makespan, int((hint // period + coarse.duration).max()))
+    if order_variables:
+        _add_order_variables(model, coarse, starts)
+
+    def read_starts(values: FloatArray) -> IntArray:
+        # The starts are the model's first variables.
+        return values[: len(starts)].astype(np.int64) * period
+
+    return MakespanModel(model, period, read_starts)
 
 
 def _add_resources(model: Any, view: View, starts: list[Any]) -> None:
-    """Add one cumulative per resource, or no overlap where no two fit."""
+    """Add a cumulative constraint per resource, or no-overlap if no two users fit together."""
     for resource, capacity in enumerate(view.capacity.tolist()):
-        held = view.demand[:, resource]
-        users = np.flatnonzero((held > 0) & (view.duration > 0)).tolist()
+        demand = view.demand[:, resource]
+        users = np.flatnonzero((demand > 0) & (view.duration > 0)).tolist()
         if len(users) < 2:
             continue
-        spans = [
+
+        intervals = [
             model.new_fixed_size_interval_var(starts[user], int(view.duration[user]), "")
             for user in users
         ]
-        least = sorted(held[users].tolist())[:2]
-        if sum(least) > capacity:
-            model.add_no_overlap(spans)
+        two_smallest = sorted(demand[users].tolist())[:2]
+        if sum(two_smallest) > capacity:
+            model.add_no_overlap(intervals)
         else:
-            model.add_cumulative(spans, held[users].tolist(), capacity)
+            model.add_cumulative(intervals, demand[users].tolist(), capacity)
 
 
-def _add_orders(model: Any, view: View, starts: list[Any]) -> None:
-    """Add a variable for the order of two activities that cannot run together, unless too many."""
-    if view.activities > _PAIRED:
+def _add_order_variables(model: Any, view: View, starts: list[Any]) -> None:
+    """Add a Boolean for the order of every two activities that cannot overlap.
+
+    These are redundant, but the solver can learn clauses about them.
+    """
+    if view.activities > _MAX_ORDERED_ACTIVITIES:
         return
-    ordered = distances(view) >= view.duration[:, None]
-    pairs = np.argwhere(np.triu(incompatible(view) & ~ordered & ~ordered.T)).tolist()
-    if len(pairs) > PAIRS:
+
+    # `precedes[i, j]` says that the lags already make i end before j starts.
+    precedes = distances(view) >= view.duration[:, None]
+    pairs = np.argwhere(np.triu(incompatible(view) & ~precedes & ~precedes.T)).tolist()
+    if len(pairs) > _MAX_ORDER_VARIABLES:
         return
+
     for first, second in pairs:
-        is_first = model.new_bool_var("")
+        is_in_order = model.new_bool_var("")
         gap = starts[second] - starts[first]
-        model.add(gap >= int(view.duration[first])).only_enforce_if(is_first)
-        model.add(-gap >= int(view.duration[second])).only_enforce_if(~is_first)
+        model.add(gap >= int(view.duration[first])).only_enforce_if(is_in_order)
+        model.add(-gap >= int(view.duration[second])).only_enforce_if(~is_in_order)

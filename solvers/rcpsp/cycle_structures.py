@@ -1,7 +1,11 @@
-"""A first schedule under maximum lags, from the strongly connected parts of the lag graph.
+"""Decomposition of a project with maximum time lags into cycle structures.
 
-A project has a plan if and only if each such cycle structure has one by itself: they can follow
-each other (Bartusch, Moehring, Radermacher 1988; Neumann, Zhan 1995).
+The lag graph has an arc (i, j, w) for each constraint S_j - S_i >= w on the starts. A maximum lag
+is a backward arc, and so closes a cycle. A *cycle structure* is a strongly connected component of
+this graph. A project is feasible if and only if each cycle structure is feasible by itself, because
+they can run one after another (Bartusch, Moehring, Radermacher 1988; Neumann, Zhan 1995).
+
+`structures` finds the components, and `join` combines their schedules into one for the project.
 """
 
 from collections.abc import Iterable, Iterator
@@ -16,53 +20,78 @@ from planner.solvers.rcpsp.generation import Profile, mirrored, network
 
 
 def structures(view: View) -> list[IntArray]:
-    """Return the activities of each structure, also of single ones; arcs lead to later ones.
+    """Return the activities of each component, including single ones, in topological order.
 
-    Two searches by Kosaraju's method, which take less time than the import of SciPy's.
+    Subject to that order, components with a long path to the end of the project come first.
     """
-    after, urgency = network(view).outgoing, tails(view).length.copy()
-    finished = [node for tree in _trees(after, range(view.activities)) for node in tree]
-    parts = list(_trees(mirrored(view).outgoing, reversed(finished)))
-    for part in reversed(parts):
-        urgency[part] = urgency[part + [each for node in part for each in after[node]]].max()
-    return [np.sort(part) for part in sorted(parts, key=lambda part: -urgency[part[0]])]
+    # Kosaraju's algorithm takes less time than importing SciPy's. It yields a topological order.
+    successors = network(view).outgoing
+    postorder = []
+    for tree in _depth_first_trees(successors, range(view.activities)):
+        postorder += tree
+    predecessors = mirrored(view).outgoing
+    components = list(_depth_first_trees(predecessors, reversed(postorder)))
+
+    # Make each component at least as urgent as its successors, so the stable sort keeps it first.
+    urgency = tails(view).length.copy()
+    for members in reversed(components):
+        following = [successor for member in members for successor in successors[member]]
+        urgency[members] = urgency[members + following].max()
+    components.sort(key=lambda members: -urgency[members[0]])
+    return [np.sort(members) for members in components]
 
 
-def _trees(after: list[list[int]], roots: Iterable[int]) -> Iterator[list[int]]:
-    """Yield the nodes of each tree of a depth-first search, in the order in which they are left."""
-    unseen = {node: iter(following) for node, following in enumerate(after)}
-    for root in filter(unseen.__contains__, roots):
-        tree, path = [], [(root, unseen.pop(root))]
+def _depth_first_trees(neighbours: list[list[int]], roots: Iterable[int]) -> Iterator[list[int]]:
+    """Yield the nodes of each tree of a depth-first search, in postorder."""
+    unvisited = {node: iter(adjacent) for node, adjacent in enumerate(neighbours)}
+    for root in roots:
+        if root not in unvisited:
+            continue
+
+        tree = []
+        path = [(root, unvisited.pop(root))]
         while path:
-            node = next(path[-1][1], None)
-            if node is None:
-                tree.append(path.pop()[0])
-            elif node in unseen:
-                path.append((node, unseen.pop(node)))
+            node, untried_neighbours = path[-1]
+            neighbour = next(untried_neighbours, None)
+            if neighbour is None:
+                tree.append(node)
+                path.pop()
+            elif neighbour in unvisited:
+                path.append((neighbour, unvisited.pop(neighbour)))
         yield tree
 
 
-def joined(view: View, parts: list[IntArray], within: IntArray) -> IntArray:
-    """Return starts (n,) in which each structure keeps its own, `within`, as early as it fits."""
-    profile, start = Profile(view.capacity), within.copy()
+def join(view: View, components: list[IntArray], local_start: IntArray) -> IntArray:
+    """Return starts (n,) in which each component, moved as a rigid block, is as early as it fits.
+
+    `components` are those of `structures`. `local_start` (n,) has each activity's start in a
+    schedule of its component alone.
+    """
+    profile = Profile(view.capacity)
+    start = local_start.copy()
     incoming = network(view).incoming
-    for members in parts:
-        inside = set(members.tolist())
-        waits = [
-            start[source] + weight - within[target]
-            for target in inside
-            for source, weight in incoming[target]
-            if source not in inside
-        ]
-        shift, tried = int(max([-within[members].min(), *waits])), None
-        part = replace(view, arcs=view.arcs[:0]).among(members)
-        times, held = part.usage(within[members])
-        steps = list(zip(times.tolist(), np.diff(times).tolist(), held, strict=False))
-        while shift != tried:
-            tried = shift
+    for members in components:
+        # The least shift keeps all starts non-negative, and meets the lags from earlier components.
+        member_set = set(members.tolist())
+        shift = int(-local_start[members].min())
+        for target in member_set:
+            for source, weight in incoming[target]:
+                if source not in member_set:
+                    shift = max(shift, int(start[source] + weight - local_start[target]))
+
+        # The block's resource usage is a step function, whose last step is zero and is dropped.
+        block = replace(view, arcs=view.arcs[:0]).among(members)
+        times, usage = block.usage(local_start[members])
+        steps = list(zip(times.tolist(), np.diff(times).tolist(), usage, strict=False))
+
+        # Delay the block until all its steps fit at the same shift.
+        previous_shift = None
+        while shift != previous_shift:
+            previous_shift = shift
             for time, length, demand in steps:
                 shift = profile.earliest(time + shift, length, demand) - time
+
         for time, length, demand in steps:
-            profile.hold(time + shift, length, demand)
+            profile.book(time + shift, length, demand)
         start[members] += shift
     return start

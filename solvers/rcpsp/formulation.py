@@ -1,4 +1,12 @@
-"""The CP-SAT models of `cpsat` for `planner.formulate`, in the periods of the instance."""
+"""Adapters that offer the project's two CP-SAT models to `planner.formulate`.
+
+`CP` is the interval model, which supports all projects. `TIME_INDEXED` has a Boolean "has started
+by t" for each activity and period. Users add their own constraints to either, so the adapters name
+the variables, and count time in the periods of the instance.
+
+A model contains the schedules that end by a *horizon*. Without added constraints,
+`project.horizon` is long enough to contain an optimal one.
+"""
 
 from typing import Any
 
@@ -13,18 +21,18 @@ from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation
 from planner.solvers.rcpsp import time_indexed
 from planner.solvers.rcpsp.methods import too_long
-from planner.solvers.rcpsp.modes.model import MultiModeModel, breaks_met
-from planner.solvers.rcpsp.modes.search import excluded
+from planner.solvers.rcpsp.modes.model import MultiModeModel, count_breaks
+from planner.solvers.rcpsp.modes.search import trivially_infeasible
 
-_SLACK = 2
-"""The default horizon, in multiples of one that suffices without added constraints."""
-_LONGEST = 10**12
-"""Periods of the longest horizon."""
-_LONGEST_WITH_BREAKS = 10**7
+_HORIZON_FACTOR = 2
+"""The default horizon in multiples of `project.horizon`, which leaves slack for added rules."""
+_MAX_HORIZON = 10**12
+_MAX_HORIZON_WITH_BREAKS = 10**7
+"""Lower, because building a model with breaks goes through all periods."""
 
 
 def _refuses(instance: Rcpsp) -> str | None:
-    if excluded(instance.project) is not None:
+    if trivially_infeasible(instance.project) is not None:
         return "it has no plan; `planner explain` says why"
     return too_long(instance)
 
@@ -36,41 +44,47 @@ def _refuses_time_indexed(instance: Rcpsp) -> str | None:
     return _refuses(instance)
 
 
-def _horizon(instance: Rcpsp, given: int | None) -> int:
-    """Return the period by which every activity ends."""
+def _checked_horizon(instance: Rcpsp, given: int | None) -> int:
+    """Return the horizon that the user gave, once validated, or the default."""
     project = instance.project
     if given is None:
-        return _SLACK * project.horizon
-    least = int((project.early + project.relaxed.duration).max())
-    most = _LONGEST_WITH_BREAKS if project.has_breaks else _LONGEST
-    if (
-        isinstance(given, bool)
-        or not isinstance(given, int | np.integer)
-        or not least <= given <= most
-    ):
-        fix = f"Give a number of periods from {least}, the critical path, to {most}."
+        return _HORIZON_FACTOR * project.horizon
+
+    # `project.relaxed` gives each activity its shortest duration, and `early` its earliest start.
+    shortest = int((project.early + project.relaxed.duration).max())
+    longest = _MAX_HORIZON_WITH_BREAKS if project.has_breaks else _MAX_HORIZON
+    is_integer = isinstance(given, int | np.integer) and not isinstance(given, bool)
+    if not is_integer or not shortest <= given <= longest:
+        fix = f"Give a number of periods from {shortest}, the critical path, to {longest}."
         raise refuse("option-value", f"the horizon {given!r} is not usable", fix, "horizon")
     return int(given)
 
 
 def _cp(instance: Rcpsp, *, horizon: int | None = None) -> Formulation:
-    project, horizon = instance.project, _horizon(instance, horizon)
-    if project.has_breaks and breaks_met(project, horizon) > MOST_VARIABLES:
+    project = instance.project
+    horizon = _checked_horizon(instance, horizon)
+    if project.has_breaks and count_breaks(project, horizon) > MOST_VARIABLES:
         raise CapabilityError(f"{horizon:,} periods have too many breaks; give a shorter `horizon`")
+
+    # The objective is largest if every activity ends at the horizon.
     names = project.relaxed.names
-    worst = project.value(np.full(len(names), horizon))
-    program = MultiModeModel(project, 0, worst, None, lambda: False, horizon)
-    modes = {
-        (names[project.owner[mode]], project.mode_names[mode] or "default"): chosen
-        for mode, chosen in program.chosen.items()
-    }
+    max_objective = project.value(np.full(len(names), horizon))
+    program = MultiModeModel(
+        project, 0, max_objective, hint=None, stop=lambda: False, horizon=horizon
+    )
+
+    mode_variables = {}
+    for mode, is_chosen in program.is_chosen.items():
+        activity_name = names[project.owner[mode]]
+        mode_variables[activity_name, project.mode_names[mode] or "default"] = is_chosen
     variables = name_variables(
         {
             "start": dict(zip(names, program.starts, strict=True)),
-            "mode": modes,
+            "mode": mode_variables,
             "makespan": program.makespan,
         }
     )
+    # An end may be an expression, which cannot be given a name.
     variables["end"] = dict(zip(names, program.ends, strict=True))
     if not project.has_modes:
         del variables["mode"]
@@ -80,34 +94,44 @@ def _cp(instance: Rcpsp, *, horizon: int | None = None) -> Formulation:
 
 
 def _time_indexed(instance: Rcpsp, *, horizon: int | None = None) -> Formulation:
-    view, horizon = instance.project.relaxed, _horizon(instance, horizon)
+    view = instance.project.relaxed
+    horizon = _checked_horizon(instance, horizon)
     if view.activities * horizon > MOST_VARIABLES:
         raise CapabilityError(
             f"{view.activities} activities in {horizon:,} periods need more than "
             f"{MOST_VARIABLES:,} variables; give a shorter `horizon`, or use `cp`"
         )
     critical_path = int((heads(view).length + tails(view).length).max())
-    built = time_indexed.shortest(view, critical_path, horizon, coarsen=False)
-    early, late, first = time_indexed.windows(view, critical_path, horizon)
+    built = time_indexed.build(view, critical_path, horizon, coarsen=False)
+    earliest, latest, first_variable = time_indexed.windows(view, critical_path, horizon)
+
+    def started_literals(activity: int) -> list[Any]:
+        """Return the Booleans "has started by t", for t from the earliest start on."""
+        indices = range(first_variable[activity], first_variable[activity + 1])
+        return [built.model.get_bool_var_from_proto_index(index) for index in indices]
+
+    def start_expression(activity: int) -> Any:
+        """Return the latest start, less one period for each Boolean that is true."""
+        return int(latest[activity]) - load_cp_model().LinearExpr.sum(started_literals(activity))
+
+    starts = {}
+    ends = {}
     started: dict[tuple[str, int], Any] = {}
-    times = []
-    for place, name in enumerate((*view.names, None)):
-        indices = range(first[place], first[place + 1])
-        literals = [built.model.get_bool_var_from_proto_index(index) for index in indices]
-        times.append(int(late[place]) - load_cp_model().LinearExpr.sum(literals))
-        if name is not None:
-            started |= {(name, time): x for time, x in enumerate(literals, int(early[place]))}
-    *starts, makespan = times
-    ends = [
-        start + duration for start, duration in zip(starts, view.duration.tolist(), strict=True)
-    ]
+    for activity, name in enumerate(view.names):
+        starts[name] = start_expression(activity)
+        ends[name] = starts[name] + int(view.duration[activity])
+        for time, literal in enumerate(started_literals(activity), int(earliest[activity])):
+            started[name, time] = literal
+
+    # The model treats the end of the project as one more activity.
+    makespan = start_expression(view.activities)
     return _formulation(
         instance,
         horizon,
         model=built.model,
         variables={
-            "start": dict(zip(view.names, starts, strict=True)),
-            "end": dict(zip(view.names, ends, strict=True)),
+            "start": starts,
+            "end": ends,
             "makespan": makespan,
             **name_variables({"started": started}),
         },

@@ -1,9 +1,18 @@
-"""A genetic search over schedules, for lag graphs without cycles.
+"""A genetic algorithm for the makespan of a project whose lag graph has no cycle.
 
-A child keeps the busiest stretch of its father and orders the rest as its mother does (peak
-crossover: Valls, Ballestin, Quintanilla 2008); it is pushed to one end of the project and back.
-Survivors keep a distance from each other that shrinks to zero (Segura et al. 2016, "A novel
-diversity-based replacement strategy for evolutionary algorithms").
+A population is an array (p, n): the starts of n activities in p schedules. In each generation:
+
+1. Peak crossover gives every schedule one child. The child keeps the father's order within a busy
+   time window, and orders the other activities as its mother does (Valls, Ballestin, Quintanilla
+   2008). A mutation moves one activity in the order.
+2. The serial generation scheme decodes the child in one direction of time, and then *justifies* it:
+   it schedules the activities again from the opposite end.
+3. The shortest schedules survive, but those too near a better one rank last. The required distance
+   shrinks to zero (Segura et al. 2016, "A novel diversity-based replacement strategy for
+   evolutionary algorithms").
+
+Every few generations the whole population is *mirrored*, which reverses the direction of time.
+All constants are tuning values.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,107 +27,160 @@ from planner.solvers.rcpsp.batch_generation import BatchGenerator
 from planner.solvers.rcpsp.generation import backwards, mirrored, network, serial
 from planner.solvers.rcpsp.sgs import justify
 
-_PERIODS = 24
-"""Periods per activity above which time is rounded while orders are searched."""
-_CELLS = 2_000_000
-"""Activities times the longest duration above which it is rounded too: tables have that size."""
-_STRETCHES = 4
-"""Random stretches of a father, of which the busiest is kept."""
-_MOVE = 15.0
-"""Standard deviation of the places by which a mutation moves an activity."""
-_DISTANCE = 1.5
-"""First distance of two survivors: root mean square of their starts, in mean durations."""
-_TURN = 5
+_MAX_PERIODS_PER_ACTIVITY = 24
+"""Horizon per activity above which the search rounds times to a coarser unit."""
+_MAX_CELLS = 2_000_000
+"""Activities times the longest duration above which it also rounds: tables have that size."""
+_INITIAL_NOISE = 0.4
+"""Range of the noise on the first priorities, as a share of the critical path."""
+_WINDOW_DRAWS = 4
+"""Random time windows of a father, of which the crossover keeps the busiest."""
+_MUTATION_SPREAD = 15.0
+"""Standard deviation of the positions by which a mutation moves an activity."""
+_INITIAL_DISTANCE = 1.5
+"""Root mean square difference of starts that survivors keep at first, in mean durations."""
+_MIRROR_INTERVAL = 5
 """Generations after which the direction of time is reversed."""
 
 
 class Evolution:
-    """Breeds schedules of one project; a population is their starts (p, n)."""
+    """The genetic algorithm for one project."""
 
     def __init__(self, view: View, rng: np.random.Generator) -> None:
-        self._exact, self._rng = view, rng
-        coarse, count = view.coarse(), view.activities
-        self._unit = view.period * max(
-            1, longest(coarse) // (_PERIODS * count), count * int(coarse.duration.max()) // _CELLS
-        )
-        arcs = view.arcs.copy()
-        arcs[:, 2] = np.rint(arcs[:, 2] / self._unit)
+        self._view = view
+        self._rng = rng
+
+        # Decoding takes time in proportion to the horizon, so long horizons get a coarser unit.
+        # `view.period` divides all durations and lags, so that unit loses nothing.
+        coarse = view.coarse()
+        factor_for_horizon = longest(coarse) // (_MAX_PERIODS_PER_ACTIVITY * view.activities)
+        factor_for_tables = view.activities * int(coarse.duration.max()) // _MAX_CELLS
+        self._unit = view.period * max(1, factor_for_horizon, factor_for_tables)
         self._duration = np.rint(view.duration / self._unit).astype(np.int64)
-        view = replace(view, duration=self._duration, arcs=arcs)
-        self._schemes = BatchGenerator(view), BatchGenerator(backwards(view))
-        self._work = (view.energy / np.maximum(1, view.capacity)).sum(axis=1)
-        self._tail = tails(view).length
+        source, target, weight = view.arcs.T
+        arcs = np.column_stack([source, target, np.rint(weight / self._unit).astype(np.int64)])
+        rounded = replace(view, duration=self._duration, arcs=arcs)
+
+        self._forward = BatchGenerator(rounded)
+        self._backward = BatchGenerator(backwards(rounded))
+        self._work = (rounded.energy / np.maximum(1, rounded.capacity)).sum(axis=1)
+        """(n,): duration times the shares of all resources that an activity uses."""
+        self._tail = tails(rounded).length
+        """(n,): the longest path from the start of an activity to the end of the project."""
 
     def schedules(
-        self, known: IntArray, size: int, generations: int, spent: Callable[[], float]
+        self, known: IntArray, size: int, generations: int, time_spent: Callable[[], float]
     ) -> Iterator[IntArray]:
-        """Yield the best starts (n,) of each generation of a new population that has `known`.
+        """Evolve a new population, and yield the best starts (n,) of each generation.
 
-        `spent` tells the share of the time that is over; the search ends with it at the latest.
+        One member of the population comes from the schedule `known`. `time_spent` returns the
+        share of the time budget that is used up; the search ends early if it reaches 1.
         """
-        noise = self._rng.random((size, len(known))) * 0.4 * self._tail.max()
+        # The first priorities are the latest possible midpoints of the activities, with noise.
+        noise = self._rng.random((size, len(known))) * _INITIAL_NOISE * self._tail.max()
         priority = self._duration / 2 - self._tail + noise
         priority[0] = known
-        start, side = self._justified(self._mirror(self._schemes[0].serial(priority)), 0), 0
+        is_mirrored = False
+        population = self._decode(self._mirror(self._forward.serial(priority)), is_mirrored)
+
         for generation in range(1, generations + 1):
-            yield self._best(start, side)
-            progress = max(generation / generations, spent())
+            yield self._best(population, is_mirrored)
+            progress = max(generation / generations, time_spent())
             if progress >= 1:
                 return
-            children = self._justified(self._crossed(self._mirror(start)), side)
-            start = self._survivors(np.vstack([children, start]), 1 - progress)[:size]
-            if generation % _TURN == 0:
-                start, side = self._mirror(start), 1 - side
 
-    def _ends(self, start: IntArray) -> IntArray:
-        ends: IntArray = (start + self._duration).max(axis=1)
-        return ends
+            children = self._decode(self._crossover(self._mirror(population)), is_mirrored)
+            population = self._rank(np.vstack([children, population]), progress)[:size]
+            if generation % _MIRROR_INTERVAL == 0:
+                population = self._mirror(population)
+                is_mirrored = not is_mirrored
+
+    def _makespans(self, start: IntArray) -> IntArray:
+        makespans: IntArray = (start + self._duration).max(axis=1)
+        return makespans
 
     def _mirror(self, start: IntArray) -> IntArray:
-        return self._ends(start)[:, None] - start - self._duration
+        """Return the same schedules (p, n) with time reversed."""
+        return self._makespans(start)[:, None] - start - self._duration
 
-    def _justified(self, priority: FloatArray | IntArray, side: int) -> IntArray:
-        """Return schedules made against the direction `side`, then pushed along it."""
-        late = self._mirror(self._schemes[1 - side].serial(priority.astype(np.float64)))
-        return self._schemes[side].serial(late + self._rng.random(late.shape))
+    def _decode(self, priority: FloatArray | IntArray, is_mirrored: bool) -> IntArray:
+        """Return justified schedules in the population's direction of time.
 
-    def _crossed(self, father: IntArray) -> FloatArray:
-        """Return the priorities of one child of each father; mothers win a tournament of two."""
-        rng, (size, activities), ends = self._rng, father.shape, self._ends(father)
+        The priorities (p, n) are for the opposite direction, in which the first pass runs.
+        """
+        if is_mirrored:
+            first_pass, second_pass = self._forward, self._backward
+        else:
+            first_pass, second_pass = self._backward, self._forward
+        late_start = self._mirror(first_pass.serial(priority.astype(np.float64)))
+
+        # Noise below one period only breaks ties.
+        return second_pass.serial(late_start + self._rng.random(late_start.shape))
+
+    def _crossover(self, father: IntArray) -> FloatArray:
+        """Return the priorities (p, n) of one child of each schedule in `father` (p, n)."""
+        rng = self._rng
+        size, activities = father.shape
+        makespans = self._makespans(father)
+
+        # Each mother is the shorter of two random schedules.
         one, other = rng.integers(size, size=(2, size))
-        mother = father[np.where(ends[one] <= ends[other], one, other)]
-        width = rng.uniform(0.2, 0.7, (size, 1)) * ends[:, None]
-        begin = rng.uniform(-0.2, 1.2, (_STRETCHES, size, 1)).clip(0, 1) * (ends[:, None] - width)
-        middle = father + self._duration / 2
-        work = (((middle >= begin) & (middle < begin + width)) * self._work).sum(axis=2)
-        begin = begin[work.argmax(axis=0), np.arange(size)]
-        third = (father >= begin).astype(np.int64) + (father >= begin + width)
-        key = np.where(third == 1, father, mother) + third * (ends.max() + 1)
-        place: FloatArray = key.argsort(kind="stable").argsort().astype(np.float64)
-        place[np.arange(size), rng.integers(activities, size=size)] += rng.normal(0, _MOVE, size)
-        return place
+        mother = father[np.where(makespans[one] <= makespans[other], one, other)]
 
-    def _survivors(self, start: IntArray, share: float) -> IntArray:
-        """Return the schedules by makespan, but those that are near a better one last."""
-        start = start[self._ends(start).argsort(kind="stable")]
-        return start[spread_out(start, share * _DISTANCE * self._duration.mean())]
+        # Draw windows of 20% to 70% of the makespan. Clipping puts some at the very start or end.
+        width = rng.uniform(0.2, 0.7, (size, 1)) * makespans[:, None]
+        offset_share = rng.uniform(-0.2, 1.2, (_WINDOW_DRAWS, size, 1)).clip(0, 1)
+        drawn_begins = offset_share * (makespans[:, None] - width)
 
-    def _best(self, start: IntArray, side: int) -> IntArray:
-        """Return the shortest schedule, forwards and in the periods of the instance."""
-        view = self._exact
-        best: IntArray = (self._mirror(start) if side else start)[self._ends(start).argmin()]
+        # Keep each father's window with the most work, going by the activities' midpoints.
+        midpoint = father + self._duration / 2
+        is_in_drawn_window = (midpoint >= drawn_begins) & (midpoint < drawn_begins + width)
+        work = (is_in_drawn_window * self._work).sum(axis=2)  # (draws, p)
+        begin = drawn_begins[work.argmax(axis=0), np.arange(size)]
+
+        # Sort the activities first by section: 0 is before the window, 1 inside it, 2 after it.
+        # Within a section, sort by the father's starts if inside, and else by the mother's.
+        section = (father >= begin).astype(np.int64) + (father >= begin + width)
+        is_inside = section == 1
+        key = np.where(is_inside, father, mother) + section * (makespans.max() + 1)
+        position: FloatArray = key.argsort(kind="stable").argsort().astype(np.float64)
+
+        mutated = rng.integers(activities, size=size)
+        position[np.arange(size), mutated] += rng.normal(0, _MUTATION_SPREAD, size)
+        return position
+
+    def _rank(self, start: IntArray, progress: float) -> IntArray:
+        """Sort schedules by makespan, but put those last that are too near a better one."""
+        by_makespan = start[self._makespans(start).argsort(kind="stable")]
+        min_distance = (1 - progress) * _INITIAL_DISTANCE * self._duration.mean()
+        return by_makespan[diverse_first(by_makespan, min_distance)]
+
+    def _best(self, population: IntArray, is_mirrored: bool) -> IntArray:
+        """Return the shortest schedule, in forward time and in the periods of the instance."""
+        view = self._view
+        forward_starts = self._mirror(population) if is_mirrored else population
+        best: IntArray = forward_starts[self._makespans(population).argmin()]
         if self._unit == view.period:
             return best * self._unit
+
+        # Times were rounded, so keep only the order. Among equal starts, short activities go first.
         forward = network(view)
-        return justify(view, forward, mirrored(view), serial(forward, best + self._duration / 1e6))
+        exact = serial(forward, best + self._duration / 1e6)
+        return justify(view, forward, mirrored(view), exact)
 
 
-def spread_out(start: IntArray, distance: float) -> IntArray:
-    """Return an order (p,) of starts (p, n) with those within `distance` of an earlier row last."""
+def diverse_first(start: IntArray, min_distance: float) -> IntArray:
+    """Return an order (p,) of schedules (p, n) in which those near an earlier row come last.
+
+    The distance of two schedules is the root mean square difference of their starts.
+    """
+    # |x - y|^2 = |x|^2 + |y|^2 - 2 x.y. Unlike `@`, `einsum` wakes no threads of BLAS, which would
+    # spin on the core that CP-SAT uses.
     points = (start - start[0]).astype(np.float32)
-    # Unlike `@`, this wakes no threads of BLAS, which would spin on the solver's core.
     products = np.einsum("ik,jk->ij", points, points)
-    squares = products.diagonal()
-    least = start.shape[1] * distance**2
-    is_near = np.tril(squares[:, None] + squares - 2 * products <= least, -1).any(axis=1)
-    return np.argsort(is_near, kind="stable")
+    squared_norms = products.diagonal()
+    squared_distances = squared_norms[:, None] + squared_norms - 2 * products
+
+    is_near = squared_distances <= start.shape[1] * min_distance**2
+    is_near_earlier_row = np.tril(is_near, -1).any(axis=1)
+    return np.argsort(is_near_earlier_row, kind="stable")

@@ -1,9 +1,14 @@
-"""The best schedule and bounds of a project so far; several threads may improve them."""
+"""The best schedule and the best bounds on the makespan so far, shared by several threads.
+
+There are two lower bounds. The *verified* bound has a proof that the verifier can check without a
+solver. CP-SAT may report a higher one, which has no such proof.
+"""
 
 import math
 import threading
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -12,93 +17,132 @@ from planner.models.rcpsp.bounds import best_bound
 from planner.models.rcpsp.certificate import Proof
 from planner.models.rcpsp.lags import longest
 from planner.models.rcpsp.view import View
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.rcpsp.answers import answer_for
 from planner.solvers.rcpsp.sgs import makespan
-from planner.solvers.rcpsp.shaving import Stop, raised
+from planner.solvers.rcpsp.shaving import Stop, improved_bounds
 
 SOLVER = "CP-SAT"
 
 
+class MakespanRange(NamedTuple):
+    """A range of makespans, including both ends."""
+
+    low: int
+    high: int
+
+
 class Incumbent:
-    """What is known of a project that is not `find_impossible`; each gain is reported."""
+    """What is known about a project; every improvement is reported to the run.
+
+    The project must have no cycle of positive length, and no demand above a capacity.
+    """
 
     def __init__(self, view: View, run: Run) -> None:
-        self.view, self.run = view, run
+        self.view = view
+        self.run = run
         self.start: IntArray | None = None
-        self.ceiling = longest(view)
-        """Makespan of `start`; without one, a makespan that suffices if there is any plan."""
+        """(n,): the shortest schedule so far."""
+        self.upper_bound = longest(view)
+        """The makespan of `start`. Without one, a makespan that suffices if any schedule exists."""
         self.proved = best_bound(view, 0)
-        self.floor = self.proved[0]
-        """The best bound, even if only solver-reported; above `ceiling` where there is no plan."""
+        """The verified bound and its proof. It begins as the quickest bound."""
+        self.lower_bound = self.verified_bound
+        """The better of the two lower bounds. It exceeds `upper_bound` if there is no schedule."""
         self.conflict = np.arange(view.activities)
-        """Where there is no plan: activities that have none by themselves."""
+        """If the project is infeasible: activities that are infeasible by themselves."""
         self.is_repeatable = True
+        """Whether neither the clock nor a race between threads has influenced the search."""
         self.backends: Mapping[str, str] = {}
+        """The versions of the solvers that were used."""
         self._lock = threading.RLock()
 
     @property
+    def verified_bound(self) -> int:
+        """The best lower bound that has a proof."""
+        bound, _ = self.proved
+        return bound
+
+    @property
     def is_closed(self) -> bool:
-        """Whether the gap that was asked for is reached, or there is no plan."""
+        """Whether the requested gap is reached, or the project is known to be infeasible."""
         with self._lock:
             if self.start is None:
-                return self.floor > self.ceiling
-            return self.floor * (1.0 + self.run.budget.gap) >= self.ceiling
+                return self.lower_bound > self.upper_bound
+            return self.lower_bound * (1.0 + self.run.budget.gap) >= self.upper_bound
 
-    def wanted(self) -> tuple[int, int]:
-        """Return the least and the greatest makespan that must be excluded to close the gap."""
+    def open_range(self) -> MakespanRange:
+        """Return the makespans that must still be excluded to close the gap."""
         with self._lock:
-            period, below = self.view.period, self.ceiling
+            high = self.upper_bound
             if self.start is not None:
-                below = (math.ceil(below / period / (1.0 + self.run.budget.gap)) - 1) * period
-            floor = min(self.floor, self.ceiling)
-            return floor, max(floor, below)
+                # Some optimal makespan is a multiple of the period, so only these matter.
+                period = self.view.period
+                closing_bound = math.ceil(self.upper_bound / period / (1.0 + self.run.budget.gap))
+                high = (closing_bound - 1) * period
+            low = min(self.lower_bound, self.upper_bound)
+            return MakespanRange(low, max(low, high))
 
     def offer(self, phase: str, start: IntArray) -> None:
-        """Keep a schedule (n,) if it is the shortest so far."""
-        # Rounding down keeps every order and lag, which are multiples of the period.
+        """Keep a schedule (n,) if it is the shortest so far; `phase` labels the progress report."""
+        # All durations and lags are multiples of the period, so rounding down stays feasible.
         start = np.asarray(start - start % self.view.period)
+        # If the view has a dummy activity for time 0, shift the schedule so that it starts at 0.
         start = self.view.with_origin(self.view.without_origin(start))
+
         with self._lock:
-            if self.start is None or makespan(self.view, start) < self.ceiling:
-                self.start, self.ceiling = start, makespan(self.view, start)
+            if self.start is None or makespan(self.view, start) < self.upper_bound:
+                self.start, self.upper_bound = start, makespan(self.view, start)
                 self._report(phase)
 
     def take_proof(self, proved: tuple[int, Proof] | None) -> None:
-        """Keep a bound that the check can repeat, if it is the best of these."""
+        """Keep a bound and its proof if it improves the verified bound."""
+        if proved is None:
+            return
+        bound, _ = proved
         with self._lock:
-            if proved is not None and proved[0] > self.proved[0]:
-                self.proved, self.floor = proved, max(self.floor, proved[0])
+            if bound > self.verified_bound:
+                self.proved = proved
+                self.lower_bound = max(self.lower_bound, bound)
                 self._report("bounds")
 
-    def take_word(self, bound: int) -> None:
-        """Keep a solver-reported bound, if it is the best."""
+    def take_solver_bound(self, bound: int) -> None:
+        """Keep a solver-reported bound if it improves the lower bound."""
         with self._lock:
-            if bound > self.floor:
-                self.floor = bound
-                self.run.report(SOLVER, bound=float(min(bound, self.ceiling)))
+            if bound > self.lower_bound:
+                self.lower_bound = bound
+                self.run.report(SOLVER, bound=float(min(bound, self.upper_bound)))
 
-    def shave(self, stop: Stop, *, is_deep: bool = True) -> None:
-        """Raise the certificate step by step, as `shaving.raised` does."""
-        for proved in raised(self.view, self.proved, self.ceiling, stop, is_deep=is_deep):
+    def shave(self, stop: Stop, *, use_probes: bool = True) -> None:
+        """Raise the verified bound by shaving, or without `use_probes` by propagation alone."""
+        for proved in improved_bounds(
+            self.view, self.proved, self.upper_bound, stop, use_probes=use_probes
+        ):
             self.take_proof(proved)
 
     def answer(self) -> Answer:
-        """Return all that is known, and why the search ended if the gap is open."""
-        is_least = self.start is not None and self.floor >= self.ceiling
-        found = answer_for(
+        """Return the schedule and the bounds, and why the search ended if it is not optimal."""
+        stopped_by: StopReason | None
+        if self.start is not None and self.lower_bound >= self.upper_bound:
+            stopped_by = None
+        elif self.is_closed:
+            stopped_by = "gap"
+        else:
+            stopped_by = self.run.stopping()
+
+        answer = answer_for(
             self.view,
             self.start,
             self.proved,
-            stopped_by=None if is_least else "gap" if self.is_closed else self.run.stopping(),
+            stopped_by=stopped_by,
             deterministic=self.is_repeatable and self.is_closed,
             backends=self.backends,
         )
-        if self.floor <= self.proved[0]:
-            return found
-        says = f"{SOLVER} reports that no plan is shorter than {self.floor} periods."
-        return replace(found, solver_bound=float(self.floor), solver=SOLVER, notes=(says,))
+        if self.lower_bound <= self.verified_bound:
+            return answer
+        note = f"{SOLVER} reports that no plan is shorter than {self.lower_bound} periods."
+        return replace(answer, solver_bound=float(self.lower_bound), solver=SOLVER, notes=(note,))
 
     def _report(self, phase: str) -> None:
         answer = answer_for(self.view, self.start, self.proved)
-        self.run.report(phase, answer=answer, bound=float(self.floor))
+        self.run.report(phase, answer=answer, bound=float(self.lower_bound))

@@ -1,4 +1,9 @@
-"""The methods of project scheduling, in the order in which `auto` asks whether they fit."""
+"""The methods of project scheduling, in the order in which `auto` asks whether they fit.
+
+A *plain* project minimises the makespan, and has no modes, no breaks and no budget that could be
+exceeded. `sgs` and `branching` support only plain projects. `cpsat` has one search for them, and
+another for all other projects.
+"""
 
 import importlib
 from typing import Any
@@ -10,11 +15,12 @@ from planner.solvers.rcpsp import branching, sgs
 from planner.solvers.rcpsp.shaving import PROBES
 
 _PACKAGE = "planner.solvers.rcpsp"
-_BREAK_HORIZON = 5_000_000
-"""Periods up to which the starts that breaks allow are listed."""
+_MAX_BREAK_HORIZON = 5_000_000
+"""The CP-SAT model of breaks goes through all periods to list the allowed starts."""
+_VERIFICATION_SECONDS_PER_MODE = 3e-5
 
 
-def _unless_plain(instance: Rcpsp) -> str | None:
+def _refuses_unless_plain(instance: Rcpsp) -> str | None:
     if instance.project.is_plain:
         return None
     if instance.project.minimises_tardiness:
@@ -24,35 +30,40 @@ def _unless_plain(instance: Rcpsp) -> str | None:
 
 def too_long(instance: Rcpsp) -> str | None:
     """Return why the horizon is too long for CP-SAT, or `None`."""
-    if instance.project.has_breaks and instance.project.horizon > _BREAK_HORIZON:
-        return f"with breaks it handles at most {_BREAK_HORIZON:,} periods; use longer periods"
     project = instance.project
-    if (
-        project.minimises_tardiness
-        and project.dates.weighted_tardiness(2 * project.horizon) > EXACT
-    ):
+    if project.has_breaks and project.horizon > _MAX_BREAK_HORIZON:
+        return f"with breaks it handles at most {_MAX_BREAK_HORIZON:,} periods; use longer periods"
+
+    if not project.minimises_tardiness:
+        return None
+
+    # An activity that starts by the horizon ends by twice the horizon. Floating point adds
+    # integers exactly only up to `EXACT`.
+    if project.dates.weighted_tardiness(2 * project.horizon) > EXACT:
         return "the weighted tardiness could exceed 10^15; use smaller weights or longer periods"
     return None
 
 
-def _cpsat(instance: Rcpsp) -> Any:
+def _search_module(instance: Rcpsp) -> Any:
+    """Import the module whose `opening` and `solve` run `cpsat` on this kind of project."""
     name = "by_cpsat" if instance.project.is_plain else "modes.search"
     return importlib.import_module(f"{_PACKAGE}.{name}")
 
 
 def solve_by_cpsat(instance: Rcpsp, run: Run) -> Any:
-    """Return the answer of the search that suits a project."""
-    return _cpsat(instance).solve(instance, run)
+    """Run the full search of `cpsat`."""
+    return _search_module(instance).solve(instance, run)
 
 
 def open_cpsat(instance: Rcpsp, run: Run) -> Any:
-    """Return the opening of the search that suits a project."""
-    return _cpsat(instance).opening(instance, run)
+    """Run the short search that precedes CP-SAT, and return its answer if that is final."""
+    return _search_module(instance).opening(instance, run)
 
 
 def verification_seconds(instance: Rcpsp, answer: Answer) -> float:
     """Return about how long the verification and the writing of the result take."""
-    return 3e-5 * len(instance.project.owner)
+    mode_count = len(instance.project.owner)
+    return _VERIFICATION_SECONDS_PER_MODE * mode_count
 
 
 METHODS = (
@@ -62,7 +73,7 @@ METHODS = (
         summary="Serial and parallel schedule generation: priority rules, sampling, justification.",
         entry=f"{_PACKAGE}.sgs:solve",
         uses_seed=True,
-        refuses=lambda instance: _unless_plain(instance) or sgs.refuses(instance),
+        refuses=lambda instance: _refuses_unless_plain(instance) or sgs.refuses(instance),
         fits=sgs.fits,
         options={"samples": f"Number of random schedules (default {sgs.SAMPLES})."},
     ),
@@ -71,7 +82,7 @@ METHODS = (
         proves="bounded",
         summary="Branch and bound: resolves resource conflicts in small projects; needs no solver.",
         entry=f"{_PACKAGE}.branching:solve",
-        refuses=lambda instance: _unless_plain(instance) or branching.refuses(instance),
+        refuses=lambda instance: _refuses_unless_plain(instance) or branching.refuses(instance),
         fits=branching.fits,
     ),
     Method(

@@ -1,4 +1,12 @@
-"""Schedules from priority rules, then from random changes of them, each pushed to both ends."""
+"""The method `sgs`: schedule generation with priority rules, random sampling and justification.
+
+The serial and parallel generation schemes turn priorities into a schedule; a lower value is more
+urgent. The method tries each priority rule in both schemes, and then random priorities. It
+*justifies* every schedule: it shifts all activities as late as possible and back again, which
+often shortens the schedule (Valls 2005).
+
+An activity's *tail* is the longest path from its start to the end of the project.
+"""
 
 from collections.abc import Iterator
 
@@ -19,15 +27,16 @@ RULES = ("lft", "lst", "mts", "grpw", "spt")
 """Latest finish, latest start, most total successors, greatest rank positional weight (Kolisch
 1996), shortest processing time."""
 SAMPLES = 200
-"""Random samples unless the option says otherwise."""
-LARGEST = 3000
-"""Activities up to which the method is quick enough to be of use."""
+"""The default of the option `samples`, the number of random schedules."""
+MAX_ACTIVITIES = 3000
+"""Activities up to which the generation schemes are quick enough to be of use."""
+_MAX_OPTION_DIGITS = 7
 
 
 def refuses(instance: Rcpsp) -> str | None:
-    """Say why an instance is not for this method, or return `None`."""
-    if instance.view.activities > LARGEST:
-        return f"it handles up to {LARGEST:,} activities; use `cpsat`"
+    """Return why this method does not support the instance, or `None`."""
+    if instance.view.activities > MAX_ACTIVITIES:
+        return f"it handles up to {MAX_ACTIVITIES:,} activities; use `cpsat`"
     if instance.project.dates.has_deadlines:
         return "meeting a `latest_end` needs search; use `cpsat`"
     if has_cycle(instance.view):
@@ -36,44 +45,49 @@ def refuses(instance: Rcpsp) -> str | None:
 
 
 def fits(instance: Rcpsp) -> str | None:
-    """Say why generation is the best method, which it is where it meets a bound at once."""
+    """Return why `auto` should choose this method, if its first schedule is optimal, or `None`."""
     view = instance.view
     if find_impossible(view) is not None:
         return IMPOSSIBLE
-    start = serial(network(view), priorities(view, RULES[0]))
-    return (
-        "a generated schedule meets a bound"
-        if makespan(view, start) <= best_bound(view, 0)[0]
-        else None
-    )
+
+    start = serial(network(view), priorities(view, "lft"))
+    quick_bound, _ = best_bound(view, 0)
+    if makespan(view, start) <= quick_bound:
+        return "a generated schedule meets a bound"
+    return None
 
 
 def solve(instance: Rcpsp, run: Run) -> Answer:
-    """Return the best of many generated schedules, with the best bound that arithmetic gives."""
+    """Return the shortest generated schedule, with the best bound that needs no search."""
     view = instance.view
-    none = impossible(view)
-    if none is not None:
-        return none
-    samples = count(run, "samples", SAMPLES)
-    floor, _ = best_bound(view, 0)
+    infeasible = impossible(view)
+    if infeasible is not None:
+        return infeasible
+
+    samples = count_option(run, "samples", SAMPLES)
+    quick_bound, quick_proof = best_bound(view, 0)
     best: IntArray | None = None
     for start in schedules(view, run, samples):
         if best is None or makespan(view, start) < makespan(view, best):
             best = start
             run.report("schedules", answer=answer_for(view, start, None))
-        if makespan(view, best) <= floor or run.stopping() is not None:
+        if makespan(view, best) <= quick_bound or run.stopping() is not None:
             break
     assert best is not None  # The first rule is tried whatever the limits.
-    ended = run.stopping()
-    proved = best_bound(view, makespan(view, best)) if ended is None else best_bound(view, 0)
-    return answer_for(view, best, proved, stopped_by=ended)
+
+    # Given a makespan to reach, `best_bound` also tries slower bounds, so it needs time left.
+    stopped_by = run.stopping()
+    if stopped_by is not None:
+        return answer_for(view, best, (quick_bound, quick_proof), stopped_by=stopped_by)
+    return answer_for(view, best, best_bound(view, makespan(view, best)))
 
 
-def count(run: Run, name: str, default: int) -> int:
-    """Return an option; raises `InputError` (`option-value`) for what is no count."""
+def count_option(run: Run, name: str, default: int) -> int:
+    """Return the value of an option that must be a non-negative integer, or raise `InputError`."""
     given = run.options.get(name, default)
     text = str(given)
-    if isinstance(given, bool) or not text.isascii() or not text.isdigit() or len(text) > 7:
+    is_count = not isinstance(given, bool) and text.isascii() and text.isdigit()
+    if not is_count or len(text) > _MAX_OPTION_DIGITS:
         message = f"the option `{name}` is {given!r}"
         raise refuse("option-value", message, "Give a non-negative integer.", path=name)
     return int(text)
@@ -85,55 +99,73 @@ def makespan(view: View, start: IntArray) -> int:
 
 
 def schedules(view: View, run: Run, samples: int) -> Iterator[IntArray]:
-    """Yield a schedule at once, then improved ones: two per rule and `samples` random ones.
-
-    A sample adds noise to the latest finishes, or to the order of the best schedule so far.
-    """
+    """Yield one schedule at once, then justified ones: two per rule, and `samples` random ones."""
     forward, backward = network(view), mirrored(view)
-    best = serial(forward, priorities(view, RULES[0]))
+    best = serial(forward, priorities(view, "lft"))
     yield best
-    for priority, scheme in _orders(view, run, samples):
+
+    for scheme, values in _trials(view, run, samples):
         if scheme == "near":
-            spread = view.duration.mean() + 1.0
-            start = serial(forward, best + priority * spread)
+            noise = values * (view.duration.mean() + 1.0)
+            start = serial(forward, best + noise)
+        elif scheme == "parallel":
+            start = parallel(forward, values)
         else:
-            start = (parallel if scheme == "parallel" else serial)(forward, priority)
+            start = serial(forward, values)
+
         start = justify(view, forward, backward, start)
         if makespan(view, start) <= makespan(view, best):
             best = start
         yield start
 
 
-def justify(view: View, forward: Network, backward: Network, start: IntArray) -> IntArray:
-    """Return a schedule no longer: pushed to the end in order of ends, and back (Valls 2005)."""
-    while True:
-        length = makespan(view, start)
-        late = serial(backward, -(start + view.duration).astype(np.float64))
-        turned = makespan(view, late) - late - view.duration
-        early = serial(forward, turned.astype(np.float64))
-        if makespan(view, early) >= length:
-            return early if makespan(view, early) == length else start
-        start = early
+def _trials(view: View, run: Run, samples: int) -> Iterator[tuple[str, FloatArray]]:
+    """Yield "serial" or "parallel" with priorities (n,), or "near" with standard normal noise (n,).
 
-
-def _orders(view: View, run: Run, samples: int) -> Iterator[tuple[FloatArray, str]]:
+    The noise is for the starts of the best schedule so far.
+    """
     for rule in RULES:
         priority = priorities(view, rule)
-        yield priority, "serial"
-        yield priority, "parallel"
+        yield "serial", priority
+        yield "parallel", priority
+
+    # Two samples in three are near the best schedule. The third perturbs the latest finish times,
+    # by a share of their range that is a tuning value.
     rng = run.rng("samples")
-    latest = priorities(view, "lft")
-    spread = 0.2 * (latest.max() - latest.min() + 1.0)
-    for number in range(samples):
-        if number % 3:
-            yield rng.normal(0.0, 1.0, view.activities), "near"
+    latest_finish = priorities(view, "lft")
+    spread = 0.2 * (latest_finish.max() - latest_finish.min() + 1.0)
+    for sample in range(samples):
+        if sample % 3 != 0:
+            yield "near", rng.normal(0.0, 1.0, view.activities)
         else:
-            noise = rng.uniform(0.0, spread, view.activities)
-            yield latest + noise, "serial" if number % 2 else "parallel"
+            scheme = "parallel" if sample % 2 == 0 else "serial"
+            yield scheme, latest_finish + rng.uniform(0.0, spread, view.activities)
+
+
+def justify(view: View, forward: Network, backward: Network, start: IntArray) -> IntArray:
+    """Shift a schedule right and left again until it stops shrinking; it never gets longer.
+
+    `forward` and `backward` are the project's networks in the two directions of time.
+    """
+    while True:
+        length = makespan(view, start)
+        shifted = serial(forward, shift_right(view, backward, start).astype(np.float64))
+        if makespan(view, shifted) > length:
+            return start
+        if makespan(view, shifted) == length:
+            return shifted
+        start = shifted
+
+
+def shift_right(view: View, backward: Network, start: IntArray) -> IntArray:
+    """Return starts (n,) with each activity as late as possible, taking the last to end first."""
+    mirrored_start = serial(backward, -(start + view.duration).astype(np.float64))
+    late_start: IntArray = makespan(view, mirrored_start) - mirrored_start - view.duration
+    return late_start
 
 
 def priorities(view: View, rule: str) -> FloatArray:
-    """Return the values (n,) of a rule of `RULES`; ties go to the longer tail."""
+    """Return the priority values (n,) of a rule in `RULES`; ties go to the longer tail."""
     tail = tails(view).length.astype(np.float64)
     if rule == "spt":
         value = view.duration.astype(np.float64)
@@ -142,33 +174,35 @@ def priorities(view: View, rule: str) -> FloatArray:
     elif rule == "lft":
         value = view.duration - tail
     elif rule == "mts":
-        value = -_followers(view).sum(axis=1).astype(np.float64)
-    else:
-        direct = np.zeros((view.activities,), np.float64)
+        value = -_transitive_successors(view).sum(axis=1).astype(np.float64)
+    else:  # "grpw"
+        successor_duration = np.zeros((view.activities,), np.float64)
         source, target, _ = view.arcs.T
-        np.add.at(direct, source, view.duration[target])
-        value = -(view.duration + direct)
-    spread = 1.0 + float(tail.max())
-    found: FloatArray = value - tail / spread / 2
-    return found
+        np.add.at(successor_duration, source, view.duration[target])
+        value = -(view.duration + successor_duration)
+
+    # The values are integers, so a term below one half only breaks ties.
+    tie_break = tail / (1.0 + float(tail.max())) / 2
+    priority: FloatArray = value - tie_break
+    return priority
 
 
-def _followers(view: View) -> NDArray[np.bool_]:
-    """Return who comes after whom (n, n), directly or not."""
-    table = np.zeros((view.activities, view.activities), dtype=bool)
-    order = np.argsort(heads(view).length, kind="stable")[::-1]
-    source, target, _ = view.arcs.T
-    after: list[list[int]] = [[] for _ in view.names]
-    for first, second in zip(source.tolist(), target.tolist(), strict=True):
-        after[first].append(second)
+def _transitive_successors(view: View) -> NDArray[np.bool_]:
+    """Return the table (n, n) of whether a path of arcs leads from activity i to activity j."""
+    reaches = np.zeros((view.activities, view.activities), dtype=bool)
+    successors = network(view).outgoing
+
+    # Latest first is nearly a reverse topological order, so few passes are needed.
+    latest_first = np.argsort(heads(view).length, kind="stable")[::-1]
     changed = True
     while changed:
         changed = False
-        for node in order.tolist():
-            row = table[node].copy()
-            for each in after[node]:
-                row[each] = True
-                row |= table[each]
-            if (row != table[node]).any():
-                table[node], changed = row, True
-    return table
+        for activity in latest_first.tolist():
+            row = reaches[activity].copy()
+            for successor in successors[activity]:
+                row[successor] = True
+                row |= reaches[successor]
+            if (row != reaches[activity]).any():
+                reaches[activity] = row
+                changed = True
+    return reaches

@@ -1,4 +1,20 @@
-"""Refutations of horizons by shaving: facts tried one by one until nothing fits any more."""
+"""Destructive lower bounds on the makespan, by shaving (Martin, Shmoys 1996).
+
+To *refute* a horizon T, assume that the project ends by T. Each activity then has a window of
+possible starts, which constraint propagation shrinks. If propagation reaches a contradiction, the
+makespan exceeds T.
+
+Where propagation alone does not suffice, shaving adds *facts*. A *probe* (`follows`) assumes the
+opposite of a fact; if that leads to a contradiction, the fact holds. The list of facts is the
+proof, which the verifier checks by repeating only the successful probes. A fact is one of
+
+    [NOT_BEFORE, i, t]   activity i starts at t or later
+    [NOT_AFTER, i, t]    activity i starts at t or earlier
+    [IN_ORDER, i, j]     activity i ends before activity j starts
+
+Horizons and facts count time in `view.period`, the greatest common divisor of durations and lags,
+as `view.coarse()` does. `fits` says whether a project and horizon are small enough to propagate.
+"""
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -21,29 +37,39 @@ from planner.models.rcpsp.windows import HORIZON, Frame, Windows, fits, frame, o
 from planner.solvers.contract import Answer
 
 Stop = Callable[[], bool]
+"""Says whether to give up. It is called before every probe, so a caller can count its calls."""
 
 PROBES = 1000
-"""Assumptions tried on a small project to turn a solver-reported bound into a certificate."""
+"""The default number of probes for proving a solver-reported bound of a small project."""
+_MIN_FACTS_PER_PASS = 8
+"""A tuning value; see `_Shaver.shave_starts`."""
 
 
-def raised(
-    view: View, found: tuple[int, Proof], ceiling: int, stop: Stop, *, is_deep: bool = True
+def improved_bounds(
+    view: View, known: tuple[int, Proof], upper_bound: int, stop: Stop, *, use_probes: bool = True
 ) -> Iterator[tuple[int, Proof]]:
-    """Yield ever better bounds, from `found` on, until one equals `ceiling` or none is shown.
+    """Yield ever higher bounds with their proofs, from the `known` one up to `upper_bound`.
 
-    Without `is_deep` only the rules themselves are tried, and not what they say of assumptions.
+    The step between horizons doubles after each success, and returns to 1 after a failure.
     """
     period = view.period
-    value, most, step = -(-found[0] // period), min(ceiling // period, HORIZON + 1), 1
-    if value >= most or not fits(view, value) or stop():
+    known_bound, _ = known
+    bound = -(-known_bound // period)  # Rounded up.
+    max_bound = min(upper_bound // period, HORIZON + 1)
+    if bound >= max_bound or not fits(view, bound) or stop():
         return
-    of = frame(view.coarse(), value)
-    while value < most and not stop():
-        step = min(step, most - value)
-        facts = _facts(replace(of, horizon=value + step - 1), stop, is_deep and step == 1)
+
+    problem = frame(view.coarse(), bound)
+    step = 1
+    while bound < max_bound and not stop():
+        step = min(step, max_bound - bound)
+        horizon = bound + step - 1
+
+        # Probing is expensive, so longer steps try propagation alone.
+        facts = _find_facts(replace(problem, horizon=horizon), stop, use_probes and step == 1)
         if facts is not None:
-            value += step
-            yield value * period, RefutationProof(horizon=value - 1, steps=facts)
+            bound = horizon + 1
+            yield bound * period, RefutationProof(horizon=horizon, steps=facts)
             step *= 2
         elif step == 1:
             return
@@ -51,95 +77,124 @@ def raised(
             step = 1
 
 
-def proof_of(view: View, value: int, stop: Stop) -> tuple[int, Proof] | None:
-    """Return the proof that no makespan is below `value`, a multiple of the period, if found."""
-    horizon = value // view.period - 1
-    facts = refute(view.coarse(), horizon, stop) if fits(view, horizon) and not stop() else None
-    return None if facts is None else (value, RefutationProof(horizon=horizon, steps=facts))
+def proof_of(view: View, bound: int, stop: Stop) -> tuple[int, Proof] | None:
+    """Return `bound`, a multiple of the period, with a proof of this lower bound, if found."""
+    horizon = bound // view.period - 1
+    if not fits(view, horizon) or stop():
+        return None
+    facts = refute(view.coarse(), horizon, stop)
+    if facts is None:
+        return None
+    return bound, RefutationProof(horizon=horizon, steps=facts)
 
 
 def refuted(view: View, stop: Stop) -> Answer | None:
-    """Return the answer that there is no plan, where facts refute a makespan that would suffice."""
+    """Return the answer "infeasible" if shaving refutes a horizon that suffices for any plan."""
     coarse = view.coarse()
-    if not fits(view, longest(coarse)):
+    horizon = longest(coarse)
+    if not fits(view, horizon):
         return None
-    facts = refute(coarse, longest(coarse), stop)
+    facts = refute(coarse, horizon, stop)
     if facts is None:
         return None
     return Answer(certificate=RefutedCertificate(steps=facts), infeasible=True)
 
 
-def refute(view: View, horizon: int, stop: Stop, *, is_deep: bool = True) -> IntArray | None:
-    """Return facts (k, 3) that refute a horizon, or `None`; `is_deep` as in `raised`."""
-    return _facts(frame(view, horizon), stop, is_deep)
+def refute(view: View, horizon: int, stop: Stop) -> IntArray | None:
+    """Return facts (k, 3) that refute a horizon, or `None` if none are found."""
+    return _find_facts(frame(view, horizon), stop, use_probes=True)
 
 
-def _facts(of: Frame, stop: Stop, is_deep: bool) -> IntArray | None:
-    shaver, most = _Shaver(of, stop), most_steps(of.view, of.horizon)
-    while is_deep and shaver.windows is not None:
-        known = len(shaver.facts)
+def _find_facts(problem: Frame, stop: Stop, use_probes: bool) -> IntArray | None:
+    """Return facts (k, 3) that refute the horizon of `problem`; k is 0 if propagation suffices."""
+    shaver = _Shaver(problem, stop)
+    max_facts = most_steps(problem.view, problem.horizon)  # The verifier accepts no longer proof.
+    while use_probes and shaver.windows is not None:
+        facts_before = len(shaver.facts)
         shaver.shave_starts()
-        if len(shaver.facts) == known:
+        if len(shaver.facts) == facts_before:
             shaver.shave_orders()
-        if len(shaver.facts) == known or len(shaver.facts) > most or stop():
+        if len(shaver.facts) == facts_before or len(shaver.facts) > max_facts or stop():
             break
-    if shaver.windows is not None or len(shaver.facts) > most:
+
+    is_refuted = shaver.windows is None
+    if not is_refuted or len(shaver.facts) > max_facts:
         return None
     return np.array(shaver.facts, np.int64).reshape(-1, 3)
 
 
 class _Shaver:
-    """Collects facts about one horizon; `windows` is `None` once they contradict each other."""
+    """Collects facts about one horizon. `windows` is `None` once they lead to a contradiction."""
 
-    def __init__(self, of: Frame, stop: Stop) -> None:
-        self.of = of
-        self.windows: Windows | None = propagate(self.of, opening(self.of))
-        self.facts: list[list[int]] = []
+    def __init__(self, problem: Frame, stop: Stop) -> None:
+        self._problem = problem
         self._stop = stop
-        self._misses = np.ones(of.view.activities)
+        self.windows: Windows | None = propagate(problem, opening(problem))
+        self.facts: list[list[int]] = []
+        self._failures = np.ones(problem.view.activities)
+        """(n,): one plus the number of passes in which an activity yielded no fact."""
 
     def shave_starts(self) -> None:
-        """Cut the windows of activities with much work and little slack, until some have shrunk."""
+        """Shrink windows, first those of activities with much work, little slack and few failures.
+
+        The pass ends once the facts have grown by about half, so that the order is updated.
+        """
         assert self.windows is not None
-        view, enough = self.of.view, len(self.facts) + 8 + len(self.facts) // 2
+        view = self._problem.view
+        enough_facts = len(self.facts) + _MIN_FACTS_PER_PASS + len(self.facts) // 2
         work = (view.energy / np.maximum(1, view.capacity)).sum(axis=1)
         slack = self.windows.late - self.windows.early
-        for activity in np.argsort(-work / (slack + 1) / self._misses, kind="stable").tolist():
-            known = len(self.facts)
+        score = work / (slack + 1) / self._failures
+
+        for activity in np.argsort(-score, kind="stable").tolist():
+            facts_before = len(self.facts)
             for rule in (NOT_BEFORE, NOT_AFTER):
-                self._cut(rule, activity)
-            self._misses[activity] += len(self.facts) == known
-            if len(self.facts) >= enough:
+                self._shave_end(rule, activity)
+            if len(self.facts) == facts_before:
+                self._failures[activity] += 1
+            if len(self.facts) >= enough_facts:
                 return
 
     def shave_orders(self) -> None:
-        """Fix orders of two activities that cannot run together."""
-        for first, second in np.argwhere(self.of.apart).tolist():
+        """Try to fix the order of each two activities that cannot overlap."""
+        duration = self._problem.view.duration
+        for first, second in np.argwhere(self._problem.apart).tolist():
             if self.windows is None:
                 return
-            table, wait = self.windows.between, self.of.view.duration
-            if table[first, second] < wait[first] and table[second, first] < wait[second]:
-                if self._stop():
-                    return
-                if follows(self.of, self.windows, [IN_ORDER, first, second]):
-                    self._add([IN_ORDER, first, second])
 
-    def _cut(self, rule: int, activity: int) -> None:
-        """Take periods off one end of a window: as one fact, twice as many while that follows."""
+            # `min_gap[i, j]` is the least time from the start of i to the start of j.
+            min_gap = self.windows.between
+            if min_gap[first, second] >= duration[first]:
+                continue
+            if min_gap[second, first] >= duration[second]:
+                continue
+
+            if self._stop():
+                return
+            fact = [IN_ORDER, first, second]
+            if follows(self._problem, self.windows, fact):
+                self._add(fact)
+
+    def _shave_end(self, rule: int, activity: int) -> None:
+        """Try to remove 1, 3, 7, ... periods from one end of a window; keep the largest success."""
         if self.windows is None:
             return
-        early, late = int(self.windows.early[activity]), int(self.windows.late[activity])
-        width, found = 0, None
-        while width < late - early and not self._stop():
-            width = min(2 * width + 1, late - early)
-            fact = [rule, activity, early + width if rule == NOT_BEFORE else late - width]
-            if not follows(self.of, self.windows, fact):
+        earliest = int(self.windows.early[activity])
+        latest = int(self.windows.late[activity])
+
+        removed = 0
+        strongest_fact = None
+        while removed < latest - earliest and not self._stop():
+            removed = min(2 * removed + 1, latest - earliest)
+            new_limit = earliest + removed if rule == NOT_BEFORE else latest - removed
+            fact = [rule, activity, new_limit]
+            if not follows(self._problem, self.windows, fact):
                 break
-            found = fact
-        if found is not None:
-            self._add(found)
+            strongest_fact = fact
+        if strongest_fact is not None:
+            self._add(strongest_fact)
 
     def _add(self, fact: list[int]) -> None:
         assert self.windows is not None
         self.facts.append(fact)
-        self.windows = propagate(self.of, with_fact(self.of, self.windows, fact))
+        self.windows = propagate(self._problem, with_fact(self._problem, self.windows, fact))

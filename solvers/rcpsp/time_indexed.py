@@ -1,12 +1,24 @@
-"""The project in Booleans alone: "has started by t" for every activity and period.
+"""The time-indexed SAT model of the RCPSP (Horbach 2010; Schutt, Feydt, Stuckey, Wallace 2009).
 
-Clauses learnt about single periods close hard projects of PSPLIB two to three times as fast as
-those about intervals (Horbach 2010; Schutt, Feydt, Stuckey, Wallace 2009), but the model grows
-with the horizon.
+The Boolean z(i, t) says that activity i has started by period t. It is a variable only within the
+activity's window of starts; it is false before, and true from the latest start on. The end of the
+project is one more activity, whose start is minimised.
+
+    precedence   z(j, t) implies z(i, t - w)           for each arc S_j - S_i >= w
+                 z(i, t) implies z(i, t + 1)
+    capacity     z(i, t) and not z(i, t - d_i) imply runs(i, t)
+                 sum_i r_ik runs(i, t) <= C_k          for each resource k and period t
+
+Here S are starts, d durations, r demands and C capacities. Clauses learnt about single periods
+close hard projects of PSPLIB two to three times as fast as those about intervals, but the model
+grows with the horizon.
+
+The model is written in protobuf's text format, which is parsed several times as fast as
+constraints are added one by one. A literal there is a variable's index v, or ~v for its negation.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -14,87 +26,132 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp.lags import heads, tails
 from planner.models.rcpsp.view import View
 from planner.solvers.engines.cp_model import load_cp_model
-from planner.solvers.rcpsp.cpsat_model import Built
+from planner.solvers.rcpsp.cpsat_model import MakespanModel
 
-_LITERALS = 16_000
+_MAX_WINDOW_PERIODS = 16_000
 """Periods in the windows of all activities up to which the model is worth building."""
-_TRUE, _FALSE = 0, ~0
-"""Literals as CP-SAT writes them; the first variable is fixed."""
+
+# Variable 0 is fixed to 1, which gives literals for the two constants.
+_TRUE = 0
+_FALSE = ~_TRUE
+_FIXED_VARIABLE = "variables{domain:[1,1]}"
+_BOOLEAN_VARIABLE = "variables{domain:[0,1]}"
+
+Started = Callable[[Any, Any], IntArray]
+"""Gives the literals z(activity, time); either argument may be an array."""
 
 
-def is_small(view: View, ceiling: int) -> bool:
-    """Return whether the windows that a makespan leaves are short enough for this model."""
-    windows = ceiling - tails(view).length - heads(view).length + view.duration
-    return max(ceiling, int(windows.sum())) // view.period <= _LITERALS
+class StartWindows(NamedTuple):
+    """The windows of starts of the n activities and of the project's end."""
+
+    earliest: IntArray
+    latest: IntArray
+    first_variable: IntArray
+    """(n + 2,): the index of z(i, earliest start); the last entry is the next unused index."""
 
 
-def windows(view: View, floor: int, ceiling: int) -> tuple[IntArray, IntArray, IntArray]:
-    """Return the earliest and latest starts (n + 1,), and the first variable (n + 2,) of each.
+def is_small(view: View, max_makespan: int) -> bool:
+    """Return whether the model is small enough for schedules up to this makespan."""
+    latest_end = max_makespan - tails(view).length + view.duration
+    periods_in_windows = int((latest_end - heads(view).length).sum())
+    return max(max_makespan, periods_in_windows) // view.period <= _MAX_WINDOW_PERIODS
 
-    The end of the project is one more activity.
+
+def windows(view: View, min_makespan: int, max_makespan: int) -> StartWindows:
+    """Return the windows that the longest paths to and from each activity leave."""
+    earliest = np.append(heads(view).length, min_makespan)
+    latest = np.append(max_makespan - tails(view).length, max_makespan)
+    return StartWindows(earliest, latest, np.cumsum([1, *(latest - earliest)]))
+
+
+def build(
+    view: View, min_makespan: int, max_makespan: int, *, coarsen: bool = True
+) -> MakespanModel:
+    """Return the model of all schedules with a makespan in the given range.
+
+    `min_makespan` must be at least the critical path. With `coarsen`, the model counts time in
+    `view.period`, the greatest common divisor of all durations and lags.
     """
-    early = np.append(heads(view).length, floor)
-    late = np.append(ceiling - tails(view).length, ceiling)
-    return early, late, np.cumsum([1, *(late - early)])
-
-
-def shortest(view: View, floor: int, ceiling: int, *, coarsen: bool = True) -> Built:
-    """Return the model of the shortest schedule; `floor` is at least the critical path.
-
-    With `coarsen`, starts are multiples of the common divisor of all durations and lags.
-    """
-    period, view = (view.period, view.coarse()) if coarsen else (1, view)
-    floor, ceiling, end = -(-floor // period), ceiling // period, view.activities
-    early, late, first = windows(view, floor, ceiling)
+    period = 1
+    if coarsen:
+        period = view.period
+        view = view.coarse()
+    min_units = -(-min_makespan // period)  # Rounded up.
+    max_units = max_makespan // period
+    project_end = view.activities
+    earliest, latest, first_variable = windows(view, min_units, max_units)
+    variable_count = int(first_variable[-1])
 
     def started(activity: Any, time: Any) -> IntArray:
-        inside = np.where(time < early[activity], _FALSE, first[activity] + time - early[activity])
-        return np.where(time >= late[activity], _TRUE, inside)
+        variable = first_variable[activity] + time - earliest[activity]
+        literal = np.where(time < earliest[activity], _FALSE, variable)
+        return np.where(time >= latest[activity], _TRUE, literal)
 
-    def starts(values: FloatArray) -> IntArray:
-        true = np.diff(np.cumsum(values.astype(np.int64))[first - 1])
-        found: IntArray = (late - true)[:end] * period
-        return found
+    def read_starts(values: FloatArray) -> IntArray:
+        # Each true z(i, t) puts the start one period before the latest. Prefix sums count them.
+        true_counts = np.diff(np.cumsum(values.astype(np.int64))[first_variable - 1])
+        start: IntArray = (latest - true_counts)[:project_end] * period
+        return start
 
-    arcs = view.arcs.tolist() + [[each, each, -1] for each in range(end + 1)]
-    last = np.flatnonzero(tails(view).length == view.duration)
-    arcs += [[each, end, view.duration[each]] for each in last]
-    # Text is parsed several times as fast as constraints are added one by one.
-    lines = ["variables{domain:[1,1]}", *["variables{domain:[0,1]}"] * (first[-1] - 1)]
-    for source, target, weight in arcs:
-        times = np.arange(early[target], late[target] + 1)
+    lines = [_FIXED_VARIABLE] + [_BOOLEAN_VARIABLE] * (variable_count - 1)
+    for source, target, weight in _arcs(view):
+        times = np.arange(earliest[target], latest[target] + 1)
         lines += _clauses("precedence", ~started(target, times), started(source, times - weight))
-    lines += _capacities(view, ceiling, started, int(first[-1]))
-    saved = list(range(first[end], first[end + 1])) or [_TRUE]
-    offset = floor + len(saved)
-    lines.append(f"objective{{vars:{saved} coeffs:{[-1] * len(saved)} offset:{offset}}}")
+    lines += _capacity_constraints(view, max_units, started, variable_count)
+
+    # The makespan is its maximum, less one for each true z(end, t). If the makespan is fixed there
+    # is no such variable, and the constant stands in for one.
+    end_variables = list(range(first_variable[project_end], variable_count)) or [_TRUE]
+    coefficients = [-1] * len(end_variables)
+    offset = min_units + len(end_variables)
+    lines.append(f"objective{{vars:{end_variables} coeffs:{coefficients} offset:{offset}}}")
+
     model = load_cp_model().CpModel()
     model.proto.parse_text_format("\n".join(lines))
-    return Built(model, period, starts)
+    return MakespanModel(model, period, read_starts)
 
 
-def _capacities(
-    view: View, ceiling: int, started: Callable[[Any, Any], IntArray], variables: int
+def _arcs(view: View) -> list[list[int]]:
+    """Return the arcs [source, target, weight] that become precedence clauses."""
+    project_end = view.activities
+    arcs: list[list[int]] = view.arcs.tolist()
+
+    # A loop of weight -1 gives the clauses "z(i, t) implies z(i, t + 1)".
+    arcs += [[activity, activity, -1] for activity in range(project_end + 1)]
+
+    # An activity with a longer path to the end than its duration needs no arc of its own there.
+    for activity in np.flatnonzero(tails(view).length == view.duration).tolist():
+        arcs.append([activity, project_end, int(view.duration[activity])])
+    return arcs
+
+
+def _capacity_constraints(
+    view: View, horizon: int, started: Started, next_variable: int
 ) -> list[str]:
-    """Return variables "runs in t", numbered from `variables`, and their sums in each period."""
-    lines, users = [], np.flatnonzero(view.energy.any(axis=1))
-    for time in range(ceiling):
-        begun, ended = started(users, time), started(users, time - view.duration[users])
-        may_run = (begun != _FALSE) & (ended != _TRUE)
-        demand = view.demand[users[may_run]]
-        runs = variables + np.arange(len(demand))
-        variables += len(runs)
-        lines += ["variables{domain:[0,1]}"] * len(runs)
-        lines += _clauses("capacity", ~begun[may_run], ended[may_run], runs)
-        for held, capacity in zip(demand.T, view.capacity.tolist(), strict=True):
-            if held.sum() > capacity:
-                terms = f"vars:{runs[held > 0].tolist()} coeffs:{held[held > 0].tolist()}"
+    """Return the variables runs(i, t), numbered from `next_variable`, and their constraints."""
+    lines = []
+    users = np.flatnonzero(view.energy.any(axis=1))
+    for time in range(horizon):
+        has_started = started(users, time)
+        has_ended = started(users, time - view.duration[users])
+        may_run = (has_started != _FALSE) & (has_ended != _TRUE)
+        demands = view.demand[users[may_run]]
+
+        runs = next_variable + np.arange(len(demands))
+        next_variable += len(runs)
+        lines += [_BOOLEAN_VARIABLE] * len(runs)
+        lines += _clauses("capacity", ~has_started[may_run], has_ended[may_run], runs)
+
+        for demand, capacity in zip(demands.T, view.capacity.tolist(), strict=True):
+            if demand.sum() > capacity:
+                terms = f"vars:{runs[demand > 0].tolist()} coeffs:{demand[demand > 0].tolist()}"
                 row = f"linear{{{terms} domain:[0,{capacity}]}}"
                 lines.append(f"constraints{{name:'capacity' {row}}}")
     return lines
 
 
-def _clauses(name: str, *columns: IntArray) -> list[str]:
-    rows = np.stack(columns, axis=1)
-    undecided = rows[(rows != _TRUE).all(axis=1)].tolist()
-    return [f"constraints{{name:'{name}' bool_or{{literals:{row}}}}}" for row in undecided]
+def _clauses(name: str, *literals: IntArray) -> list[str]:
+    """Return one clause per position of the arrays of literals, unless it is trivially true."""
+    clauses = np.stack(literals, axis=1)
+    undecided = clauses[(clauses != _TRUE).all(axis=1)].tolist()
+    return [f"constraints{{name:'{name}' bool_or{{literals:{clause}}}}}" for clause in undecided]

@@ -102,7 +102,7 @@ def test_each_model_alone_closes_the_gap(search, period):
             assert best.is_closed
             assert best.answer().objective == optimum(instance)
             assert best.start is None or (
-                holds(instance, best.start) and best.floor == best.ceiling
+                holds(instance, best.start) and best.lower_bound == best.upper_bound
             )
             feasible.add(best.start is not None)
     assert feasible == {True, False}
@@ -125,7 +125,7 @@ def test_threads_report_only_schedules_that_hold(workers):
     Portfolio(best).search()
     assert best.answer().stopped_by == "interrupt"
     assert all(holds(instance, start) for start in told.values())
-    assert best.floor < best.ceiling == min(told)
+    assert best.lower_bound < best.upper_bound == min(told)
 
 
 def test_two_activities_of_many_are_named_as_the_conflict():

@@ -18,7 +18,7 @@ from planner.models.rcpsp.refutation import IN_ORDER, follows
 from planner.models.rcpsp.samples import draw
 from planner.models.rcpsp.search import optimum, search
 from planner.models.rcpsp.windows import frame, opening, propagate
-from planner.solvers.rcpsp.shaving import raised, refute, refuted
+from planner.solvers.rcpsp.shaving import improved_bounds, refute, refuted
 
 
 def never():
@@ -46,7 +46,7 @@ def drawn(seed, activities=9):
 def best(instance):
     """Return the best refutation and its value, from the bounds that need no facts."""
     first = best_bound(instance.view, 0)
-    return [first, *raised(instance.view, first, 10**6, never)][-1]
+    return [first, *improved_bounds(instance.view, first, 10**6, never)][-1]
 
 
 @functools.cache
@@ -181,7 +181,9 @@ def test_a_refutation_that_is_stopped_is_none():
     """Time that is over leaves no half a proof."""
     instance, _, proof = hard()
     assert refute(instance.view, proof.horizon, lambda: True) is None
-    assert list(raised(instance.view, best_bound(instance.view, 0), 100, lambda: True)) == []
+    assert (
+        list(improved_bounds(instance.view, best_bound(instance.view, 0), 100, lambda: True)) == []
+    )
 
 
 def test_explanation_of_a_refutation_names_its_activities():

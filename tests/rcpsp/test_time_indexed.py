@@ -196,5 +196,5 @@ def test_activities_without_a_due_date_give_way_within_one_generation():
     known = project.plan(2 * np.arange(40), project.first)
     with mock.patch.object(genetic, "urgent_first", return_value=known.start):
         population = unguided(project, known)
-    before = population._rated(population._rows)[0].min()
+    before = population._evaluate(population._schedules)[0].min()
     assert project.value(project.ends(population.breed(0, project.worst))) < 0.7 * before

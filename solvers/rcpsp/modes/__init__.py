@@ -1,1 +1,1 @@
-"""Projects with modes, budgets or breaks."""
+"""The search for projects with modes, budgets, breaks or tardiness; begin with `search.py`."""

@@ -1,20 +1,42 @@
-"""Schedules without a solver: modes that keep the budgets, then serial generation."""
+"""Sampling and threshold accepting for projects with modes, budgets, breaks or dates.
+
+A project has n activities with M modes in all. The modes are numbered consecutively by activity:
+`project.owner` (M,) gives each mode's activity, and `project.first` (n,) each activity's first
+mode. A *budget* is a non-renewable resource. Each sample takes these steps:
+
+1. Choose cheap modes and an order by urgency, both with noise. After the first samples, make a
+   small change to the modes and the order of the current plan instead.
+2. Change modes until the budgets hold.
+3. Schedule the activities with the serial generation scheme. If dates and lags allow it, *justify*
+   the schedule: shift it to the end and back (Valls, Ballestin, Quintanilla 2005).
+4. Make the plan the current one, unless it is worse by more than a random threshold.
+
+An activity's *tail* is the longest path from its start to the end of the project. All amounts of
+noise and other constants are tuning values.
+"""
 
 from collections.abc import Callable, Iterator
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp.lags import Paths, latest_starts, tails
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.project import Project
-from planner.solvers.rcpsp.modes.serial import Placed, Serial
+from planner.models.rcpsp.view import View
+from planner.solvers.rcpsp.modes.serial import Attempt, SerialScheme
 
-_FRESH = 15
-_RETRIES = 100
+_FRESH_SAMPLES = 15
+"""Samples that are built from scratch, before the current plan is varied."""
+_MAX_RETRIES = 100
 """Failures before the first schedule that do not count as samples; at most one per activity."""
-_BLAME = 0.5
-"""What a failure adds to the cost of a mode involved, per mean duration that another would save."""
+_FAILURE_PENALTY = 0.5
+"""Cost that a failure adds to a mode involved, per mean duration that the fastest mode saves."""
+_MAX_MODE_CHANGES = 4
+_MOVED_ACTIVITIES = 3
+"""The expected number of activities whose priority gets noise in a sample."""
+_MAX_BUDGET_ROUNDS = 1000
 
 
 def improving(
@@ -24,66 +46,150 @@ def improving(
     samples: int,
     stop: Callable[[], bool],
 ) -> Iterator[RcpspPlan]:
-    """Yield ever better plans with modes of low `cost` (M,).
+    """Draw up to `samples` plans, and yield each that is the best so far.
 
-    The first samples place urgent activities first. Later ones change a few modes and the order of
-    the plan at hand, and replace it unless they are much worse (threshold accepting). Each is
-    pushed to the end and back (Valls, Ballestin, Quintanilla 2005) where dates and lags allow it.
-    Slow modes that break a maximum lag or a deadline become more expensive.
+    Modes with a low `cost` (M,) are preferred.
     """
-    # A mode that fits only before the recurring breaks begin may find no start: avoid it if we can.
-    always_fits = project.usable & np.isinf(project.last_start)
-    allowed = np.where(project.most(always_fits)[project.owner], always_fits, project.usable)
-    cost = np.where(allowed, cost / (cost.mean() or 1), np.inf)
-    count, spread = len(project.first), project.duration.mean()
-    extra = cost - project.least(cost)[project.owner]
-    slowness = (project.duration - project.relaxed.duration[project.owner]) / (spread or 1)
-    forward = Serial(project)
-    justifying = [Serial(project, backwards=True), forward] if forward.is_reversible else []
-    tolerance = 0.2 * spread * (project.dates.weight.max() if project.minimises_tardiness else 1)
-    best = score = np.inf
-    kept: RcpspPlan | None = None
-    sample, retries = 0, min(_RETRIES, count)
+    activities = len(project.first)
+    mean_duration = project.duration.mean()
+    is_allowed = _allowed_modes(project)
+    cost = np.where(is_allowed, cost / (cost.mean() or 1), np.inf)
+    regret = cost - project.least(cost)[project.owner]  # Cost above the activity's cheapest mode.
+    shortest_duration = project.relaxed.duration[project.owner]
+    slowness = (project.duration - shortest_duration) / (mean_duration or 1)
+
+    forward = SerialScheme(project)
+    justification_passes = []
+    if forward.is_reversible:
+        justification_passes = [SerialScheme(project, backwards=True), forward]
+    max_threshold = 0.2 * mean_duration
+    if project.minimises_tardiness:
+        max_threshold *= project.dates.weight.max()
+
+    current: RcpspPlan | None = None
+    current_score = np.inf
+    best_value = np.inf
+    retries_left = min(_MAX_RETRIES, activities)
+    sample = 0
     while sample < samples and not stop():
-        old = None if sample < _FRESH else kept
+        parent = None if sample < _FRESH_SAMPLES else current
         sample += 1
-        wish = cost + rng.random(len(cost)) * rng.choice([0.02, 0.1, 0.3]) * min(1, 100 / count)
-        modes = np.lexsort((wish, project.owner))[project.first]
-        if old is not None:
-            modes = project.chosen(old)
-            drawn = np.argsort(extra - 0.2 * rng.gumbel(size=len(cost)))[: rng.integers(5)]
-            drawn = drawn[allowed[drawn]]
-            modes[project.owner[drawn]] = drawn
-            wish[drawn] -= 1
-        if not _make_affordable(project, modes, wish, stop):
+        modes, noisy_cost = _draw_modes(project, cost, regret, is_allowed, parent, rng)
+        if not _repair_budgets(project, modes, noisy_cost, stop):
             continue
+
+        # With slow modes, the lags can form a cycle of positive length, which no schedule meets.
         tail = _tails(project, modes)
-        noise = rng.normal(0, spread, count) * (rng.random(count) < 3 / count)
-        placed = Placed(blamed=list(tail.cycle))
+        noise = rng.normal(0, mean_duration, activities)
+        noise *= rng.random(activities) < _MOVED_ACTIVITIES / activities
+        attempt = Attempt(blamed=list(tail.cycle))
         if not tail.cycle:
-            priority = _urgency(project, modes, tail.length, rng) if old is None else old.start
-            placed = forward.place(modes, (priority + noise).tolist(), stop)
-        for scheme in justifying if kept is not None else ():
-            placed = scheme.reversed(modes, placed, stop)
-        if placed.start is None or placed.end is None:
-            is_blamed = np.isin(project.owner, placed.blamed)
-            cost = cost + _BLAME * slowness * is_blamed
-            if kept is None and retries:
+            priority = (
+                _urgency(project, modes, tail.length, rng) if parent is None else parent.start
+            )
+            attempt = forward.place(modes, (priority + noise).tolist(), stop)
+
+        # The first plan is not justified, so that it is reported as soon as possible.
+        if current is not None:
+            for scheme in justification_passes:
+                attempt = scheme.place_by_falling_end(modes, attempt, stop)
+
+        # After a failure, make the slow modes of the activities that caused it more expensive.
+        if attempt.start is None or attempt.end is None:
+            is_blamed = np.isin(project.owner, attempt.blamed)
+            cost = cost + np.where(is_blamed, _FAILURE_PENALTY * slowness, 0.0)
+            if current is None and retries_left:
                 sample -= 1
-                retries -= 1
+                retries_left -= 1
             continue
-        value = project.value(placed.end)
-        # The mean tells apart the many plans of one value.
-        new = value + (placed.start + tail.length).mean()
-        if new <= score + tolerance * rng.random():
-            score, kept = new, project.plan(placed.start, modes)
-        if value < best:
-            best = value
-            yield project.plan(placed.start, modes)
+
+        # Many plans have the same objective. The mean path length through the activities tells
+        # them apart.
+        value = project.value(attempt.end)
+        score = value + (attempt.start + tail.length).mean()
+        if score <= current_score + max_threshold * rng.random():
+            current, current_score = project.plan(attempt.start, modes), score
+        if value < best_value:
+            best_value = value
+            yield project.plan(attempt.start, modes)
+
+
+def _allowed_modes(project: Project) -> NDArray[np.bool_]:
+    """Return whether the samples may use each mode (M,).
+
+    A mode that is too long for the gaps between recurring breaks has a last possible start, and may
+    miss it. Such a mode is allowed only if its activity has no other.
+    """
+    always_fits = project.usable & np.isinf(project.last_start)
+    has_alternative = project.most(always_fits)[project.owner]
+    return np.where(has_alternative, always_fits, project.usable)
+
+
+def _draw_modes(
+    project: Project,
+    cost: FloatArray,
+    regret: FloatArray,
+    is_allowed: NDArray[np.bool_],
+    parent: RcpspPlan | None,
+    rng: np.random.Generator,
+) -> tuple[IntArray, FloatArray]:
+    """Return the modes (n,) of a sample, and the noisy costs (M,) that guide the budget repair."""
+    damping = min(1, 100 / len(project.first))  # Large projects get less noise per mode.
+    noisy_cost = cost + rng.random(len(cost)) * rng.choice([0.02, 0.1, 0.3]) * damping
+    if parent is None:
+        # Sorting by activity and then by cost puts each activity's cheapest mode at `first`.
+        return np.lexsort((noisy_cost, project.owner))[project.first], noisy_cost
+
+    # Switch to a few random modes. Gumbel noise draws each with a weight that falls with regret.
+    modes = project.chosen(parent)
+    ranked = np.argsort(regret - 0.2 * rng.gumbel(size=len(cost)))
+    drawn = ranked[: rng.integers(_MAX_MODE_CHANGES + 1)]
+    drawn = drawn[is_allowed[drawn]]
+    modes[project.owner[drawn]] = drawn
+
+    # A discount keeps the budget repair from undoing the change.
+    noisy_cost[drawn] -= 1
+    return modes, noisy_cost
+
+
+def _repair_budgets(
+    project: Project, modes: IntArray, cost: FloatArray, stop: Callable[[], bool]
+) -> bool:
+    """Change `modes` (n,) in place until the budgets hold, and return whether they do.
+
+    Each round makes the switches that remove the most excess per unit of added `cost` (M,).
+    """
+    spending = project.demand.T[~project.renewable]  # (budgets, M)
+    budget = project.capacity[~project.renewable]
+    weight = 1.0 / (budget + 1)
+    for _ in range(min(len(cost) + 30, _MAX_BUDGET_ROUNDS)):
+        excess = spending[:, modes].sum(axis=1) - budget
+        if (excess <= 0).all():
+            return True
+        if stop():
+            break
+
+        # Rate each of the M modes as a replacement for its activity's present mode.
+        replaced = modes[project.owner]
+        excess_after = np.maximum(excess[:, None] + spending - spending[:, replaced], 0)
+        saving = weight @ (np.maximum(excess, 0)[:, None] - excess_after)
+        saving_per_cost = saving / np.maximum(cost - cost[replaced], 1e-9)
+
+        if saving_per_cost.max() > 0:
+            # Switch many at once while the excess is large, so that the rounds do not grow with n.
+            switch_count = 1 + (excess // (4 * spending.max(axis=1) + 1)).max()
+            switches = np.argsort(-saving_per_cost)[:switch_count]
+            # Reversed, so that the best switch of an activity is assigned last and wins.
+            switches = switches[saving_per_cost[switches] > 0][::-1]
+            modes[project.owner[switches]] = switches
+        else:
+            # No switch helps, so allow more excess on the budgets that hold now.
+            weight[excess <= 0] /= 1.5
+    return False
 
 
 def path_of_cheapest(project: Project, cost: FloatArray) -> int:
-    """Return about how long the critical path is with the modes of least `cost` (M,)."""
+    """Estimate the critical path if each activity takes its usable mode of least `cost` (M,)."""
     modes = np.lexsort((cost, ~project.usable, project.owner))[project.first]
     return int(_tails(project, modes).length.max())
 
@@ -91,62 +197,50 @@ def path_of_cheapest(project: Project, cost: FloatArray) -> int:
 def urgent_first(
     project: Project, modes: IntArray, count: int, rng: np.random.Generator
 ) -> IntArray:
-    """Return priorities (count, n) like those of the first samples, for modes (n,) of a plan."""
+    """Return `count` rows of priorities by urgency (count, n), for these modes (n,)."""
     tail = _tails(project, modes).length
     return np.array([_urgency(project, modes, tail, rng) for _ in range(count)])
 
 
+def _with_modes(project: Project, modes: IntArray) -> View:
+    """Return the single-mode project of these modes (n,), with pauses as for starts at time 0."""
+    return project.realised(project.plan(np.zeros_like(modes), modes))
+
+
 def _tails(project: Project, modes: IntArray) -> Paths:
-    return tails(project.realised(project.plan(0 * modes, modes)))
+    return tails(_with_modes(project, modes))
 
 
 def _urgency(
     project: Project, modes: IntArray, tail: IntArray, rng: np.random.Generator
 ) -> IntArray:
-    """Return priorities (n,): the latest starts that meet the dates and a likely makespan."""
+    """Return priorities (n,): the latest starts that meet the dates and an estimated makespan."""
     dates = project.dates
     if not (dates.has_deadlines or project.minimises_tardiness):
         return -tail
-    view = project.realised(project.plan(0 * modes, modes))
+
+    # Estimate the makespan by the critical path and by the busiest resource.
+    view = _with_modes(project, modes)
     busiest = (view.energy.sum(axis=0) // np.maximum(view.capacity, 1)).max(initial=0)
     makespan = max(int((project.early + tail).max()), int(busiest))
-    target = np.full(len(modes), makespan)
+    target_end = np.full(len(modes), makespan)
+
     if project.minimises_tardiness:
         # If not all can be on time, those that cost little per period of work should wait.
         periods_per_cost = (view.duration + 1) / np.maximum(dates.weight, 1)
-        patience = rng.random() * makespan * periods_per_cost / periods_per_cost.max()
-        due = np.maximum(dates.due, 0) + patience.astype(np.int64)
-        target = np.where(dates.weight > 0, due, due[dates.weight > 0].max(initial=0) + makespan)
-    return latest_starts(view, np.minimum(target, dates.latest_end))
+        tolerated_delay = rng.random() * makespan * periods_per_cost / periods_per_cost.max()
+        due = np.maximum(dates.due, 0) + tolerated_delay.astype(np.int64)
+
+        # Activities whose delay costs nothing come after all others.
+        has_weight = dates.weight > 0
+        target_end = np.where(has_weight, due, due[has_weight].max(initial=0) + makespan)
+    return latest_starts(view, np.minimum(target_end, dates.latest_end))
 
 
 def left_shifted(project: Project, plan: RcpspPlan) -> RcpspPlan:
-    """Return a plan in which nothing waits without cause, unless lags stand in the way."""
+    """Return the plan with all activities as early as possible, if that delays none of them."""
     modes = project.chosen(plan)
-    start = Serial(project).place(modes, plan.start.tolist(), lambda: False).start
-    return plan if start is None or (start > plan.start).any() else project.plan(start, modes)
-
-
-def _make_affordable(
-    project: Project, modes: IntArray, cost: FloatArray, stop: Callable[[], bool]
-) -> bool:
-    """Change modes (n,) where that saves most for its cost; return whether the budgets hold."""
-    demand, budget = project.demand.T[~project.renewable], project.capacity[~project.renewable]
-    weight = 1.0 / (budget + 1)
-    for _ in range(min(len(cost) + 30, 1000)):
-        over, now = demand[:, modes].sum(axis=1) - budget, modes[project.owner]
-        if (over <= 0).all():
-            return True
-        if stop():
-            break
-        after = np.maximum(over[:, None] + demand - demand[:, now], 0)
-        saved = weight @ (np.maximum(over, 0)[:, None] - after)
-        worth = saved / np.maximum(cost - cost[now], 1e-9)
-        if worth.max() > 0:
-            # Many at once while the excess is large, so that the steps do not grow with n.
-            best = np.argsort(-worth)[: 1 + (over // (4 * demand.max(axis=1) + 1)).max()]
-            best = best[worth[best] > 0][::-1]
-            modes[project.owner[best]] = best
-        else:
-            weight[over <= 0] /= 1.5
-    return False
+    start = SerialScheme(project).place(modes, plan.start.tolist(), lambda: False).start
+    if start is None or (start > plan.start).any():
+        return plan
+    return project.plan(start, modes)

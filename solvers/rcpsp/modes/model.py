@@ -1,175 +1,260 @@
-"""Modes, budgets and breaks as a constraint program.
+"""The multi-mode RCPSP with time lags, budgets and breaks, as a CP-SAT model.
 
-An activity is one interval whose length and demands follow from a choice among its variants. A
-variant is a mode with a length, pauses included, and the starts that give this length.
+Activity i has a start S_i, an end E_i, and a Boolean x_m for each of its modes m. The objective is
+the makespan M, or the weighted tardiness sum_i w_i T_i. The constraints have these names:
+
+    mode        exactly one x_m of each activity; it sets the length E_i - S_i and the demands
+    calendar    with breaks, the length includes pauses, and so also depends on the start
+    deadline    E_i <= its latest end
+    precedence  S_j >= S_i + lag, or S_j >= E_i for a successor
+    makespan    M >= E_i
+    budget      the chosen modes spend at most a non-renewable resource's capacity
+    energy      the chosen modes' work on a renewable resource is at most capacity * M (redundant)
+    capacity    a cumulative constraint for each renewable resource
+    tardiness   T_i = max(0, E_i - due date)
+
+The modes of all activities are numbered consecutively; `project.owner` gives each one's activity.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import FloatArray
 from planner.models.rcpsp.lags import earliest_starts, latest_starts
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.project import Project
 from planner.solvers.engines.cp_model import load_cp_model
 
 
-def breaks_met(project: Project, ceiling: int) -> int:
-    """Return the breaks before a ceiling, summed over the modes; each splits a range of starts."""
-    return sum(
-        modes * int((np.diff(shift.worked(np.arange(ceiling + 1)), 2) < 0).sum())
-        for shift, modes in Counter(project.shifts).items()
-        if shift is not None
-    )
+def count_breaks(project: Project, horizon: int) -> int:
+    """Return the breaks before a horizon, summed over the modes. They set the model's size."""
+    total = 0
+    for shift, mode_count in Counter(project.shifts).items():
+        if shift is None:  # These modes have no breaks.
+            continue
+        # `worked` counts the working periods so far. A break begins where its slope falls.
+        works = np.diff(shift.worked(np.arange(horizon + 1)))
+        total += mode_count * int((np.diff(works) < 0).sum())
+    return total
+
+
+class _Interval(NamedTuple):
+    """The times of one activity, as variables, expressions or constants."""
+
+    start: Any
+    length: Any
+    end: Any
 
 
 class MultiModeModel:
-    """The best plan with an objective from `floor` to `ceiling`, which the lags alone allow.
+    """The model of all plans with an objective from `min_objective` to `max_objective`.
 
-    A `horizon` limits the makespan further.
-    Raises `TimeoutError` if `stop` says so while it is built.
+    Parameters
+    ----------
+    max_objective
+        Must be attainable without resource limits, so that every start has a domain.
+    hint
+        A plan from which the solver begins, or `None`.
+    stop
+        Called while the model is built; `TimeoutError` is raised if it returns true.
+    horizon
+        A limit on the makespan. By default it excludes no optimal plan.
     """
 
     def __init__(
         self,
         project: Project,
-        floor: int,
-        ceiling: int,
+        min_objective: int,
+        max_objective: int,
         hint: RcpspPlan | None,
         stop: Callable[[], bool],
         horizon: int | None = None,
     ) -> None:
-        self._project, self._cp, self._stop = project, load_cp_model(), stop
-        self.model = model = self._cp.CpModel()
-        self._is_hinted, view = hint is not None, project.relaxed
-        self.chosen: dict[int, Any] = {}
-        known = hint or project.plan(0 * project.first, project.first)
-        self._hint = np.c_[project.chosen(known), known.start, project.realised(known).duration]
-        dates = project.dates
-        deadline = dates.deadlines(ceiling) if project.minimises_tardiness else dates.latest_end
-        if horizon is None:
-            horizon = project.horizon if project.minimises_tardiness else ceiling
-        early = earliest_starts(view, dates.earliest_start)
-        late = latest_starts(view, np.minimum(deadline, horizon))
-        windows = np.c_[early, late].tolist()
-        spans = [self._activity(at, *window) for at, window in enumerate(windows)]
-        self.starts, ends = [each[0] for each in spans], [each[2] for each in spans]
-        self.ends = ends
-        hinted_ends = self._hint[:, 1:].sum(axis=1)
-        shortest = 0 if project.minimises_tardiness else floor
-        self.makespan = makespan = self._variable([[shortest, horizon]], hinted_ends.max())
-        for each in np.flatnonzero(deadline < horizon).tolist():
-            model.add(ends[each] <= int(deadline[each])).with_name("deadline")
-        for source, target, lag, from_end in project.arcs.tolist():
-            earliest = (ends if from_end else self.starts)[source] + lag
-            model.add(self.starts[target] >= earliest).with_name("precedence")
-        for last in np.setdiff1d(project.owner, project.arcs[project.arcs[:, 3] == 1, 0]):
-            model.add(makespan >= ends[last]).with_name("makespan")
-        intervals = [model.new_interval_var(*each, "") for each in spans]
-        for resource in range(view.resources):
-            self._resource(resource, intervals, makespan)
+        self._project = project
+        self._stop = stop
+        self._cp = load_cp_model()
+        self.model = self._cp.CpModel()
+        self.is_chosen: dict[int, Any] = {}
+        """The Boolean of each usable mode."""
+
+        # Without a hint, a placeholder supplies values that never reach the solver.
+        self._has_hint = hint is not None
+        hinted = hint or project.plan(np.zeros_like(project.first), project.first)
+        self._hinted_mode: list[int] = project.chosen(hinted).tolist()
+        self._hinted_start = hinted.start
+        self._hinted_end = project.ends(hinted)
+
+        # A limit on the weighted tardiness implies a deadline for each activity with a due date.
         if project.minimises_tardiness:
-            tardiness = self._tardiness(ends, hinted_ends, horizon)
-            model.add_linear_constraint(tardiness, floor, ceiling).with_name("tardiness")
-            model.minimize(tardiness)
+            deadline = project.dates.deadlines(max_objective)
+            min_makespan, max_makespan = 0, project.horizon
         else:
-            model.minimize(makespan)
+            deadline = project.dates.latest_end
+            min_makespan, max_makespan = min_objective, max_objective
+        if horizon is not None:
+            max_makespan = horizon
+
+        earliest = earliest_starts(project.relaxed, project.dates.earliest_start).tolist()
+        latest = latest_starts(project.relaxed, np.minimum(deadline, max_makespan)).tolist()
+        times = [
+            self._add_activity(activity, earliest[activity], latest[activity])
+            for activity in range(len(project.first))
+        ]
+        self.starts = [interval.start for interval in times]
+        self.ends = [interval.end for interval in times]
+        self.makespan = self._variable([[min_makespan, max_makespan]], self._hinted_end.max())
+
+        for activity in np.flatnonzero(deadline < max_makespan).tolist():
+            self.model.add(self.ends[activity] <= int(deadline[activity])).with_name("deadline")
+        self._add_precedences()
+        intervals = [self.model.new_interval_var(*interval, "") for interval in times]
+        for resource in range(len(project.capacity)):
+            self._add_resource(resource, intervals)
+
+        if project.minimises_tardiness:
+            tardiness = self._weighted_tardiness(max_makespan)
+            in_range = self.model.add_linear_constraint(tardiness, min_objective, max_objective)
+            in_range.with_name("tardiness")
+            self.model.minimize(tardiness)
+        else:
+            self.model.minimize(self.makespan)
 
     def plan(self, values: FloatArray) -> RcpspPlan:
-        """Return the plan from the values of the variables."""
-        start = np.rint(values[[each.index for each in self.starts]]).astype(np.int64)
-        modes = [mode for mode, chosen in self.chosen.items() if values[chosen.index]]
+        """Return the plan from the values of all variables."""
+        start = np.rint(values[[variable.index for variable in self.starts]]).astype(np.int64)
+        modes = [mode for mode, literal in self.is_chosen.items() if values[literal.index]]
         return self._project.plan(start, np.array(modes, np.int64))
 
-    def _tardiness(self, ends: list[Any], hinted_ends: IntArray, horizon: int) -> Any:
-        """Return the weighted tardiness as an expression."""
+    def _add_activity(self, activity: int, earliest: int, latest: int) -> _Interval:
+        """Add an activity's start, within the given window, and its modes, length and end."""
+        project, model = self._project, self.model
+        hinted_start = int(self._hinted_start[activity])
+        hinted_end = int(self._hinted_end[activity])
+        hinted_length = hinted_end - hinted_start
+        start = self._variable([[earliest, latest]], hinted_start)
+
+        modes = project.modes(activity)
+        length_options = []  # Pairs of a length and the literal that selects it.
+        for mode in modes:
+            is_hinted_mode = mode == self._hinted_mode[activity]
+            self.is_chosen[mode] = self._variable([[0, 1]], is_hinted_mode)
+            if project.shifts[mode] is None:  # The mode has no breaks.
+                length_options.append((int(project.duration[mode]), self.is_chosen[mode]))
+                continue
+
+            # If the mode is chosen, so is one of its lengths, which restricts the start.
+            length_literals = []
+            for length, start_ranges in _lengths_by_start(project, mode, earliest, latest):
+                literal = self._variable([[0, 1]], is_hinted_mode and length == hinted_length)
+                domain = self._cp.Domain.from_intervals(start_ranges)
+                in_domain = model.add_linear_expression_in_domain(start, domain)
+                in_domain.with_name("calendar").only_enforce_if(literal)
+                length_literals.append(literal)
+                length_options.append((length, literal))
+            model.add_exactly_one([~self.is_chosen[mode], *length_literals]).with_name("calendar")
+        model.add_exactly_one(self.is_chosen[mode] for mode in modes).with_name("mode")
+
+        chosen_length = self._selected(length_options, hinted_length)
+        if isinstance(chosen_length, int):
+            return _Interval(start, chosen_length, start + chosen_length)
+        longest = max(length for length, _ in length_options)
+        end = self._variable([[earliest, latest + longest]], hinted_end)
+        return _Interval(start, chosen_length, end)
+
+    def _add_precedences(self) -> None:
+        """Add the arcs of the lag graph, and those from the ends to the makespan."""
+        has_successor = set()
+        for source, target, lag, from_end in self._project.arcs.tolist():
+            if from_end:
+                source_time = self.ends[source]
+                has_successor.add(source)
+            else:
+                source_time = self.starts[source]
+            self.model.add(self.starts[target] >= source_time + lag).with_name("precedence")
+
+        for activity, end in enumerate(self.ends):
+            if activity not in has_successor:
+                self.model.add(self.makespan >= end).with_name("makespan")
+
+    def _add_resource(self, resource: int, intervals: list[Any]) -> None:
+        """Add the budget of a non-renewable resource, or the capacity of a renewable one."""
+        project = self._project
+        capacity = int(project.capacity[resource])
+
+        # A mode's load is the units that it spends of a budget, or else duration times demand.
+        loads = project.load[list(self.is_chosen), resource].tolist()
+        total_load = self._cp.LinearExpr.weighted_sum(list(self.is_chosen.values()), loads)
+        if not project.renewable[resource]:
+            self.model.add(total_load <= capacity).with_name("budget")
+            return
+        self.model.add(total_load <= capacity * self.makespan).with_name("energy")
+
+        mode_demand = project.held[:, resource].tolist()
+        users = np.flatnonzero(project.most(mode_demand)).tolist()  # Some mode of theirs needs it.
+        demands = []
+        for user in users:
+            options = [(mode_demand[mode], self.is_chosen[mode]) for mode in project.modes(user)]
+            demands.append(self._selected(options, mode_demand[self._hinted_mode[user]]))
+        user_intervals = [intervals[user] for user in users]
+        self.model.add_cumulative(user_intervals, demands, capacity).with_name("capacity")
+
+    def _weighted_tardiness(self, max_makespan: int) -> Any:
+        """Add the tardiness of each activity that has a weight, and return the weighted sum."""
         dates = self._project.dates
-        most, hinted = (
-            dates.tardiness(max(horizon, self._project.horizon)),
-            dates.tardiness(hinted_ends),
-        )
+        max_tardiness = dates.tardiness(max(max_makespan, self._project.horizon))
+        hinted_tardiness = dates.tardiness(self._hinted_end)
         weighted = np.flatnonzero(dates.weight).tolist()
-        periods = [self._variable([[0, int(most[each])]], hinted[each]) for each in weighted]
-        for each, late in zip(weighted, periods, strict=True):
-            lateness = ends[each] - int(dates.due[each])
-            self.model.add_max_equality(late, [0, lateness]).with_name("tardiness")
-        return self._cp.LinearExpr.weighted_sum(periods, dates.weight[weighted].tolist())
+
+        variables = [
+            self._variable([[0, int(max_tardiness[activity])]], hinted_tardiness[activity])
+            for activity in weighted
+        ]
+        for activity, tardiness in zip(weighted, variables, strict=True):
+            lateness = self.ends[activity] - int(dates.due[activity])
+            self.model.add_max_equality(tardiness, [0, lateness]).with_name("tardiness")
+        return self._cp.LinearExpr.weighted_sum(variables, dates.weight[weighted].tolist())
 
     def _variable(self, ranges: list[list[int]], hint: int) -> Any:
-        made = self.model.new_int_var_from_domain(self._cp.Domain.from_intervals(ranges), "")
-        if self._is_hinted:
-            self.model.add_hint(made, int(hint))
-        return made
+        """Return a new integer variable whose domain is the union of ranges [low, high]."""
+        variable = self.model.new_int_var_from_domain(self._cp.Domain.from_intervals(ranges), "")
+        if self._has_hint:
+            self.model.add_hint(variable, int(hint))
+        return variable
 
     def _selected(self, options: list[tuple[int, Any]], hint: int) -> Any:
-        """Return the value whose literal is true; exactly one is."""
+        """Return a variable for the value of the one option (value, literal) that is true.
+
+        If there is no choice of value, return a constant.
+        """
         if self._stop():
             raise TimeoutError
         values = sorted({value for value, _ in options})
         if len(values) < 2:
-            return sum(values)
-        made = self._variable([[each, each] for each in values], hint)
-        self.model.add(made == sum(value * literal for value, literal in options)).with_name("mode")
+            return values[0] if values else 0
+
+        selected = self._variable([[value, value] for value in values], hint)
+        weighted_sum = sum(value * literal for value, literal in options)
+        self.model.add(selected == weighted_sum).with_name("mode")
         for value, literal in options:
-            self.model.add(made == value).with_name("mode").only_enforce_if(literal)
-        return made
-
-    def _activity(self, activity: int, early: int, late: int) -> tuple[Any, Any, Any]:
-        """Return start, length and end."""
-        model, modes = self.model, self._project.modes(activity)
-        old_mode, old_start, old_length = self._hint[activity].tolist()
-        start, lengths = self._variable([[early, late]], old_start), []
-        for mode in modes:
-            chosen = self.chosen[mode] = self._variable([[0, 1]], mode == old_mode)
-            if self._project.shifts[mode] is None:
-                lengths.append((int(self._project.duration[mode]), chosen))
-                continue
-            literals = []
-            for length, ranges in _variants(self._project, mode, early, late):
-                literals.append(self._variable([[0, 1]], (mode, length) == (old_mode, old_length)))
-                starts = self._cp.Domain.from_intervals(ranges)
-                allowed = model.add_linear_expression_in_domain(start, starts)
-                allowed.with_name("calendar").only_enforce_if(literals[-1])
-                lengths.append((length, literals[-1]))
-            model.add_exactly_one([~chosen, *literals]).with_name("calendar")
-        model.add_exactly_one(self.chosen[mode] for mode in modes).with_name("mode")
-        size = self._selected(lengths, old_length)
-        if isinstance(size, int):
-            return start, size, start + size
-        longest = max(length for length, _ in lengths)
-        return start, size, self._variable([[early, late + longest]], old_start + old_length)
-
-    def _resource(self, resource: int, intervals: list[Any], makespan: Any) -> None:
-        project, capacity = self._project, int(self._project.capacity[resource])
-        load = project.load[list(self.chosen), resource].tolist()
-        total = self._cp.LinearExpr.weighted_sum(list(self.chosen.values()), load)
-        if not project.renewable[resource]:
-            self.model.add(total <= capacity).with_name("budget")
-            return
-        self.model.add(total <= capacity * makespan).with_name("energy")
-        held = project.held[:, resource].tolist()
-        users = np.flatnonzero(project.most(held)).tolist()
-        demands = [
-            self._selected(
-                [(held[mode], self.chosen[mode]) for mode in project.modes(user)],
-                held[self._hint[user, 0]],
-            )
-            for user in users
-        ]
-        spans = [intervals[user] for user in users]
-        self.model.add_cumulative(spans, demands, capacity).with_name("capacity")
+            self.model.add(selected == value).with_name("mode").only_enforce_if(literal)
+        return selected
 
 
-def _variants(
-    project: Project, mode: int, early: int, late: int
+def _lengths_by_start(
+    project: Project, mode: int, earliest: int, latest: int
 ) -> Iterator[tuple[int, list[list[int]]]]:
-    """Yield each length that a mode can have, with the ranges of starts that give it."""
-    start = np.arange(early, late + 1)
+    """Yield each length of a mode, pauses included, with the ranges of starts that give it."""
+    # The length 0 marks a start that a break forbids.
+    start = np.arange(earliest, latest + 1)
     length = np.where(project.missed(mode, start) == 0, project.end(mode, start) - start, 0)
-    first = np.flatnonzero(np.diff(length, prepend=-1))
-    ranges = early + np.c_[first, np.r_[first[1:], len(start)] - 1]
-    for each in sorted(set(length[first].tolist()) - {0}):
-        yield each, ranges[length[first] == each].tolist()
+
+    # Split the starts into runs of equal length.
+    run_first = np.flatnonzero(np.diff(length, prepend=-1))
+    run_last = np.r_[run_first[1:], len(start)] - 1
+    ranges = earliest + np.c_[run_first, run_last]
+    run_length = length[run_first]
+    for value in sorted(set(run_length.tolist()) - {0}):
+        yield value, ranges[run_length == value].tolist()

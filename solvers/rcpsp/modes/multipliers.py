@@ -1,4 +1,16 @@
-"""Time-indexed Lagrange multipliers by subgradient steps; for the weighted tardiness also trees."""
+"""Lower bounds from a time-indexed Lagrangian relaxation, by subgradient ascent.
+
+The relaxation moves three kinds of constraint into the objective, each with a multiplier: the
+capacity of each resource in each period up to a horizon, the budgets, and the precedence arcs. It
+keeps the arcs of a spanning forest as constraints, on which dynamic programming finds the cheapest
+mode and start of every activity. Any non-negative multipliers give a bound, so they are the proof.
+
+- `lagrangian` bounds the weighted tardiness, and `by_trees` raises that bound by branching.
+- `overruns` bounds the makespan. It makes every activity due at the horizon, so that a positive
+  bound on the total tardiness shows that no plan ends by then.
+
+There are n activities with M modes in all. All constants are tuning values.
+"""
 
 import math
 from collections.abc import Callable, Iterator
@@ -15,36 +27,40 @@ from planner.models.rcpsp.tardiness import SCALE, Multipliers, Relaxation
 from planner.solvers.rcpsp.modes.proofs import Trees
 
 Proved = tuple[int, TardinessProof]
+"""A lower bound on the weighted tardiness, and its proof."""
 
-_MEMORY = 0.7
+_MOMENTUM = 0.7
 """Share of the last direction in the next one; it damps the zigzag of subgradients."""
+_INITIAL_STEP_FACTOR = 0.5
+_MIN_STEP_FACTOR = 1e-3
+_STEP_DECAY = 0.6
 _PATIENCE = 15
-"""Steps without a better bound after which the step length shrinks."""
-_RECENT = 50
-"""Steps over which the solutions of the relaxation are averaged."""
-_CLEAR = 0.1
+"""Steps without a better bound after which the step factor decays."""
+_AVERAGED_STEPS = 50
+"""The guide is a moving average over about this many solutions of the relaxation."""
+_SAFELY_POSITIVE = 0.1
 """A bound that stays positive when the multipliers are rounded."""
 
 
 @dataclass(frozen=True, slots=True)
 class Guide:
-    """A fractional schedule, near which good plans are likely."""
+    """An average of the relaxation's solutions, near which good plans are likely."""
 
     share: FloatArray
-    """(M,): the weight of each mode within its activity."""
+    """(M,): how often each mode was chosen."""
     start: FloatArray
     """(n,): mean starts."""
 
 
 def without_resources(project: Project) -> Proved:
     """Return the weighted tardiness if every activity ends as early as lags and breaks allow."""
-    none = np.zeros(0, np.int64)
+    empty = np.zeros(0, np.int64)
     proof = TardinessProof(
-        periods=none,
+        periods=empty,
         horizon=0,
-        budgets=0 * project.capacity[~project.renewable],
-        arcs=0 * project.arcs[:, 0],
-        kept=none,
+        budgets=np.zeros_like(project.capacity[~project.renewable]),
+        arcs=np.zeros(len(project.arcs), np.int64),
+        kept=empty,
     )
     return tardiness.proved(project, proof, 0), proof
 
@@ -52,32 +68,42 @@ def without_resources(project: Project) -> Proved:
 def lagrangian(
     project: Project, end: IntArray, steps: int, stop: Callable[[], bool]
 ) -> tuple[Proved, Guide]:
-    """Return the best bound within some `steps`, which aim at a plan with the ends `end` (n,)."""
-    target = project.value(end)
+    """Return the best bound on the weighted tardiness, given the ends (n,) of a known plan."""
+    upper_bound = project.value(end)
     horizon = min(int(end.max()), tardiness.longest_horizon(project))
-    found, guide = _ascend(project, horizon, target, target - 0.9, steps, stop)
-    proof = TardinessProof(**dict(found))
+
+    # The objective is an integer, so a bound above `upper_bound - 1` proves the plan optimal.
+    # The extra tenth is a margin for rounding the multipliers.
+    good_enough = upper_bound - 0.9
+    multipliers, guide = _ascend(project, horizon, upper_bound, good_enough, steps, stop)
+
+    # The verifier refuses multipliers that are too large for exact arithmetic.
+    proof = TardinessProof(**dict(multipliers))
     if not tardiness.is_shaped(project, proof):
         return without_resources(project), guide
     return (tardiness.proved(project, proof, 0), proof), guide
 
 
 def overruns(
-    project: Project, floor: int, ceiling: int, steps: int, stop: Callable[[], bool]
+    project: Project, lower_bound: int, upper_bound: int, steps: int, stop: Callable[[], bool]
 ) -> Iterator[tuple[OverrunProof | None, Guide]]:
-    """Try horizons from `floor` on and below `ceiling`; each refutation is of a later one."""
-    ceiling = min(ceiling, tardiness.longest_horizon(project) + 1)
+    """Search for the latest horizon between the bounds on the makespan that can be refuted.
+
+    For each horizon tried, yield the proof that no plan ends by it, or `None`, and the guide.
+    """
+    low = lower_bound
+    high = min(upper_bound, tardiness.longest_horizon(project) + 1)
     target = 0.6 * project.duration.mean()
-    while floor < ceiling and not stop():
-        # A success ends early and a failure does not, so that small steps are cheaper.
-        horizon = (3 * floor + ceiling) // 4
-        found, guide = _ascend(project, horizon, target, _CLEAR, steps, stop)
-        proof = OverrunProof(**dict(found))
+    while low < high and not stop():
+        # A success ends the ascent early and a failure does not, so try a horizon near `low`.
+        horizon = (3 * low + high) // 4
+        multipliers, guide = _ascend(project, horizon, target, _SAFELY_POSITIVE, steps, stop)
+        proof = OverrunProof(**dict(multipliers))
         if tardiness.is_shaped(project, proof) and tardiness.overruns(project, proof):
-            floor = horizon + 1
+            low = horizon + 1
             yield proof, guide
         else:
-            ceiling = horizon
+            high = horizon
             yield None, guide
 
 
@@ -85,112 +111,144 @@ def _ascend(
     project: Project,
     horizon: int,
     target: float,
-    enough: float,
+    good_enough: float,
     steps: int,
     stop: Callable[[], bool],
 ) -> tuple[Lagrangian, Guide]:
-    """Return the best multipliers of some steps towards the bound `target` (Polyak's rule)."""
-    kept = _tightest_forest(project)
-    rounded = _roundings(project)
-    relaxation = Relaxation(project, horizon, kept, rounded)
+    """Return the best multipliers of up to `steps` subgradient steps, and the guide.
+
+    The step length follows Polyak's rule, which needs `target`, an estimate of the best bound. The
+    ascent ends early once the bound exceeds `good_enough`.
+    """
+    forest = _tightest_forest(project)
+    rounded_copies = _useful_rounded_copies(project)
+    relaxation = Relaxation(project, horizon, forest, rounded_copies)
     resources = len(relaxation.capacity)
+
+    # One vector has the multipliers of the capacities by period, of the budgets, and of the arcs.
     # Each constraint is divided by a typical violation, so that one step length suits all.
-    size = np.r_[
+    typical_violation = np.r_[
         np.tile(np.maximum(relaxation.capacity, 1), horizon),
         np.maximum(project.capacity[~project.renewable], 1) / math.sqrt(len(project.first)),
         np.full(len(project.arcs), 2 * project.duration.mean() + 1),
     ]
-    cuts = [horizon * resources, len(size) - len(project.arcs)]
-    prices = best_prices = direction = np.zeros(len(size))
-    best, length, stalled = -math.inf, 0.5, 0
+    sections = [horizon * resources, len(typical_violation) - len(project.arcs)]
+
+    multipliers = best_multipliers = direction = np.zeros(len(typical_violation))
+    best_bound = -math.inf
+    step_factor = _INITIAL_STEP_FACTOR
+    stalled_steps = 0
     guide = Guide(np.zeros(len(project.owner)), project.early.astype(float))
-    for done in range(1, steps + 1):
-        periods, budgets, arcs = np.split(prices, cuts)
+    for step in range(1, steps + 1):
+        # Solve the relaxation. `cost` (M, horizon + 1) is by mode and start.
+        periods, budgets, arcs = np.split(multipliers, sections)
         by_period = periods.reshape(horizon, resources)
-        cost, offset = relaxation.priced(Multipliers(by_period, budgets, arcs))
-        value = relaxation.least(cost) + offset
-        stalled += 1
-        if value > best:
-            best, best_prices, stalled = value, prices, 0
-        elif stalled % _PATIENCE == 0:
-            length *= 0.6
-        if best > enough or length < 1e-3 or stop():
+        cost, constant = relaxation.priced(Multipliers(by_period, budgets, arcs))
+        bound = relaxation.least(cost) + constant
+
+        stalled_steps += 1
+        if bound > best_bound:
+            best_bound, best_multipliers = bound, multipliers
+            stalled_steps = 0
+        elif stalled_steps % _PATIENCE == 0:
+            step_factor *= _STEP_DECAY
+        if best_bound > good_enough or step_factor < _MIN_STEP_FACTOR or stop():
             break
-        own_mode, start = relaxation.cheapest(cost)
-        is_chosen = np.bincount(project.first + own_mode, minlength=len(project.owner))
-        guide.share[:] += (is_chosen - guide.share) / min(done, _RECENT)
-        guide.start[:] += (start - guide.start) / min(done, _RECENT)
-        excess = _excess(project, relaxation, own_mode, start, horizon) / size
-        direction = _MEMORY * direction + (1 - _MEMORY) * excess
-        direction[(prices == 0) & (direction < 0)] = 0
+
+        # Add the solution to the moving averages. `local_mode` counts within each activity.
+        local_mode, start = relaxation.cheapest(cost)
+        is_chosen = np.bincount(project.first + local_mode, minlength=len(project.owner))
+        guide.share[:] += (is_chosen - guide.share) / min(step, _AVERAGED_STEPS)
+        guide.start[:] += (start - guide.start) / min(step, _AVERAGED_STEPS)
+
+        # The violations are a subgradient. A multiplier at zero cannot fall further.
+        violation = _violations(project, relaxation, local_mode, start, horizon)
+        direction = _MOMENTUM * direction + (1 - _MOMENTUM) * (violation / typical_violation)
+        direction[(multipliers == 0) & (direction < 0)] = 0
         if not direction.any():
             break
-        step = length * (target - value) / float(np.square(direction).sum())
-        prices = np.maximum(prices + (1 - _MEMORY) * step * direction / size, 0)
-    on_periods, on_budgets, on_arcs = np.split(np.rint(best_prices * SCALE).astype(np.int64), cuts)
+        step_length = step_factor * (target - bound) / float(np.square(direction).sum())
+        change = (1 - _MOMENTUM) * step_length * direction / typical_violation
+        multipliers = np.maximum(multipliers + change, 0)
+
+    # A proof stores the multipliers as integers, in units of 1 / SCALE.
+    stored = np.rint(best_multipliers * SCALE).astype(np.int64)
+    on_periods, on_budgets, on_arcs = np.split(stored, sections)
     proof = Lagrangian(
         periods=on_periods,
         horizon=horizon,
         budgets=on_budgets,
         arcs=on_arcs,
-        kept=kept,
-        rounded=rounded,
+        kept=forest,
+        rounded=rounded_copies,
     )
     return proof, guide
 
 
 def by_trees(
-    project: Project, known: Proved, ceiling: int, work: int, stop: Callable[[], bool]
+    project: Project, known: Proved, upper_bound: int, work: int, stop: Callable[[], bool]
 ) -> Iterator[Proved]:
-    """Yield ever better bounds up to `ceiling`, which is tried first, within `work` of effort."""
+    """Yield ever higher bounds on the weighted tardiness, by branch and bound.
+
+    The multipliers of the `known` proof bound each node. `work` limits the effort of all trees
+    together; one pass of propagation at a node costs `tree.effort`.
+    """
     if not tree.fits(project, project.horizon):
         return
-    floor, proof = known
+    bound, proof = known
     trees = Trees(project, no_prices(project), stop)
-    passes = min(work, tree.WORK) // tree.effort(project, project.horizon)
-    goal = ceiling
-    while floor < goal and passes > 0 and not stop():
+    passes_left = min(work, tree.WORK) // tree.effort(project, project.horizon)
+
+    # Try to prove the plan optimal first, and then goals a third of the way up the open range.
+    max_goal = upper_bound
+    goal = upper_bound
+    while bound < goal and passes_left > 0 and not stop():
         rules = tardiness.Rules(project, proof, goal - 1)
-        branches = trees.search(rules, passes * 2 // 3)
-        passes -= rules.passes + 1
+        branches = trees.search(rules, passes_left * 2 // 3)
+        passes_left -= rules.passes + 1
         if branches is None:
-            ceiling = goal - 1
+            max_goal = goal - 1
         else:
-            floor = goal
-            yield floor, proof.model_copy(update={"branches": branches})
-        goal = floor + math.ceil((ceiling - floor) / 3)
+            bound = goal
+            yield bound, proof.model_copy(update={"branches": branches})
+        goal = bound + math.ceil((max_goal - bound) / 3)
 
 
-def _excess(
-    project: Project, relaxation: Relaxation, own_mode: IntArray, start: IntArray, horizon: int
+def _violations(
+    project: Project, relaxation: Relaxation, local_mode: IntArray, start: IntArray, horizon: int
 ) -> FloatArray:
-    """Return by how much the relaxation's solution violates each constraint with a multiplier."""
-    modes = project.first + own_mode
-    change = np.zeros((horizon + 1, len(relaxation.capacity)))
-    np.add.at(change, start, relaxation.held[modes])
-    np.subtract.at(change, relaxation.end[modes, start], relaxation.held[modes])
-    overload = change.cumsum(axis=0)[:-1] - relaxation.capacity
+    """Return by how much a solution violates each relaxed constraint; negative for slack."""
+    modes = project.first + local_mode
+    usage_change = np.zeros((horizon + 1, len(relaxation.capacity)))
+    np.add.at(usage_change, start, relaxation.held[modes])
+    np.subtract.at(usage_change, relaxation.end[modes, start], relaxation.held[modes])
+    overload = usage_change.cumsum(axis=0)[:-1] - relaxation.capacity
+
     overspent = (project.demand[modes].sum(axis=0) - project.capacity)[~project.renewable]
-    too_early = [
-        reach[own_mode[source], start[source]] - start[target]
-        for reach, (source, target) in zip(
-            relaxation.reach, project.arcs[:, :2].tolist(), strict=True
-        )
-    ]
+
+    # `reach[mode, start]` of an arc's source is the earliest start that the arc leaves its target.
+    too_early = []
+    for reach, (source, target, _, _) in zip(relaxation.reach, project.arcs.tolist(), strict=True):
+        too_early.append(reach[local_mode[source], start[source]] - start[target])
     return np.concatenate([overload.ravel(), overspent, too_early])
 
 
-def _roundings(project: Project) -> IntArray:
-    """Return the rounded copies of resources in which some share is larger than in the original.
+def _useful_rounded_copies(project: Project) -> IntArray:
+    """Return the numbers of the redundant resources that can strengthen the relaxation.
 
-    For the makespan they only slowed the ascent down, so it gets none.
+    Copy c is renewable resource c mod r, of r, with its demands rounded in a way that keeps every
+    schedule feasible. It is useful if some mode takes a larger share of it than of the original.
     """
+    # For the makespan, copies only slow the ascent down.
+    if not project.minimises_tardiness:
+        return np.arange(0)
+
     resources = int(project.renewable.sum())
-    numbers = np.arange(tardiness.ROUNDINGS * resources * project.minimises_tardiness)
-    held, capacity = tardiness.capacities(project, numbers)
-    share = held / np.maximum(capacity, 1)
-    is_larger = share[:, resources:] > share[:, numbers % max(resources, 1)]
-    useful: IntArray = numbers[is_larger.any(axis=0)]
+    copies = np.arange(tardiness.ROUNDINGS * resources)
+    demand, capacity = tardiness.capacities(project, copies)
+    share = demand / np.maximum(capacity, 1)  # Columns: the originals, then the copies.
+    is_larger = share[:, resources:] > share[:, copies % max(resources, 1)]
+    useful: IntArray = copies[is_larger.any(axis=0)]
     return useful
 
 
@@ -199,9 +257,9 @@ def _tightest_forest(project: Project) -> IntArray:
     source, target, weight = project.relaxed.arcs.T
     slack = project.early[target] - project.early[source] - weight
     component = np.arange(len(project.first))
-    kept = []
+    forest = []
     for arc in np.argsort(slack, kind="stable").tolist():
         if component[source[arc]] != component[target[arc]]:
             component[component == component[source[arc]]] = component[target[arc]]
-            kept.append(arc)
-    return np.array(kept, np.int64)
+            forest.append(arc)
+    return np.array(forest, np.int64)

@@ -1,6 +1,22 @@
-"""Proofs that know of modes and breaks: prices from a linear program, and trees of cases."""
+"""Makespan bounds for projects with modes and breaks: LP duals, and branch-and-bound trees.
+
+A project has n activities with M modes in all. The linear relaxation lets an activity mix its
+modes, with shares x_m, and limits only the total load of each resource:
+
+    minimise T   subject to   sum of x_m over the modes of i = 1
+                 (arcs)       S_j - S_i >= lag, plus d_i if the lag counts from the end of i
+                 (ends)       T >= S_i + d_i,  where d_i is the sum of x_m duration_m
+                 (resources)  sum of x_m load_mk <= the supply of resource k until T
+
+S are the starts. A mode's *load* is duration times demand for a renewable resource, and the units
+spent for a budget. A `PricesProof` has a *price*, or dual variable, for each row of the three named
+kinds. Any non-negative prices give a bound, which the verifier computes in integers.
+
+`Trees` refutes a horizon by branching on modes and starts, until propagation excludes every leaf.
+"""
 
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 import numpy as np
 
@@ -10,150 +26,246 @@ from planner.models.rcpsp.certificate import PricesProof, TreeProof
 from planner.models.rcpsp.project import Project
 from planner.solvers.contract import Run
 
+_MAX_PRICE = 2**36
+"""The largest price is scaled to this integer before all are rounded."""
+
+# Tuning values of `resource_prices`.
+_PRICE_UPDATES = 60
+_FIRST_STEP, _LAST_STEP = 0.5, 0.01
+_OVERUSE_GAIN = 20
+
+_RATING_STEP = 0.3
+"""Weight of the latest branching in the moving average that rates it. A tuning value."""
+
 
 def best_prices(project: Project, horizon: int, run: Run) -> PricesProof:
-    """Return the duals of the program in which modes mix and resources limit only total work.
+    """Return the optimal duals of the linear relaxation, or zeros if time runs out.
 
-    Resources count with the share of `horizon` that they work. Where no mix keeps the budgets, the
-    prices are those of the least excess; where time is up, zero.
+    A resource with breaks is taken to supply its average rate up to `horizon`. If no mix of modes
+    keeps the budgets, the prices are the duals of minimising the largest relative excess.
     """
     from scipy import sparse
 
-    modes, count, arcs = len(project.owner), len(project.first), len(project.arcs)
+    mode_count, activities = len(project.owner), len(project.first)
     source, target, lag, from_end = project.arcs.T
-    own = sparse.csr_array((np.ones(modes), (project.owner, np.arange(modes))))
-    length, start = (own * project.duration).tocsr(), sparse.eye_array(count, format="csr")
-    scale, budgets = np.maximum(project.capacity, 1), ~project.renewable
-    load = sparse.csr_array(-(project.load / scale).T)
+    is_budget = ~project.renewable
+
+    # Multiplied by the shares or the starts, these matrices give one value per activity.
+    share_sum = sparse.csr_array((np.ones(mode_count), (project.owner, np.arange(mode_count))))
+    duration = (share_sum * project.duration).tocsr()
+    start = sparse.eye_array(activities, format="csr")
+
+    # The rows of the resources are divided by their capacities.
+    scale = np.maximum(project.capacity, 1)
+    negative_load = sparse.csr_array(-(project.load / scale).T)
     supply = np.array(project.supply(horizon), float) / scale
+    supply_per_period = supply * project.renewable / max(horizon, 1)
+    negative_budget = -supply * is_budget
+
+    # The columns are x, S and T. The rows are in the order of the module's docstring.
     blocks = [
-        [own, None, None],
-        [-length[source] * from_end[:, None], start[target] - start[source], None],
-        [-length, -start, np.ones((count, 1))],
-        [load, None, (supply * project.renewable / max(horizon, 1))[:, None]],
+        [share_sum, None, None],
+        [-duration[source] * from_end[:, None], start[target] - start[source], None],
+        [-duration, -start, np.ones((activities, 1))],
+        [negative_load, None, supply_per_period[:, None]],
     ]
-    duals = _duals(project, blocks, np.r_[lag, np.zeros(count), -supply * budgets], run)
+    duals = _solve_for_duals(
+        project, blocks, np.r_[lag, np.zeros(activities), negative_budget], run
+    )
+
+    first_resource = len(project.arcs) + activities
     if duals is None:
-        blocks = [[own, None], [load * budgets[:, None], np.ones((len(supply), 1))]]
-        excess = _duals(project, blocks, -supply * budgets, run)
-        duals = np.r_[np.zeros(arcs + count), 0 * supply if excess is None else excess * budgets]
-    duals[arcs + count :] /= scale
-    return _rounded(project, duals)
+        # The columns are x and the excess, and only the budgets constrain them.
+        blocks = [
+            [share_sum, None],
+            [negative_load * is_budget[:, None], np.ones((len(supply), 1))],
+        ]
+        budget_duals = _solve_for_duals(project, blocks, negative_budget, run)
+        duals = np.zeros(first_resource + len(supply))
+        if budget_duals is not None:
+            duals[first_resource:] = budget_duals * is_budget
+    duals[first_resource:] /= scale
+    return _as_integers(project, duals)
+
+
+def _solve_for_duals(
+    project: Project, blocks: object, right_side: FloatArray, run: Run
+) -> FloatArray | None:
+    """Minimise the last variable of an LP, and return the duals of its inequalities, if solved.
+
+    The first n rows of the block matrix equal 1, and the others are at least `right_side`. The
+    first M variables are the shares of the modes. The starts follow, if the LP has them.
+    """
+    from scipy import sparse
+
+    from planner.solvers.engines.highs import solve_lp
+
+    matrix = sparse.block_array(blocks, format="csc")
+    variables = matrix.shape[1]
+    cost = np.zeros(variables)
+    cost[-1] = 1
+
+    ones = np.ones(len(project.first))
+    row_lower = np.r_[ones, right_side]
+    row_upper = np.r_[ones, np.full(len(right_side), np.inf)]
+
+    lower = np.zeros(variables)
+    upper = np.full(variables, np.inf)
+    upper[np.flatnonzero(~project.usable)] = 0
+    has_starts = variables > len(project.owner) + 1
+    if has_starts:
+        lower[len(project.owner) : -1] = project.dates.earliest_start
+
+    duals = solve_lp(cost, matrix, row_lower, row_upper, lower, upper, run=run).duals
+    return None if duals is None else np.maximum(duals[len(ones) :], 0)
 
 
 def resource_prices(project: Project) -> PricesProof:
     """Return prices of the resources alone, by multiplicative weights and without a solver.
 
-    Every activity takes its cheapest mode; the price of each overused resource rises.
+    Every activity takes its cheapest mode, and then the price of each overused resource rises.
     """
-    renewable, load = project.renewable, project.load.astype(float)
-    supply = np.array(project.supply(project.horizon), float)
-    supply = np.maximum(supply / np.where(renewable, project.horizon or 1, 1), 1e-9)
+    renewable = project.renewable
+    load = project.load.astype(float)  # (M, resources)
+
+    # The supply is per period for a renewable resource, and in total for a budget.
+    periods = np.where(renewable, project.horizon or 1, 1)
+    supply = np.maximum(np.array(project.supply(project.horizon), float) / periods, 1e-9)
+
+    # Without a price on some renewable resource, there is no bound on the makespan to improve.
     price = load.any(axis=0) / np.maximum(load.sum(axis=0), 1)
-    best, kept = 0.0, price
-    for step in np.geomspace(0.5, 0.01, 60 if price[renewable].any() else 0):
+    updates = _PRICE_UPDATES if price[renewable].any() else 0
+    best_bound, best_price = 0.0, price
+    for step in np.geomspace(_FIRST_STEP, _LAST_STEP, updates):
+        # `least` and `most` reduce over each activity's modes. A tie goes to the last mode.
         cost = np.where(project.usable, load @ price, np.inf)
-        is_least = cost == project.least(cost)[project.owner]
-        used = load[project.most(is_least * np.arange(len(cost)))].sum(axis=0)
-        value = price @ (used - supply * ~renewable) / (price @ (supply * renewable))
-        if value > best:
-            best, kept = value, price
-        share = used / supply / np.where(renewable, max(best, 1), 1)
-        price = price * np.exp(step * np.clip(20 * (share - 1), -1, 1))
-    return _rounded(project, np.r_[np.zeros(len(project.arcs) + len(project.first)), kept])
+        is_cheapest = cost == project.least(cost)[project.owner]
+        modes = project.most(np.where(is_cheapest, np.arange(len(cost)), 0))
+        used = load[modes].sum(axis=0)
+
+        # The bound is the makespan at which the supply is worth as much as the cheapest modes cost.
+        bound = price @ (used - supply * ~renewable) / (price @ (supply * renewable))
+        if bound > best_bound:
+            best_bound, best_price = bound, price
+
+        utilisation = used / supply / np.where(renewable, max(best_bound, 1), 1)
+        price = price * np.exp(step * np.clip(_OVERUSE_GAIN * (utilisation - 1), -1, 1))
+
+    arc_and_end_prices = np.zeros(len(project.arcs) + len(project.first))
+    return _as_integers(project, np.r_[arc_and_end_prices, best_price])
 
 
-def _rounded(project: Project, duals: FloatArray) -> PricesProof:
-    arcs, count = len(project.arcs), len(project.first)
-    whole = np.rint(duals / (duals.max() or 1) * 2**36).astype(np.int64)
-    whole //= max(1, np.gcd.reduce(whole))
-    of_arcs, of_ends, of_resources = np.split(whole, [arcs, arcs + count])
+def _as_integers(project: Project, prices: FloatArray) -> PricesProof:
+    """Scale the prices of arcs, ends and resources to integers; only their ratios matter."""
+    integers = np.rint(prices / (prices.max() or 1) * _MAX_PRICE).astype(np.int64)
+    integers //= max(1, np.gcd.reduce(integers))
+    arcs, activities = len(project.arcs), len(project.first)
+    of_arcs, of_ends, of_resources = np.split(integers, [arcs, arcs + activities])
     return PricesProof(arcs=of_arcs, ends=of_ends, resources=of_resources)
 
 
-def _duals(project: Project, blocks: object, least: FloatArray, run: Run) -> FloatArray | None:
-    """Minimise the last column; the first n rows equal 1, the others are at `least`."""
-    from scipy import sparse
+class _Branch(NamedTuple):
+    """A split of a node into two children."""
 
-    from planner.solvers.engines.highs import solve_lp
-
-    matrix, ones = sparse.block_array(blocks, format="csc"), np.ones(len(project.first))
-    cost, most = np.zeros(matrix.shape[1]), np.full(matrix.shape[1], np.inf)
-    cost[-1], most[np.flatnonzero(~project.usable)] = 1, 0
-    rows = np.r_[ones, least], np.r_[ones, least + np.inf]
-    lowest = np.zeros(len(cost))
-    if len(cost) > len(project.owner) + 1:  # The program has starts.
-        lowest[len(project.owner) : -1] = project.dates.earliest_start
-    duals = solve_lp(cost, matrix, *rows, lowest, most, run=run).duals
-    return None if duals is None else np.maximum(duals[len(ones) :], 0)
+    rule: int
+    """`tree.BY_MODE`: the activity has its `value`-th mode, or another. `tree.BY_START`: it starts
+    by period `value`, or later."""
+    activity: int
+    value: int
 
 
 class Trees:
     """Refutes horizons by failure-directed search (Vilim, Laborie, Shaw 2015).
 
-    It branches where branching has so far struck out most, and keeps that from tree to tree.
+    A node is a Boolean table (M, horizon + 1) of the starts that each mode still has. The search
+    branches on the activity and rule whose children have recently been smallest. These ratings
+    carry over from one tree to the next. *Work* is the number of propagation passes times
+    `tree.effort`, the cost of one pass.
     """
 
     def __init__(self, project: Project, prices: PricesProof, stop: Callable[[], bool]) -> None:
-        self._project, self._prices, self._stop = project, prices, stop
-        self._left = np.zeros((2, len(project.first)))
-        """By rule and activity: how much of a case its two branches have left, lately."""
-        self._spent = 0
+        self._project = project
+        self._prices = prices
+        self._stop = stop
+        self._rating = np.zeros((2, len(project.first)))
+        """By rule and activity: a moving average of the size of the children; lower is better."""
+        self._work_done = 0
 
-    def raised(self, floor: int, ceiling: int, work: int, is_least: bool) -> Iterator[TreeProof]:
-        """Yield refutations of ever later horizons from `floor` on and below `ceiling`.
+    def improved_bounds(
+        self, lower_bound: int, upper_bound: int, work: int, is_likely_optimal: bool
+    ) -> Iterator[TreeProof]:
+        """Yield refutations of ever later horizons between the two bounds on the makespan.
 
-        Where the ceiling `is_least` by a solver-reported bound, most work goes into proving that.
+        Each tree gets a share of the remaining `work`. The shares are tuning values.
         """
-        horizon = ceiling - 1 if is_least else (2 * floor + ceiling) // 3
-        while floor < ceiling and not self._stop():
-            share = 0.8 if is_least and not self._spent else 0.25
-            proof = self.refute(horizon, int(share * (work - self._spent)))
+        low, high = lower_bound, upper_bound
+        # If the upper bound is likely to be optimal, most of the work goes into proving that.
+        horizon = high - 1 if is_likely_optimal else (2 * low + high) // 3
+        while low < high and not self._stop():
+            is_first_tree = self._work_done == 0
+            share = 0.8 if is_likely_optimal and is_first_tree else 0.25
+            proof = self.refute(horizon, int(share * (work - self._work_done)))
             if proof is None:
-                ceiling = horizon
+                high = horizon
             else:
-                floor = horizon + 1
+                low = horizon + 1
                 yield proof
-            horizon = (2 * floor + ceiling) // 3
+            horizon = (2 * low + high) // 3
 
     def refute(self, horizon: int, work: int) -> TreeProof | None:
-        """Return a tree against a horizon, if one is found within `work` of `tree.effort`."""
+        """Return a proof that no plan ends by the horizon, if one is found within `work`."""
         if not tree.fits(self._project, horizon):
             return None
         rules = tree.Rules(self._project, horizon, self._prices)
-        effort = tree.effort(self._project, horizon)
-        branches = self.search(rules, min(work, tree.WORK) // effort)
-        self._spent += rules.passes * effort
+        work_per_pass = tree.effort(self._project, horizon)
+        branches = self.search(rules, min(work, tree.WORK) // work_per_pass)
+        self._work_done += rules.passes * work_per_pass
         if branches is None:
             return None
         return TreeProof(horizon=horizon, prices=self._prices, branches=branches)
 
-    def search(self, rules: tree.Rules, passes: int) -> IntArray | None:
-        """Return branches (k, 3) after which the rules leave nothing, if found within `passes`."""
-        cases, branches = [rules.narrowed(rules.root)], []
-        while cases:
-            if (case := cases.pop()) is None:
+    def search(self, rules: tree.Rules, max_passes: int) -> IntArray | None:
+        """Return the branches (k, 3), in depth-first order, of a tree with only infeasible leaves.
+
+        Return `None` if a node survives with nothing left to branch on, or at a limit.
+        """
+        # `narrowed` propagates, and returns `None` for an infeasible node.
+        stack = [rules.narrowed(rules.root)]
+        branches = []
+        while stack:
+            node = stack.pop()
+            if node is None:
                 continue
-            branch = self._branch(case)
-            if branch is None or rules.passes >= passes or self._stop():
+            branch = self._choose_branch(node)
+            if branch is None or rules.passes >= max_passes or self._stop():
                 return None
-            parts = [rules.narrowed(each) for each in rules.split(case, *branch)]
-            left = sum((each.sum() / case.sum()) ** 2 for each in parts if each is not None)
-            self._left[branch[:2]] += 0.3 * (left - self._left[branch[:2]])
+            children = [rules.narrowed(child) for child in rules.split(node, *branch)]
             branches.append(branch)
-            cases += parts
+            stack += children
+
+            size = sum((child.sum() / node.sum()) ** 2 for child in children if child is not None)
+            rated = branch.rule, branch.activity
+            self._rating[rated] += _RATING_STEP * (size - self._rating[rated])
         return np.array(branches, np.int64).reshape(-1, 3)
 
-    def _branch(self, case: tree.Case) -> tuple[int, int, int] | None:
-        project, is_open = self._project, case.any(axis=1)
-        starts = project.most(case)
-        choices = np.array([np.add.reduceat(is_open, project.first), starts.sum(axis=1)])
-        rating = np.where(choices > 1, self._left, np.inf)
-        rule, activity = divmod(int(rating.argmin()), len(starts))
+    def _choose_branch(self, node: tree.Case) -> _Branch | None:
+        """Return the best rated branch, or `None` if every activity has one mode and one start."""
+        project = self._project
+        is_open_mode = node.any(axis=1)
+        is_open_start = project.most(node)  # (n, horizon + 1): in any mode of the activity.
+
+        # The rows are in the order of the rules, `BY_MODE` and `BY_START`.
+        modes_left = np.add.reduceat(is_open_mode, project.first)
+        choices = np.array([modes_left, is_open_start.sum(axis=1)])
+        rating = np.where(choices > 1, self._rating, np.inf)
+        rule, activity = divmod(int(rating.argmin()), len(project.first))
         if choices[rule, activity] == 1:
             return None
+
+        # Split at the median start, or separate the shortest mode.
         if rule == tree.BY_START:
-            times = np.flatnonzero(starts[activity])
-            return rule, activity, int(times[(len(times) - 1) // 2])
-        own = np.flatnonzero(is_open & (project.owner == activity))
-        return rule, activity, int(own[project.duration[own].argmin()] - project.first[activity])
+            starts = np.flatnonzero(is_open_start[activity])
+            return _Branch(rule, activity, int(starts[(len(starts) - 1) // 2]))
+        modes = np.flatnonzero(is_open_mode & (project.owner == activity))
+        shortest = modes[project.duration[modes].argmin()]
+        return _Branch(rule, activity, int(shortest - project.first[activity]))

@@ -1,7 +1,15 @@
-"""Serial schedule generation with modes and breaks, which backtracks at maximum lags and deadlines.
+"""The serial schedule generation scheme with modes and breaks, and with backtracking.
 
-An activity that comes too late is moved forward in the order, with its predecessors. If that does
-not suffice, the activity from which the maximum lag counts is delayed.
+The scheme places the activities one by one in order of priority, each as early as its lags, the
+free capacity and the resources' breaks allow. That can violate a deadline, or a maximum lag from an
+activity that is already placed, the *anchor*. The scheme then undoes placements and repairs:
+
+1. It moves the late activity and its predecessors forward in the order.
+2. If that does not suffice for a maximum lag, it delays the anchor.
+
+An arc (source, target, lag, from_end) says that the target starts at least `lag` after the source
+starts, or after it ends if `from_end`. A maximum lag is an arc with a negative lag from the later
+activity back to the anchor. The order respects all arcs except those that close a cycle.
 """
 
 import bisect
@@ -18,180 +26,251 @@ from planner.models.rcpsp.lags import heads
 from planner.models.rcpsp.project import NO_START, Project
 from planner.solvers.rcpsp.cycle_structures import structures
 
-_MANY = 30
-"""Ends of full stretches from which it pays to drop all gaps that are too short at once."""
-_DELAYS, _ADVANCES = 25, 3
-"""Repairs of one maximum lag, and of one deadline, after which a schedule is given up."""
-_PLACEMENTS = 40
-"""Placements per activity after which it is given up too."""
+# Tuning values: an attempt is given up after this many repairs of one constraint, or placements.
+_MAX_LAG_REPAIRS = 25
+_MAX_DEADLINE_REPAIRS = 3
+_MAX_PLACEMENTS_PER_ACTIVITY = 40
+
+_MANY_EDGES = 30
+"""Begins and ends of blocked intervals above which it pays to merge them with numpy first."""
 
 
 @dataclass(frozen=True, slots=True)
-class Placed:
-    """Starts and ends (n,) of a schedule, or the activities whose modes or order prevented one."""
+class Attempt:
+    """The starts and ends (n,) of a schedule, or `None` if the attempt failed."""
 
     start: IntArray | None = None
     end: IntArray | None = None
     blamed: list[int] = field(default_factory=list)
+    """The activities whose modes or order caused the failure, if known."""
 
 
-class Serial:
-    """Places the activities of a project one by one; its lags have no positive cycle.
+class SerialScheme:
+    """The scheme for a project whose lags have no cycle of positive length.
 
-    `backwards` reverses the arcs and ignores breaks, so that it only gives an order for the next
-    forward pass. It is for projects that `is_reversible`.
+    With `backwards`, the arcs are reversed and breaks are ignored. The result then serves only as
+    an order for the next forward pass, and only if the project `is_reversible`.
     """
 
     def __init__(self, project: Project, *, backwards: bool = False) -> None:
         self._project = project.without_breaks() if backwards else project
-        arcs = project.arcs[:, [1, 0, 2, 3]] if backwards else project.arcs
         is_closing = closes_cycle(project)
         self.is_reversible = not (
             is_closing.any() or project.dates.has_windows or project.minimises_tardiness
         )
-        """Whether a schedule can be pushed to its end and back without harm."""
-        self._entering: list[list[list[int]]] = [[] for _ in project.first]
-        self._closing: list[list[list[int]]] = [[] for _ in project.first]
-        self._before: list[list[int]] = [[] for _ in project.first]
-        self._after: list[list[int]] = [[] for _ in project.first]
-        for (source, target, *lag), closes in zip(arcs.tolist(), is_closing, strict=True):
-            self._entering[target].append([source, *lag])
-            if closes:
-                self._closing[source].append([target, *lag])
-            else:
-                self._before[target].append(source)
-                self._after[source].append(target)
+        """Whether shifting a schedule to its end and back can break no lag and miss no date."""
 
-    def place(self, modes: IntArray, priority: list[float], stop: Callable[[], bool]) -> Placed:
-        """Return the schedule of modes (n,) in which low priorities (n,) go first."""
-        project, order = self._project, self._order(priority)
+        # Arcs at each activity, as (other activity, lag, from_end).
+        self._incoming: list[list[tuple[int, int, int]]] = [[] for _ in project.first]
+        self._outgoing_closing: list[list[tuple[int, int, int]]] = [[] for _ in project.first]
+        # The acyclic graph that the order respects.
+        self._predecessors: list[list[int]] = [[] for _ in project.first]
+        self._successors: list[list[int]] = [[] for _ in project.first]
+        for arc, closes in zip(project.arcs.tolist(), is_closing, strict=True):
+            source, target, lag, from_end = arc
+            if backwards:
+                source, target = target, source
+            self._incoming[target].append((source, lag, from_end))
+            if closes:
+                self._outgoing_closing[source].append((target, lag, from_end))
+            else:
+                self._predecessors[target].append(source)
+                self._successors[source].append(target)
+
+    def place(self, modes: IntArray, priority: list[float], stop: Callable[[], bool]) -> Attempt:
+        """Try to schedule the activities in these modes (n,), low priority values (n,) first."""
+        project = self._project
+        order = self._activity_list(priority)
         release = project.dates.earliest_start.tolist()
         deadline = project.dates.latest_end.tolist()
-        profile, mode = _Profile(project), modes.tolist()
+        mode = modes.tolist()
+        profile = _Profile(project)
+
+        # The placed activities are always the first `len(start)` of the order.
         start: dict[int, int] = {}
         end: dict[int, int] = {}
         repairs: Counter[tuple[int, int | None]] = Counter()
-        for _ in range(_PLACEMENTS * len(order)):
+        for _ in range(_MAX_PLACEMENTS_PER_ACTIVITY * len(order)):
             if stop():
                 break
             activity = order[len(start)]
-            ready = self._ready(activity, release[activity], start, end)
+            ready = self._ready_time(activity, release[activity], start, end)
             start[activity], end[activity] = profile.book(mode[activity], ready)
-            if end[activity] >= NO_START:
-                return Placed(blamed=[activity])
-            anchor, needed = self._broken_lag(activity, start, end)
+            if end[activity] >= NO_START:  # The breaks leave this mode no further start.
+                return Attempt(blamed=[activity])
+
+            anchor, required_anchor_start = self._violated_lag(activity, start, end)
             if anchor is None and end[activity] <= deadline[activity]:
                 if len(start) == len(order):
-                    times = np.array([(start[each], end[each]) for each in range(len(order))])
-                    return Placed(times[:, 0], times[:, 1])
+                    return Attempt(start=_as_array(start), end=_as_array(end))
                 continue
-            since = 0 if anchor is None else order.index(anchor)
-            undone = order[since : len(start)]
-            urgent = self._leading_to(undone, anchor)
+
+            # Backtrack to the anchor, or for a missed deadline to the very beginning.
+            if anchor is None:
+                first_undone, max_repairs = 0, _MAX_DEADLINE_REPAIRS
+            else:
+                first_undone, max_repairs = order.index(anchor), _MAX_LAG_REPAIRS
+            undone = order[first_undone : len(start)]
+            urgent = self._urgent_among(undone, anchor)
             repairs[activity, anchor] += 1
-            if repairs[activity, anchor] > (_ADVANCES if anchor is None else _DELAYS):
-                return Placed(blamed=sorted(urgent))
-            if anchor is not None and (repairs[activity, anchor] > 1 or len(urgent) == len(undone)):
-                release[anchor] = needed
-            order[since : len(start)] = sorted(undone, key=lambda each: each not in urgent)
-            for each in undone:
-                profile.cancel(mode[each], start.pop(each), end.pop(each))
-        return Placed()
+            if repairs[activity, anchor] > max_repairs:
+                return Attempt(blamed=sorted(urgent))
 
-    def reversed(self, modes: IntArray, placed: Placed, stop: Callable[[], bool]) -> Placed:
-        """Return the schedule that takes the activities of another by falling ends."""
-        return placed if placed.end is None else self.place(modes, (-placed.end).tolist(), stop)
+            # Delay the anchor if reordering has already been tried, or would change nothing.
+            is_reordering_futile = repairs[activity, anchor] > 1 or len(urgent) == len(undone)
+            if anchor is not None and is_reordering_futile:
+                release[anchor] = required_anchor_start
 
-    def _order(self, priority: list[float]) -> list[int]:
-        waiting = [len(each) for each in self._before]
-        ready = sorted((priority[each], each) for each, count in enumerate(waiting) if not count)
+            # The stable sort puts the urgent activities first.
+            order[first_undone : len(start)] = sorted(undone, key=lambda other: other not in urgent)
+            for other in undone:
+                profile.cancel(mode[other], start.pop(other), end.pop(other))
+        return Attempt()
+
+    def place_by_falling_end(
+        self, modes: IntArray, previous: Attempt, stop: Callable[[], bool]
+    ) -> Attempt:
+        """Schedule the activities again, beginning with the last to end. A failure is passed on."""
+        if previous.end is None:
+            return previous
+        return self.place(modes, (-previous.end).tolist(), stop)
+
+    def _activity_list(self, priority: list[float]) -> list[int]:
+        """Return the topological order that always takes the lowest priority value next."""
+        in_degree = [len(sources) for sources in self._predecessors]
+        eligible = sorted(
+            (priority[activity], activity) for activity, count in enumerate(in_degree) if count == 0
+        )
         order = []
-        while ready:
-            order.append(heapq.heappop(ready)[1])
-            for target in self._after[order[-1]]:
-                waiting[target] -= 1
-                if not waiting[target]:
-                    heapq.heappush(ready, (priority[target], target))
+        while eligible:
+            _, activity = heapq.heappop(eligible)
+            order.append(activity)
+            for target in self._successors[activity]:
+                in_degree[target] -= 1
+                if in_degree[target] == 0:
+                    heapq.heappush(eligible, (priority[target], target))
         return order
 
-    def _ready(self, activity: int, ready: int, start: dict[int, int], end: dict[int, int]) -> int:
-        """Return the first time from `ready` on that the lags from placed activities allow."""
-        for source, lag, from_end in self._entering[activity]:
+    def _ready_time(
+        self, activity: int, release: int, start: dict[int, int], end: dict[int, int]
+    ) -> int:
+        """Return the first time from `release` on that the lags from placed activities allow."""
+        ready = release
+        for source, lag, from_end in self._incoming[activity]:
             if source in start:
-                ready = max(ready, (end if from_end else start)[source] + lag)
+                source_time = end[source] if from_end else start[source]
+                ready = max(ready, source_time + lag)
         return ready
 
-    def _broken_lag(
+    def _violated_lag(
         self, activity: int, start: dict[int, int], end: dict[int, int]
     ) -> tuple[int | None, int]:
-        """Return a placed activity that starts too long before this one, and when it may start."""
-        for target, lag, from_end in self._closing[activity]:
-            needed = (end if from_end else start)[activity] + lag
-            if start.get(target, needed) < needed:
-                return target, needed
+        """Return an anchor that starts too early for this activity, and the start that it needs.
+
+        The anchor is `None` if all maximum lags hold.
+        """
+        for anchor, lag, from_end in self._outgoing_closing[activity]:
+            time = end[activity] if from_end else start[activity]
+            if anchor in start and start[anchor] < time + lag:
+                return anchor, time + lag
         return None, 0
 
-    def _leading_to(self, placed: list[int], anchor: int | None) -> set[int]:
-        """Return the last of some placed activities, its predecessors among them, and `anchor`."""
-        found = {placed[-1]} if anchor is None else {placed[-1], anchor}
-        for each in reversed(placed):
-            if each in found:
-                found.update(self._before[each])
-        return found.intersection(placed)
+    def _urgent_among(self, undone: list[int], anchor: int | None) -> set[int]:
+        """Return the last activity of `undone`, the anchor, and their ancestors in that list."""
+        urgent = {undone[-1]}
+        if anchor is not None:
+            urgent.add(anchor)
+        for activity in reversed(undone):
+            if activity in urgent:
+                urgent.update(self._predecessors[activity])
+        return urgent.intersection(undone)
+
+
+def _as_array(time_by_activity: dict[int, int]) -> IntArray:
+    return np.array([time_by_activity[activity] for activity in range(len(time_by_activity))])
 
 
 def closes_cycle(project: Project) -> IntArray:
-    """Return whether each arc leads back within a cycle structure; the others form no cycle."""
+    """Return for each arc whether it closes a cycle; the other arcs form an acyclic graph.
+
+    The activities are ranked by earliest start, and then by duration. An arc closes a cycle if it
+    leads to a lower rank within one strongly connected component.
+    """
     view = project.relaxed
-    structure = np.zeros(view.activities, np.int64)
+    component = np.zeros(view.activities, np.int64)
     for number, members in enumerate(structures(view)):
-        structure[members] = number
+        component[members] = number
+
     rank = np.lexsort((view.duration, heads(view).length)).argsort()
     source, target, _ = view.arcs.T
-    closes: IntArray = (structure[source] == structure[target]) & (rank[source] > rank[target])
+    closes: IntArray = (component[source] == component[target]) & (rank[source] > rank[target])
     return closes
 
 
 class _Profile:
-    """The free units of each resource over time: `_free[k]` holds from `_times[k]` on."""
+    """The free units of each resource, as a step function of time.
+
+    Row k of `_free_units` holds from `_times[k]` on. The table has spare rows at its end.
+    """
 
     def __init__(self, project: Project) -> None:
         self._project = project
         self._times = array("q", [0])
-        self._free = np.asfortranarray(np.tile(project.capacity, (2 * len(project.first) + 1, 1)))
+        max_steps = 2 * len(project.first) + 1
+        self._free_units = np.asfortranarray(np.tile(project.capacity, (max_steps, 1)))
 
-    def book(self, mode: int, begin: int) -> tuple[int, int]:
-        """Take the first stretch from `begin` on with enough capacity; return its start and end."""
-        if len(self._times) + 2 > len(self._free):  # Cancelled bookings leave their times behind.
-            self._free = np.asfortranarray(np.vstack([self._free, self._free]))
-        project, times, free = self._project, self._times, self._free
-        held, since = project.held[mode], bisect.bisect(times, begin) - 1
+    def book(self, mode: int, ready: int) -> tuple[int, int]:
+        """Occupy the first interval from `ready` on in which the mode fits; return its two ends."""
+        # Cancelled bookings leave their steps behind, so the table can fill up.
+        if len(self._times) + 2 > len(self._free_units):
+            self._free_units = np.asfortranarray(np.vstack([self._free_units, self._free_units]))
+        project, times, free_units = self._project, self._times, self._free_units
+
+        # Skip blocked intervals until the mode ends before the next one. Breaks can only delay and
+        # lengthen it, so they are looked up only if the bare duration fits.
         duration = int(project.duration[mode])
-        is_full = np.zeros(len(times) - since + 1, bool)
-        for resource in held.nonzero()[0].tolist():
-            is_full[1:] |= free[since : len(times), resource] < held[resource]
-        edges = np.frombuffer(times, np.int64)[since:][is_full[1:] != is_full[:-1]]
-        if len(edges) > _MANY:
-            is_kept = np.ones(len(edges), bool)
-            is_kept[1:-1] = (edges[2::2] - edges[1:-1:2] >= duration).repeat(2)
-            edges = edges[is_kept]
-        for full, past in edges.reshape(-1, 2).tolist():
-            if full >= begin + duration:
-                begin = project.next_start(mode, begin)
-                if full >= project.end(mode, begin):
+        start = ready
+        for blocked_from, blocked_until in self._blocked_intervals(mode, ready, duration):
+            if blocked_from >= start + duration:
+                start = project.next_start(mode, start)
+                if blocked_from >= project.end(mode, start):
                     break
-            begin = max(begin, past)
-        begin = project.next_start(mode, begin)
-        end = int(project.end(mode, begin))
-        for time in (begin, end):
-            at = bisect.bisect(times, time)
-            if times[at - 1] < time:
-                free[at : len(times) + 1] = free[at - 1 : len(times)]
-                times.insert(at, time)
-        free[bisect.bisect_left(times, begin) : bisect.bisect_left(times, end)] -= held
-        return begin, end
+            start = max(start, blocked_until)
+        start = project.next_start(mode, start)
+        end = int(project.end(mode, start))
 
-    def cancel(self, mode: int, begin: int, end: int) -> None:
-        """Give back what `book` took."""
-        steps = slice(bisect.bisect_left(self._times, begin), bisect.bisect_left(self._times, end))
-        self._free[steps] += self._project.held[mode]
+        # Split the steps at both ends of the interval, and take the units in between.
+        for time in (start, end):
+            step = bisect.bisect(times, time)
+            if times[step - 1] < time:
+                free_units[step : len(times) + 1] = free_units[step - 1 : len(times)]
+                times.insert(step, time)
+        steps = slice(bisect.bisect_left(times, start), bisect.bisect_left(times, end))
+        free_units[steps] -= project.held[mode]
+        return start, end
+
+    def cancel(self, mode: int, start: int, end: int) -> None:
+        """Give back the units that `book` took."""
+        steps = slice(bisect.bisect_left(self._times, start), bisect.bisect_left(self._times, end))
+        self._free_units[steps] += self._project.held[mode]
+
+    def _blocked_intervals(self, mode: int, ready: int, duration: int) -> list[list[int]]:
+        """Return the intervals [from, until) that end after `ready` and lack units for the mode."""
+        times = self._times
+        demand = self._project.held[mode]
+        first_step = bisect.bisect(times, ready) - 1
+
+        # With a leading false entry, the changes alternate between begins and ends of intervals.
+        is_blocked = np.zeros(len(times) - first_step + 1, bool)
+        for resource in demand.nonzero()[0].tolist():
+            is_blocked[1:] |= self._free_units[first_step : len(times), resource] < demand[resource]
+        edges = np.frombuffer(times, np.int64)[first_step:][is_blocked[1:] != is_blocked[:-1]]
+
+        # Merge two intervals, by dropping both edges of their gap, if the gap is too short.
+        if len(edges) > _MANY_EDGES:
+            gap_begins, gap_ends = edges[1:-1:2], edges[2::2]
+            is_kept = np.ones(len(edges), bool)
+            is_kept[1:-1] = (gap_ends - gap_begins >= duration).repeat(2)
+            edges = edges[is_kept]
+        intervals: list[list[int]] = edges.reshape(-1, 2).tolist()
+        return intervals
