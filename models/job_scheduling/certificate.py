@@ -1,8 +1,21 @@
-"""The proof: bounds, in ticks, for every schedule on so many cores or fewer; moves are free."""
+"""Lower bounds on the mean job completion time, from critical paths and from SRPT.
+
+A job is a graph of stages, and a stage is a set of tasks that can run in parallel. The completion
+time of a job runs from its arrival to its end. There are three bounds on the sum of these times:
+
+- *own work*: every job has all cores to itself.
+- *shared*: the cores form one fast preemptive machine, on which shortest remaining processing time
+  first (SRPT) is optimal.
+- *joint*: the k-th job to end does so no sooner than in either of these relaxations.
+
+The bounds ignore move delays, and are also valid for fewer cores. Times are in integer *ticks*, so
+the arithmetic is exact. `view.mean` turns a sum of ticks into seconds per job, and `view.allowed`
+is the largest sum that meets the user's limit on the mean.
+"""
 
 from bisect import bisect_left
 from heapq import heappop, heappush
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from pydantic import Field
 
@@ -46,127 +59,194 @@ class WorkCertificate(Certificate):
 CERTIFICATES = (WorkCertificate,)
 
 
+class Totals(NamedTuple):
+    """The three bounds on the sum of completion times, in ticks."""
+
+    own_work: int
+    shared: int
+    joint: int
+
+
 def certify(instance: JobScheduling, executors: int) -> WorkCertificate:
     """Return the bounds for a number of executors."""
-    own, shared, joint = map(instance.view.mean, totals(instance.view, executors * instance.cores))
-    return WorkCertificate(executors=executors, own_work=own, shared=shared, joint=joint)
+    view = instance.view
+    bounds = totals(view, executors * instance.cores)
+    return WorkCertificate(
+        executors=executors,
+        own_work=view.mean(bounds.own_work),
+        shared=view.mean(bounds.shared),
+        joint=view.mean(bounds.joint),
+    )
 
 
-def too_few(instance: JobScheduling, most: int) -> int:
-    """Return the largest number of executors, from 0 to `most`, that provably misses the limit."""
-    view, cores = instance.view, instance.cores
-    counts = range(cores, (most + 1) * cores, cores)
-    return bisect_left(counts, True, key=lambda count: max(totals(view, count)) <= view.allowed)
+def too_few(instance: JobScheduling, max_executors: int) -> int:
+    """Return the most executors, from 0 to `max_executors`, that provably miss the limit."""
+    view = instance.view
+
+    def may_meet_limit(executors: int) -> bool:
+        return max(totals(view, executors * instance.cores)) <= view.allowed
+
+    # The index of the first number that may suffice is one less than that number.
+    return bisect_left(range(1, max_executors + 1), True, key=may_meet_limit)
 
 
 def check_certificate(instance: JobScheduling, certificate: WorkCertificate) -> CheckedBound:
-    """Recompute the bounds in integers, and return what follows for the objective."""
-    view, count = instance.view, certificate.executors
-    sums = totals(view, count * instance.cores)
-    for name, total in zip(("own_work", "shared", "joint"), sums, strict=True):
-        if wrong := tuple(compare_values(name, getattr(certificate, name), view.mean(total))):
-            return CheckedBound(bounds={}, violations=wrong)
-    least = max(sums)
+    """Recompute the certificate's bounds, and return the bound that follows for the objective."""
+    view = instance.view
+    executors = certificate.executors
+    bounds = totals(view, executors * instance.cores)
+    for name, total in bounds._asdict().items():
+        mismatches = tuple(compare_values(name, getattr(certificate, name), view.mean(total)))
+        if mismatches:
+            return CheckedBound(bounds={}, violations=mismatches)
+    min_total = max(bounds)
+
+    # A claimed optimum is checked by searching all schedules again.
     if certificate.optimum is not None:
-        best = best_sequence(instance, count) if instance.tasks <= FEW_TASKS else None
+        best = best_sequence(instance, executors) if instance.tasks <= FEW_TASKS else None
         if best is None or not best.is_optimal:
             return refused("certificate-kind", "there are too many schedules to try them all")
-        least = best.total
-        if wrong := tuple(compare_values("optimum", certificate.optimum, view.mean(least))):
-            return CheckedBound(bounds={}, violations=wrong)
-    mean, misses = lower(view.mean(least)), least > view.allowed
-    if misses and count >= instance.executors:
-        return CheckedBound(bounds={}, infeasible=True, reasons=(_out_of_reach(instance, mean),))
+        min_total = best.total
+        mismatches = tuple(compare_values("optimum", certificate.optimum, view.mean(min_total)))
+        if mismatches:
+            return CheckedBound(bounds={}, violations=mismatches)
+
+    min_mean = lower(view.mean(min_total))
+    misses_limit = min_total > view.allowed
+    covers_all_executors = executors >= instance.executors
+    if misses_limit and covers_all_executors:
+        reason = _infeasibility_reason(instance, min_mean)
+        return CheckedBound(bounds={}, infeasible=True, reasons=(reason,))
     if instance.objective == "executors":
-        return CheckedBound(bounds={"executors": count + 1 if misses else 1})
-    if count < instance.executors:
-        where = f"it is valid for {count} of {instance.executors} executors"
+        return CheckedBound(bounds={"executors": executors + 1 if misses_limit else 1})
+    if not covers_all_executors:
+        where = f"it is valid for {executors} of {instance.executors} executors"
         return refused("certificate-shape", where)
-    return CheckedBound(bounds={"mean_completion": mean})
+    return CheckedBound(bounds={"mean_completion": min_mean})
 
 
-def _out_of_reach(instance: JobScheduling, mean: float) -> Reason:
-    view, where = instance.view, counted(instance.executors, "executor")
-    if (paths := totals(view, instance.tasks)[0]) > view.allowed:
-        critical = readable(view.mean(paths), DURATION)
-        way = f"; the critical paths take {critical} with any number of executors"
+def _infeasibility_reason(instance: JobScheduling, min_mean: float) -> Reason:
+    """Say that the limit cannot be met, and whether more executors might help."""
+    view = instance.view
+
+    # With one core per task, only the critical paths remain.
+    critical_paths = totals(view, instance.tasks).own_work
+    if critical_paths > view.allowed:
+        mean_path = readable(view.mean(critical_paths), DURATION)
+        advice = f"; the critical paths take {mean_path} with any number of executors"
     else:
-        too_small = max(too_few(instance, instance.tasks), instance.executors)
-        way = f", or `executors` to at least {too_small + 1}"
+        insufficient = max(too_few(instance, instance.tasks), instance.executors)
+        advice = f", or `executors` to at least {insufficient + 1}"
+
+    where = counted(instance.executors, "executor")
     return Reason(
         code="completion-out-of-reach",
         constraint="limits.mean_completion",
         where=where,
         message=f"No schedule on {where} has a mean job completion time below "
-        f"{readable(mean, DURATION)}. Raise the limit{way}.",
+        f"{readable(min_mean, DURATION)}. Raise the limit{advice}.",
     )
 
 
-def alone(view: View, cores: int) -> list[int]:
-    """Return the least completion time of each job with all cores to itself.
+def totals(view: View, cores: int) -> Totals:
+    """Return the three bounds for a number of cores."""
+    alone = completion_alone(view, cores)
 
-    That is its longest path of stage lengths, or for a set of stages the least head, their work
-    over the cores and the least tail (Carlier 1987): here those with the largest heads, or tails.
+    # Both lists of ends are sorted, and in ticks times cores, so that they stay integers.
+    ends_alone = sorted(
+        (arrival + time) * cores for arrival, time in zip(view.arrival, alone, strict=True)
+    )
+    ends_shared = _srpt_ends(view, cores)
+    ends_joint = map(max, ends_alone, ends_shared)
+
+    arrivals = sum(view.arrival)
+    return Totals(
+        own_work=sum(alone),
+        shared=sum(ends_shared) // cores - arrivals,
+        joint=sum(ends_joint) // cores - arrivals,
+    )
+
+
+def completion_alone(view: View, cores: int) -> list[int]:
+    """Return a lower bound on the completion time of each job if it has all cores to itself.
+
+    A stage's *head* is the longest path before it, and its *tail* the longest path after it. Any
+    set of stages needs its least head, plus its work over the cores, plus its least tail (Carlier
+    1987). The sets tried are the stages with the k largest heads, or tails, for every k.
     """
+    # The view numbers parents before their children. `wait` is a delay before the stage.
     stages = view.stages
-    length = [_length(stage, cores) for stage in stages]
-    head, tail = [0] * len(stages), [0] * len(stages)
-    for at, stage in enumerate(stages):
-        head[at] = stage.wait + max((head[p] + length[p] for p in stage.parents), default=0)
-    for at, stage in reversed(list(enumerate(stages))):
-        tail[at] = max((stages[c].wait + length[c] + tail[c] for c in stage.children), default=0)
-    least = [max(head[at] + length[at] for at in own) for own in view.stages_of]
-    for job, own in enumerate(view.stages_of):
-        for one, other in ((head, tail), (tail, head)):
-            work, rest = 0, least[job]
-            for at in sorted(own, key=one.__getitem__, reverse=True):
-                work, rest = work + stages[at].work, min(rest, other[at])
-                least[job] = max(least[job], one[at] + work // cores + rest)
-    return least
+    length = [_min_stage_length(stage, cores) for stage in stages]
+    head = [0] * len(stages)
+    for index, stage in enumerate(stages):
+        parent_ends = (head[parent] + length[parent] for parent in stage.parents)
+        head[index] = stage.wait + max(parent_ends, default=0)
+    tail = [0] * len(stages)
+    for index in reversed(range(len(stages))):
+        for child in stages[index].children:
+            tail[index] = max(tail[index], stages[child].wait + length[child] + tail[child])
+
+    bounds = []
+    for job_stages in view.stages_of:
+        bound = max(head[index] + length[index] for index in job_stages)
+
+        # The formula is symmetric in heads and tails. Sort by one, and track the other's minimum.
+        for sorted_side, other_side in ((head, tail), (tail, head)):
+            work = 0
+            min_other = bound  # No head or tail exceeds the longest path.
+            for index in sorted(job_stages, key=sorted_side.__getitem__, reverse=True):
+                work += stages[index].work
+                min_other = min(min_other, other_side[index])
+                bound = max(bound, sorted_side[index] + work // cores + min_other)
+        bounds.append(bound)
+    return bounds
 
 
-def _length(stage: Node, cores: int) -> int:
-    """Return the least time of a stage: some core runs ceil(k / cores) of its k longest tasks."""
-    least, tasks = stage.work // cores, 0
+def _min_stage_length(stage: Node, cores: int) -> int:
+    """Return a bound on a stage's time: some core runs ceil(k / cores) of its k longest tasks."""
+    bound = stage.work // cores
+    longest_tasks = 0
     for time, count in sorted(stage.runs, reverse=True):
-        tasks += count
-        least = max(least, -(-tasks // cores) * time)
-    return least
+        longest_tasks += count
+        on_busiest_core = -(-longest_tasks // cores)
+        bound = max(bound, on_busiest_core * time)
+    return bound
 
 
-def totals(view: View, cores: int) -> tuple[int, int, int]:
-    """Return three bounds on the sum of completion times: own work, shared, and joint.
+def _srpt_ends(view: View, cores: int) -> list[int]:
+    """Return the sorted ends under SRPT on one machine as fast as all cores, in ticks times cores.
 
-    The k-th end is no sooner than the k-th of the jobs alone, nor than that of the fast machine.
+    No schedule has completed more jobs at any time (Schrage 1968).
     """
-    own, arrivals = alone(view, cores), sum(view.arrival)
-    earliest = sorted((a + least) * cores for a, least in zip(view.arrival, own, strict=True))
-    shared = _fast_machine(view, cores)
-    joint = sum(map(max, earliest, shared))
-    return sum(own), sum(shared) // cores - arrivals, joint // cores - arrivals
+    now = 0
+    ends = []
+    remaining_work: list[int] = []  # A heap; its first job is the one that runs.
+    for arrival, work in zip(view.arrival, view.work, strict=True):
+        # Run until this arrival: finish some jobs, and a part of the next one.
+        scaled_arrival = arrival * cores
+        while remaining_work and now + remaining_work[0] <= scaled_arrival:
+            now += heappop(remaining_work)
+            ends.append(now)
+        if remaining_work:
+            remaining_work[0] -= scaled_arrival - now
+        now = scaled_arrival
+        heappush(remaining_work, work)
 
-
-def _fast_machine(view: View, cores: int) -> list[int]:
-    """Return the sorted ends under preemptive shortest remaining work first on one machine.
-
-    No schedule has completed more jobs at any time (Schrage 1968). Ends are in ticks x cores.
-    """
-    now, ends = 0, []
-    left: list[int] = []
-    for arrival, work in zip((each * cores for each in view.arrival), view.work, strict=True):
-        while left and now + left[0] <= arrival:
-            ends.append(now := now + heappop(left))
-        if left:
-            left[0] -= arrival - now
-        now = arrival
-        heappush(left, work)
-    return ends + [now := now + work for work in sorted(left)]
+    for work in sorted(remaining_work):
+        now += work
+        ends.append(now)
+    return ends
 
 
 def makespan(view: View, cores: int) -> int:
-    """Return the earliest end of all: after an arrival come that job and all later work."""
-    least = later = 0
-    for job, own in reversed(list(enumerate(alone(view, cores)))):
-        later += view.work[job]
-        least = max(least, view.arrival[job] + max(own, later // cores))
-    return least
+    """Return a lower bound on the end of the last job.
+
+    After each arrival, that job must still run, and so must the work of all later arrivals.
+    """
+    alone = completion_alone(view, cores)
+    bound = 0
+    later_work = 0
+    for job in reversed(range(len(alone))):
+        later_work += view.work[job]
+        bound = max(bound, view.arrival[job] + max(alone[job], later_work // cores))
+    return bound

@@ -1,4 +1,8 @@
-"""What a dispatch plan is worth: its replay, in figures."""
+"""Evaluation of a dispatch plan: simulate it, and report its metrics and violations.
+
+A plan gives the number of executors and the rule by which jobs get free cores. `Replay` simulates
+it in integer ticks, of which a second has `SECOND`. The view lists the jobs in order of arrival.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -57,44 +61,39 @@ METRICS = {
 }
 
 BY_RANK = "plans that dispatch by rank"
+"""The class of plans that give every job a fixed priority."""
+_FIXED_PRIORITY_RULES = ("fifo", "shortest_work", "order")
+_MAX_LISTED_JOBS = 20
 
 
 def evaluate(instance: JobScheduling, plan: DispatchPlan) -> Evaluation:
-    """Replay a plan; one with a faulty order has no value."""
-    if malformed := (*_order_violations(instance, plan), *_sequence_errors(instance, plan)):
+    """Simulate a plan. One with a malformed `order` or `sequence` gets no objective value."""
+    malformed = (*_order_violations(instance, plan), *_sequence_violations(instance, plan))
+    if malformed:
         return Evaluation(
             objectives=_objectives(instance, None, None), metrics={}, violations=malformed
         )
-    view, replay, cores = instance.view, Replay(instance, plan), plan.executors * instance.cores
-    mean, span = view.mean(replay.total), max(replay.end) - view.arrival[0]
-    seconds = np.array(replay.completion, float) / SECOND
+
+    view = instance.view
+    replay = Replay(instance, plan)
+    cores = plan.executors * instance.cores
+    first_arrival = view.arrival[0]
+    span = max(replay.end) - first_arrival
+    completion_seconds = np.array(replay.completion, float) / SECOND
     metrics: dict[str, Metric] = {
         "rule": plan.rule,
-        "p95_completion": float(np.quantile(seconds, 0.95, method="inverted_cdf")),
+        "p95_completion": float(np.quantile(completion_seconds, 0.95, method="inverted_cdf")),
         "makespan": span / SECOND,
-        "makespan_bound": (makespan(view, cores) - view.arrival[0]) / SECOND,
+        "makespan_bound": (makespan(view, cores) - first_arrival) / SECOND,
         "utilisation": sum(view.work) / (cores * span),
         "moves": replay.moves,
     }
-    late = (replay.total - view.allowed) / (len(view.names) * SECOND)
-    limits = (
-        ("executors-over-limit", "executors", plan.executors - instance.executors, "1"),
-        ("completion-over-limit", "limits.mean_completion", late, "s"),
-    )
-    violations = [
-        Violation(code=code, constraint=field, where="all jobs", amount=over, unit=unit)
-        for code, field, over, unit in limits
-        if over > 0
-    ]
-    if instance.scheduler == "spark" and plan.rule not in SPARK_RULES:
-        where = f"Spark has no rule `{plan.rule}`"
-        violations.append(Violation(code="rule-unsupported", constraint="scheduler", where=where))
     return Evaluation(
-        objectives=_objectives(instance, plan.executors, mean),
+        objectives=_objectives(instance, plan.executors, view.mean(replay.total)),
         metrics=metrics,
-        violations=tuple(violations),
+        violations=tuple(_limit_violations(instance, plan, replay.total)),
         warnings=tuple(warnings(instance, plan, replay.total)),
-        scope=BY_RANK if plan.rule in ("fifo", "shortest_work", "order") else None,
+        scope=BY_RANK if plan.rule in _FIXED_PRIORITY_RULES else None,
     )
 
 
@@ -106,25 +105,58 @@ def _objectives(
     return (count, time) if instance.objective == "executors" else (time,)
 
 
+def _limit_violations(
+    instance: JobScheduling, plan: DispatchPlan, total: int
+) -> Iterator[Violation]:
+    """Yield the violations of a plan whose completion times add up to `total` ticks."""
+    view = instance.view
+    if plan.executors > instance.executors:
+        yield Violation(
+            code="executors-over-limit",
+            constraint="executors",
+            where="all jobs",
+            amount=plan.executors - instance.executors,
+            unit="1",
+        )
+    if total > view.allowed:
+        yield Violation(
+            code="completion-over-limit",
+            constraint="limits.mean_completion",
+            where="all jobs",
+            amount=(total - view.allowed) / (len(view.names) * SECOND),
+            unit="s",
+        )
+    if instance.scheduler == "spark" and plan.rule not in SPARK_RULES:
+        where = f"Spark has no rule `{plan.rule}`"
+        yield Violation(code="rule-unsupported", constraint="scheduler", where=where)
+
+
 def _order_violations(instance: JobScheduling, plan: DispatchPlan) -> Iterator[Violation]:
-    given, due = Counter(plan.order), Counter(instance.view.names if plan.rule == "order" else ())
-    for names, what in ((due - given, "missing"), (given - due, "surplus")):
-        for name in list(names)[:20]:
-            yield Violation(code="job-order", constraint="jobs", where=f"{name} is {what}")
+    """Check that `order` lists every job once under the rule `order`, and is empty otherwise."""
+    given = Counter(plan.order)
+    expected = Counter(instance.view.names if plan.rule == "order" else ())
+    for names, problem in ((expected - given, "missing"), (given - expected, "surplus")):
+        for name in list(names)[:_MAX_LISTED_JOBS]:
+            yield Violation(code="job-order", constraint="jobs", where=f"{name} is {problem}")
 
 
-def _sequence_errors(instance: JobScheduling, plan: DispatchPlan) -> Iterator[Violation]:
-    due = instance.tasks if plan.rule == "sequence" else 0
-    if len(plan.sequence) != due:
-        where = f"{len(plan.sequence)} steps instead of {due}"
+def _sequence_violations(instance: JobScheduling, plan: DispatchPlan) -> Iterator[Violation]:
+    """Check that `sequence` can be followed under the rule `sequence`, and is empty otherwise."""
+    expected_steps = instance.tasks if plan.rule == "sequence" else 0
+    if len(plan.sequence) != expected_steps:
+        where = f"{len(plan.sequence)} steps instead of {expected_steps}"
         yield Violation(code="task-sequence", constraint="jobs", where=where)
-    elif due:
-        sequencer = Sequencer(instance, plan.executors)
-        state = sequencer.empty
-        for number, (at, core) in enumerate(plan.steps(instance)):
-            if at is None or core >= len(state.cores) or not sequencer.may_start(state, at):
-                step = plan.sequence[number]
-                where = f"step {number}: {step.stage} of {step.job} cannot start on core {core}"
-                yield Violation(code="task-sequence", constraint="jobs", where=where)
-                return
-            state = sequencer.then(state, at, core)
+        return
+    if not plan.sequence:
+        return
+
+    # Follow the sequence up to its first invalid step. An unknown stage is `None`.
+    sequencer = Sequencer(instance, plan.executors)
+    state = sequencer.empty
+    for number, (stage, core) in enumerate(plan.steps(instance)):
+        if stage is None or core >= len(state.cores) or not sequencer.may_start(state, stage):
+            step = plan.sequence[number]
+            where = f"step {number}: {step.stage} of {step.job} cannot start on core {core}"
+            yield Violation(code="task-sequence", constraint="jobs", where=where)
+            return
+        state = sequencer.dispatch(state, stage, core)

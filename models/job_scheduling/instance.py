@@ -1,4 +1,8 @@
-"""The instance of job scheduling: as a user writes it, its validation, and its stages by number."""
+"""The input of job scheduling, its validation, and the numbered `View` that algorithms use.
+
+As in Spark, a job is a directed acyclic graph of stages, a stage is a set of parallel tasks, and an
+executor has several cores that each run one task at a time.
+"""
 
 import functools
 from collections.abc import Iterator
@@ -29,7 +33,7 @@ INPUT_ERRORS = {
     ),
 }
 
-MOST_TASKS = 5_000_000
+MAX_TASKS = 5_000_000
 
 Time = Annotated[float, Field(ge=1e-6), Quantity(DURATION)]
 """Seconds, a microsecond or more."""
@@ -54,9 +58,11 @@ class Stage(Record):
     @model_validator(mode="after")
     def _one_form(self) -> Self:
         fix = "Give `tasks` and `task_time`, or `task_times` alone."
-        if (self.task_time is None) == (not self.task_times):
+        has_common_time = self.task_time is not None
+        has_listed_times = bool(self.task_times)
+        if has_common_time == has_listed_times:
             raise field_error("one-of", "a stage needs either `task_time` or `task_times`", fix)
-        if self.task_times and "tasks" in self.model_fields_set and self.tasks != self.size:
+        if has_listed_times and "tasks" in self.model_fields_set and self.tasks != self.size:
             raise field_error(
                 "one-of", f"`tasks` is {self.tasks}, `task_times` has {self.size}", fix
             )
@@ -132,32 +138,45 @@ class JobScheduling(Instance):
             message = "the objective `executors` needs a target"
             fix = "Give `limits.mean_completion`, for example `60 s`."
             yield Issue(code="missing-key", loc=("objective",), message=message, fix=fix)
-        if self.tasks > MOST_TASKS:
-            message = f"{self.tasks:,} tasks exceed the limit of {MOST_TASKS:,}"
+        if self.tasks > MAX_TASKS:
+            message = f"{self.tasks:,} tasks exceed the limit of {MAX_TASKS:,}"
             fix = "Plan a shorter period."
             yield Issue(code="out-of-range", loc=("jobs",), message=message, fix=fix)
+
         yield from repeated(("jobs",), (job.name for job in self.jobs))
-        for at, job in enumerate(self.jobs):
-            loc = ("jobs", at, "stages")
-            yield from list(repeated(loc, (s.name for s in job.stages))) or _dependencies(job, loc)
+        for index, job in enumerate(self.jobs):
+            # Dependencies are ambiguous while two stages have the same name.
+            loc = ("jobs", index, "stages")
+            repeated_names = list(repeated(loc, (stage.name for stage in job.stages)))
+            if repeated_names:
+                yield from repeated_names
+            else:
+                yield from _dependency_issues(job, loc)
 
 
-def _dependencies(job: Job, loc: tuple[str | int, ...]) -> Iterator[Issue]:
-    graph = {stage.name: stage.after for stage in job.stages}
-    for at, stage in enumerate(job.stages):
-        for name in (name for name in stage.after if name not in graph):
-            message = f"the job `{job.name}` has no stage `{name}`"
-            fix = f"Name one of its stages, such as `{job.stages[0].name}`."
-            yield Issue(code="job-stage-unknown", loc=(*loc, at, "after"), message=message, fix=fix)
+def _dependency_issues(job: Job, loc: tuple[str | int, ...]) -> Iterator[Issue]:
+    """Yield the parents that do not exist, and a cycle of dependencies if there is one."""
+    parents_of = {stage.name: stage.after for stage in job.stages}
+    for index, stage in enumerate(job.stages):
+        for name in stage.after:
+            if name not in parents_of:
+                yield Issue(
+                    code="job-stage-unknown",
+                    loc=(*loc, index, "after"),
+                    message=f"the job `{job.name}` has no stage `{name}`",
+                    fix=f"Name one of its stages, such as `{job.stages[0].name}`.",
+                )
+
     try:
-        TopologicalSorter(graph).prepare()
+        TopologicalSorter(parents_of).prepare()
     except CycleError as error:
-        message = f"stages wait for each other: {' after '.join(error.args[1][::-1])}"
+        _, cycle = error.args
+        message = f"stages wait for each other: {' after '.join(reversed(cycle))}"
         yield Issue(code="job-cycle", loc=loc, message=message, fix="Remove one `after`.")
 
 
 SECOND = 10**9
-"""In ticks: times are integers, so that ties and bounds are exact."""
+"""Ticks per second. Times are integers, so that ties and bounds are exact."""
 
 
 def ticks(seconds: float) -> int:
@@ -167,13 +186,14 @@ def ticks(seconds: float) -> int:
 
 @dataclass(slots=True)
 class Node:
-    """A stage in the graph of all stages."""
+    """A stage in a `View`, which refers to jobs and to other stages by their numbers."""
 
     name: str
     job: int
     runs: list[tuple[int, int]]
-    """(time, count) of equal tasks in a row."""
+    """The tasks in start order, run-length encoded: (ticks per task, number of tasks)."""
     wait: int
+    """Ticks between the end of the parents, or the job's arrival, and the first task."""
     position: int
     """Index in the job's list of stages."""
     parents: list[int] = field(default_factory=list)
@@ -186,40 +206,55 @@ class Node:
 
 
 class View:
-    """Jobs in order of arrival; their stages by longest path to the end, so parents come first."""
+    """An instance with numbered jobs and stages, and with times in ticks.
+
+    Jobs are in order of arrival. The stages of a job are consecutive, and sorted by falling longest
+    path to the job's end, so parents come before their children.
+    """
 
     def __init__(self, instance: JobScheduling) -> None:
         jobs = sorted(instance.jobs, key=lambda job: job.arrival)
         self.names = [job.name for job in jobs]
         self.arrival = [ticks(job.arrival) for job in jobs]
         self.stages: list[Node] = []
-        self.stages_of = [self._add(at, job) for at, job in enumerate(jobs)]
-        self.work = [sum(self.stages[at].work for at in own) for own in self.stages_of]
-        target = instance.limits.mean_completion
-        self.allowed = float("inf") if target is None else ticks(target) * len(jobs)
-        """Largest sum of completion times."""
+        self.stages_of = [self._add_stages(number, job) for number, job in enumerate(jobs)]
+        """Per job: the range of its stages."""
+        self.work = [sum(self.stages[stage].work for stage in stages) for stages in self.stages_of]
+        """Per job: the sum of its task times."""
+
+        limit = instance.limits.mean_completion
+        self.allowed = float("inf") if limit is None else ticks(limit) * len(jobs)
+        """The largest sum of completion times that meets the limit on their mean."""
 
     def mean(self, total: int) -> float:
-        """Return the seconds per job of a sum of ticks."""
+        """Convert a sum of ticks over all jobs into seconds per job."""
         return total / (len(self.names) * SECOND)
 
-    def _add(self, at: int, job: Job) -> range:
-        nodes, graph = {}, {stage.name: stage.after for stage in job.stages}
+    def _add_stages(self, job_number: int, job: Job) -> range:
+        """Append the stages of a job to `stages`, and return their numbers."""
+        parents_of = {stage.name: stage.after for stage in job.stages}
+        nodes = {}
         for position, stage in enumerate(job.stages):
-            runs = [(ticks(time), len(list(same))) for time, same in groupby(stage.task_times)]
             if stage.task_time is not None:
                 runs = [(ticks(stage.task_time), stage.tasks)]
-            nodes[stage.name] = Node(stage.name, at, runs, ticks(stage.wait), position)
-        path = dict.fromkeys(graph, 0)
-        for name in reversed(list(TopologicalSorter(graph).static_order())):
-            path[name] += max(nodes[name].runs)[0]
-            for parent in graph[name]:
+            else:
+                runs = [(ticks(time), len(list(same))) for time, same in groupby(stage.task_times)]
+            nodes[stage.name] = Node(stage.name, job_number, runs, ticks(stage.wait), position)
+
+        # Find the longest path from the start of each stage to the job's end, children first.
+        path = dict.fromkeys(parents_of, 0)
+        for name in reversed(list(TopologicalSorter(parents_of).static_order())):
+            longest_task, _ = max(nodes[name].runs)
+            path[name] += longest_task
+            for parent in parents_of[name]:
                 path[parent] = max(path[parent], nodes[name].wait + path[name])
-        own = range(len(self.stages), len(self.stages) + len(graph))
-        number = dict(zip(sorted(graph, key=lambda name: -path[name]), own, strict=True))
-        for name in number:
+
+        longest_path_first = sorted(parents_of, key=lambda name: -path[name])
+        numbers = range(len(self.stages), len(self.stages) + len(nodes))
+        number_of = dict(zip(longest_path_first, numbers, strict=True))
+        for name in longest_path_first:
             self.stages.append(nodes[name])
-            for parent in graph[name]:
-                nodes[name].parents.append(number[parent])
-                nodes[parent].children.append(number[name])
-        return own
+            for parent in parents_of[name]:
+                nodes[name].parents.append(number_of[parent])
+                nodes[parent].children.append(number_of[name])
+        return numbers

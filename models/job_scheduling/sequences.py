@@ -1,4 +1,12 @@
-"""Schedules as sequences of tasks on cores, and the search through all of them."""
+"""Exact search over all schedules of a few tasks, by depth-first branch and bound.
+
+A schedule is a sequence of steps (stage, core), each of which dispatches the stage's next task to
+that core. A task is dispatched as soon as it is ready, its core is free, and the previous step has
+been dispatched. It pays the move delay if the core's last task belonged to another job.
+
+The objective is the sum of the jobs' completion times. Times are in integer ticks. Jobs and stages
+are numbered as in `instance.view`, which puts parent stages before their children.
+"""
 
 import math
 from collections.abc import Callable, Iterator, Sequence
@@ -10,7 +18,7 @@ from planner.models.job_scheduling.instance import JobScheduling, ticks
 
 FEW_TASKS = 10
 """Tasks up to which all schedules are searched."""
-MOST_STATES = 30_000
+MAX_STATES = 30_000
 """States after which the search gives up: under a second."""
 NO_JOB = -1
 
@@ -19,84 +27,104 @@ Steps = tuple[tuple[int, int], ...]
 
 
 class Core(NamedTuple):
-    """When a core is free, in ticks, and whose task it ran last, if moves cost time."""
+    """The state of a core."""
 
-    free: int
+    free_at: int
     job: int
+    """The job of its last task; `NO_JOB` if it is unused or there is no move delay."""
 
 
 class State(NamedTuple):
-    """A partial schedule. No core is free before the last dispatch, so tasks start in order."""
+    """A partial schedule."""
 
     cores: tuple[Core, ...]
     started: tuple[int, ...]
-    """Number of tasks, by stage."""
+    """Per stage: the number of tasks dispatched."""
     end: tuple[int, ...]
-    """Last end of these tasks, by stage."""
+    """Per stage: the last end of these tasks."""
 
 
 class Sequencer:
-    """Extends partial schedules task by task; stages and jobs are numbered as in the view."""
+    """Extends partial schedules task by task, beginning with `empty`."""
 
     def __init__(self, instance: JobScheduling, executors: int) -> None:
-        self.view = view = instance.view
-        self.delay = ticks(instance.move_delay)
-        self.times = [[time for time, count in s.runs for _ in range(count)] for s in view.stages]
+        self._view = view = instance.view
+        self._delay = ticks(instance.move_delay)
+        self.task_times = [
+            [time for time, count in stage.runs for _ in range(count)] for stage in view.stages
+        ]
+        """Per stage: the time of each task, in start order."""
+
         cores = (Core(0, NO_JOB),) * min(executors * instance.cores, instance.tasks)
         zeros = (0,) * len(view.stages)
         self.empty = State(cores, started=zeros, end=zeros)
 
-    def may_start(self, state: State, at: int) -> bool:
-        """Return whether a stage has a task left, and its parents have none."""
-        left = [len(self.times[s]) - state.started[s] for s in (at, *self.view.stages[at].parents)]
-        return left[0] > 0 and not any(left[1:])
+    def may_start(self, state: State, stage: int) -> bool:
+        """Return whether a stage has a task left to dispatch, and its parents have none."""
+        if state.started[stage] == len(self.task_times[stage]):
+            return False
+        parents = self._view.stages[stage].parents
+        return all(state.started[parent] == len(self.task_times[parent]) for parent in parents)
 
-    def _ready(self, end: Sequence[int], at: int) -> int:
-        stage = self.view.stages[at]
-        arrival = self.view.arrival[stage.job]
-        return stage.wait + max((end[parent] for parent in stage.parents), default=arrival)
+    def _ready_time(self, stage_ends: Sequence[int], stage: int) -> int:
+        node = self._view.stages[stage]
+        arrival = self._view.arrival[node.job]
+        return node.wait + max((stage_ends[parent] for parent in node.parents), default=arrival)
 
-    def then(self, state: State, at: int, core: int) -> State:
-        """Return the state after the next task of a stage was given to a core."""
-        job = self.view.stages[at].job
-        now = max(state.cores[core].free, self._ready(state.end, at))
-        move = 0 if state.cores[core].job in (NO_JOB, job) else self.delay
-        finish = now + move + self.times[at][state.started[at]]
-        cores = [each if each.free >= now else Core(now, each.job) for each in state.cores]
-        cores[core] = Core(finish, job if self.delay else NO_JOB)
+    def dispatch(self, state: State, stage: int, core: int) -> State:
+        """Return the state after the next task of a stage is given to a core."""
+        job = self._view.stages[stage].job
+        now = max(state.cores[core].free_at, self._ready_time(state.end, stage))
+        delay = 0 if state.cores[core].job in (NO_JOB, job) else self._delay
+        finish = now + delay + self.task_times[stage][state.started[stage]]
+
+        # No core counts as free before `now`, so that later steps are dispatched no earlier.
+        cores = [other if other.free_at >= now else Core(now, other.job) for other in state.cores]
+        # Without a move delay the last job is irrelevant, and dropping it makes more states equal.
+        cores[core] = Core(finish, job if self._delay else NO_JOB)
+
         started = list(state.started)
+        started[stage] += 1
         end = list(state.end)
-        started[at] += 1
-        end[at] = max(end[at], finish)
+        end[stage] = max(end[stage], finish)
         return State(tuple(cores), tuple(started), tuple(end))
 
     def choices(self, state: State) -> Iterator[tuple[int, int]]:
-        """Yield stage and core; of the cores with the same last job, the earliest is best."""
+        """Yield the next steps (stage, core) that are worth trying."""
+        # Of the cores with the same last job, the earliest is best. It overwrites the others here.
         latest_first = sorted(range(len(state.cores)), key=state.cores.__getitem__)[::-1]
-        earliest = {state.cores[core].job: core for core in latest_first}
-        for at in range(len(self.times)):
-            if self.may_start(state, at):
-                yield from ((at, core) for core in earliest.values())
+        earliest_by_job = {state.cores[core].job: core for core in latest_first}
+        for stage in range(len(self.task_times)):
+            if self.may_start(state, stage):
+                for core in earliest_by_job.values():
+                    yield stage, core
 
-    def bound(self, state: State) -> int:
-        """Return a bound on the sum of completion times; it is exact for a whole schedule.
+    def lower_bound(self, state: State) -> int:
+        """Return a bound on the sum of completion times, which is exact for a complete schedule.
 
-        The k-th open job ends no sooner than its paths allow, nor than the k least works take.
+        A job is *open* if it has tasks left to dispatch. The k-th open job to end does so no sooner
+        than the k-th shortest critical path, nor than all cores can do the k smallest open jobs.
         """
-        now = min(state.cores).free
-        end = list(state.end)
-        work = [0] * len(self.view.names)
-        for at, stage in enumerate(self.view.stages):
-            if left := self.times[at][state.started[at] :]:
-                end[at] = max(end[at], max(now, self._ready(end, at)) + max(left))
-                work[stage.job] += sum(left)
-        ends = [max(end[own.start : own.stop]) for own in self.view.stages_of]
-        by_path = sorted(each for each, left in zip(ends, work, strict=True) if left)
-        by_work = (
-            now + done // len(state.cores) for done in accumulate(sorted(filter(None, work)))
-        )
-        closed = sum(ends) - sum(by_path)
-        return closed + sum(map(max, by_path, by_work)) - sum(self.view.arrival)
+        view = self._view
+        now = min(state.cores).free_at
+
+        # With unlimited cores, a stage would need only its longest remaining task.
+        stage_ends = list(state.end)
+        remaining_work = [0] * len(view.names)
+        for stage, node in enumerate(view.stages):
+            remaining_tasks = self.task_times[stage][state.started[stage] :]
+            if remaining_tasks:
+                start = max(now, self._ready_time(stage_ends, stage))
+                stage_ends[stage] = max(stage_ends[stage], start + max(remaining_tasks))
+                remaining_work[node.job] += sum(remaining_tasks)
+        job_ends = [max(stage_ends[stages.start : stages.stop]) for stages in view.stages_of]
+
+        by_path = sorted(end for end, work in zip(job_ends, remaining_work, strict=True) if work)
+        cumulative_work = accumulate(sorted(work for work in remaining_work if work))
+        by_work = (now + work // len(state.cores) for work in cumulative_work)
+        open_ends = sum(map(max, by_path, by_work))
+        closed_ends = sum(job_ends) - sum(by_path)
+        return closed_ends + open_ends - sum(view.arrival)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,23 +140,31 @@ class Best:
 def best_sequence(
     instance: JobScheduling, executors: int, is_over: Callable[[], object] = lambda: False
 ) -> Best:
-    """Search all schedules depth first, with the most promising task first."""
+    """Search all schedules, trying the step with the lowest bound first.
+
+    The search ends early at `MAX_STATES`, or if `is_over()` once it has a schedule.
+    """
     sequencer = Sequencer(instance, executors)
     best_total = math.inf
     best_steps: Steps = ()
     seen: set[object] = set()
     stack: list[tuple[int, Steps, State]] = [(0, (), sequencer.empty)]
-    while stack and len(seen) < MOST_STATES and not (best_steps and is_over()):
+    while stack and len(seen) < MAX_STATES:
+        if best_steps and is_over():
+            break
         bound, steps, state = stack.pop()
         if bound >= best_total:
             continue
         if len(steps) == instance.tasks:
             best_total, best_steps = bound, steps
+
         children = []
         for step in sequencer.choices(state):
-            child = sequencer.then(state, *step)
-            if (key := (*sorted(child.cores), child.started, child.end)) not in seen:
+            # The cores are interchangeable, so states that differ only in their order are equal.
+            child = sequencer.dispatch(state, *step)
+            key = (*sorted(child.cores), child.started, child.end)
+            if key not in seen:
                 seen.add(key)
-                children.append((sequencer.bound(child), (*steps, step), child))
+                children.append((sequencer.lower_bound(child), (*steps, step), child))
         stack += sorted(children, reverse=True)
     return Best(int(best_total), best_steps, is_optimal=not stack)

@@ -1,4 +1,4 @@
-"""A plan for people: a row per job, a bar per task, and where the time goes."""
+"""A dispatch plan as a table of jobs, as a timeline of tasks, and as a breakdown of its mean."""
 
 import numpy as np
 
@@ -8,7 +8,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.base.table import Column, Table, pick
 from planner.models.base.timeline import Timeline
-from planner.models.job_scheduling.certificate import alone
+from planner.models.job_scheduling.certificate import completion_alone
 from planner.models.job_scheduling.instance import SECOND, JobScheduling
 from planner.models.job_scheduling.plan import DispatchPlan, Replay
 
@@ -21,57 +21,78 @@ REASONS = {
 
 
 def table(instance: JobScheduling, plan: DispatchPlan) -> Table:
-    """Return the jobs in the plan's order, or else in that of their arrival."""
-    view, rank = instance.view, {name: at for at, name in enumerate(plan.order)}
-    jobs = np.argsort([rank.get(name, 0) for name in view.names], kind="stable")
+    """Return one row per job, in the plan's priority order or else in order of arrival."""
+    view = instance.view
+    rank = {name: position for position, name in enumerate(plan.order)}
+    job_of_row = np.argsort([rank.get(name, 0) for name in view.names], kind="stable")
 
-    def make(rows: IntArray) -> list[Column]:
-        at = jobs[rows]
-        replay = Replay(instance, plan, until=at.tolist())
-        times = {"arrival": view.arrival, "end": replay.end, "completion": replay.completion}
-        times["least"] = alone(view, plan.executors * instance.cores)
-        columns = (Column(k, np.array(v, float)[at] / SECOND, DURATION) for k, v in times.items())
-        return [Column("job", pick(view.names, at)), *columns]
+    def make_columns(rows: IntArray) -> list[Column]:
+        # Simulate only until the jobs of the requested rows have ended.
+        jobs = job_of_row[rows]
+        replay = Replay(instance, plan, until=jobs.tolist())
+        ticks_by_column = {
+            "arrival": view.arrival,
+            "end": replay.end,
+            "completion": replay.completion,
+            "least": completion_alone(view, plan.executors * instance.cores),
+        }
+        columns = [Column("job", pick(view.names, jobs))]
+        for name, ticks in ticks_by_column.items():
+            columns.append(Column(name, np.array(ticks, float)[jobs] / SECOND, DURATION))
+        return columns
 
-    return Table("jobs", len(jobs), make)
+    return Table("jobs", len(job_of_row), make_columns)
 
 
 def timeline(instance: JobScheduling, plan: DispatchPlan) -> Timeline:
-    """Return a bar per task and a lane per core; a move is a gap."""
-    view, each = instance.view, instance.cores
-    start, end, stages, cores = zip(*Replay(instance, plan, bars=True).bars or (), strict=True)
-    counts, lane = list(map(len, cores)), np.array([core for some in cores for core in some])
-    stage = np.repeat(stages, counts)
+    """Return a bar per task and a lane per core; a move delay appears as a gap."""
+    view = instance.view
+
+    # The replay has one entry for equal tasks that start together. Repeat it for each core.
+    batches = Replay(instance, plan, record_batches=True).batches
+    sizes = [len(batch.cores) for batch in batches]
+    core = np.concatenate([batch.cores for batch in batches])
+    stage = np.repeat([batch.stage for batch in batches], sizes)
+    start = np.array([batch.start for batch in batches], float).repeat(sizes)
+    end = np.array([batch.end for batch in batches], float).repeat(sizes)
+
     return Timeline(
-        lanes=[
-            f"{at // each} core {at % each}" if each > 1 else f"{at}"
-            for at in range(lane.max() + 1)
-        ],
+        lanes=[_core_name(number, instance.cores) for number in range(core.max() + 1)],
         groups=view.names,
-        lane=lane,
+        lane=core,
         group=np.array([node.job for node in view.stages])[stage],
-        start=np.array(start, float).repeat(counts) / SECOND,
-        end=np.array(end, float).repeat(counts) / SECOND,
+        start=start / SECOND,
+        end=end / SECOND,
         lane_kind="executor",
         group_kind="job",
         details={"stage": pick([node.name for node in view.stages], stage)},
     )
 
 
+def _core_name(number: int, cores_per_executor: int) -> str:
+    executor, core = divmod(number, cores_per_executor)
+    return f"{executor} core {core}" if cores_per_executor > 1 else f"{executor}"
+
+
 def explain(instance: JobScheduling, plan: DispatchPlan, certificate: object) -> list[Reason]:
     """Split the mean completion time by what could shorten it."""
-    view, total = instance.view, Replay(instance, plan).total
-    paths, own = (sum(alone(view, n)) for n in (instance.tasks, plan.executors * instance.cores))
-    parts = (
+    view = instance.view
+
+    # Three sums of completion times: with a core per task, with each job alone, and as planned.
+    critical_paths = sum(completion_alone(view, instance.tasks))
+    alone = sum(completion_alone(view, plan.executors * instance.cores))
+    total = Replay(instance, plan).total
+
+    components = (
         (
             "jobs",
-            paths,
+            critical_paths,
             "are critical paths of tasks and waits, which more executors cannot shorten",
         ),
-        ("executors", own - paths, "come from jobs that are wider than the cluster"),
+        ("executors", alone - critical_paths, "come from jobs that are wider than the cluster"),
         (
             "executors",
-            total - own,
+            total - alone,
             "are spent on move delays and waiting for other jobs and stages",
         ),
     )
@@ -79,9 +100,9 @@ def explain(instance: JobScheduling, plan: DispatchPlan, certificate: object) ->
         Reason(
             code="completion-part",
             constraint=field,
-            where=f"{part / total:.0%} of the mean",
-            message=f"{readable(view.mean(part), DURATION)} {cause}.",
+            where=f"{ticks / total:.0%} of the mean",
+            message=f"{readable(view.mean(ticks), DURATION)} {cause}.",
         )
-        for field, part, cause in parts
-        if part > 0
+        for field, ticks, cause in components
+        if ticks > 0
     ]

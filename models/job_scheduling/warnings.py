@@ -1,4 +1,9 @@
-"""Where an unmodified Spark would not reach a plan's mean completion time."""
+"""The warning that an unmodified Spark would not reach a plan's mean completion time.
+
+Spark has only the rules `fifo` and `fair`, and runs the ready stages of a job in their listed
+order. Unless the instance says `scheduler: spark`, a plan may use any rule, and runs the stage with
+the longest remaining path first.
+"""
 
 from collections.abc import Iterator
 from itertools import pairwise
@@ -17,27 +22,38 @@ WARNINGS = {
     ),
 }
 
-MOST_COMPARED_TASKS = 20_000
+MAX_COMPARED_TASKS = 20_000
 """Above this, replaying Spark's rules as well would noticeably slow down every evaluation."""
 
 
 def warnings(instance: JobScheduling, plan: DispatchPlan, total: int) -> Iterator[PlanWarning]:
     """Yield the warnings of a plan whose completion times add up to `total` ticks."""
-    has_rule = plan.rule in SPARK_RULES
-    if instance.scheduler is not None or (has_rule and not _reorders_stages(instance.view)):
+    # A user who names the scheduler has already made the choice.
+    if instance.scheduler is not None:
         return
-    cause = f"Spark has no rule `{plan.rule}`"
-    if has_rule:
+
+    is_spark_rule = plan.rule in SPARK_RULES
+    if not is_spark_rule:
+        cause = f"Spark has no rule `{plan.rule}`"
+    elif _reorders_stages(instance.view):
         cause = "Spark runs a job's stages by ID (as listed), not critical path first"
-    if instance.tasks <= MOST_COMPARED_TASKS:
-        rules = (plan.rule,) if has_rule else SPARK_RULES
-        plans = [DispatchPlan(executors=plan.executors, rule=rule) for rule in rules]
-        spark_total, rule = min((Replay(instance, p, in_spark=True).total, p.rule) for p in plans)
+    else:
+        return
+
+    # If it is affordable, simulate Spark too, and warn only if Spark is slower.
+    if instance.tasks <= MAX_COMPARED_TASKS:
+        rules = (plan.rule,) if is_spark_rule else SPARK_RULES
+        outcomes = []
+        for rule in rules:
+            spark_plan = DispatchPlan(executors=plan.executors, rule=rule)
+            outcomes.append((Replay(instance, spark_plan, in_spark=True).total, rule))
+        spark_total, best_rule = min(outcomes)
         if spark_total <= total:
             return
         in_spark = readable(instance.view.mean(spark_total), DURATION)
         planned = readable(instance.view.mean(total), DURATION)
-        cause += f": with `{rule}` its mean completion time is {in_spark} instead of {planned}"
+        cause += f": with `{best_rule}` its mean completion time is {in_spark} instead of {planned}"
+
     yield PlanWarning(
         code="scheduler-assumed",
         field="scheduler",
@@ -48,6 +64,7 @@ def warnings(instance: JobScheduling, plan: DispatchPlan, total: int) -> Iterato
 
 
 def _reorders_stages(view: View) -> bool:
+    """Return whether the view, which sorts stages by longest path, changes their listed order."""
     return any(
         first.job == second.job and first.position > second.position
         for first, second in pairwise(view.stages)

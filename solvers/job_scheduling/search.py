@@ -1,4 +1,16 @@
-"""Replays of rules, numbers of executors and orders of jobs; the best plan is kept."""
+"""Search by simulation over dispatch rules, their settings, and the number of executors.
+
+The objective is the mean job completion time or, when *sizing*, the fewest executors that meet a
+limit on that mean. The search *replays* (simulates) candidate plans in this order:
+
+1. Bisect the number of executors with the most promising rule.
+2. Try all rules on the smaller numbers, and on the best number.
+3. Tune the rule `reserve`, which keeps some cores for short tasks.
+4. For a few tasks, search all schedules, which also proves optimality.
+
+Without sizing, the number of executors is fixed. A plan's *total* is the sum of its completion
+times in integer ticks; `view.mean` turns it into seconds per job.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -12,236 +24,353 @@ from planner.models.job_scheduling.certificate import certify, check_certificate
 from planner.models.job_scheduling.instance import SECOND, JobScheduling
 from planner.models.job_scheduling.plan import RULES, SPARK_RULES, DispatchPlan, Replay, Rule, Step
 from planner.models.job_scheduling.sequences import FEW_TASKS, best_sequence
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.engines.outcome import is_closed
-from planner.solvers.job_scheduling import EFFORT, MOST_ORDERED, verification_seconds
+from planner.solvers.job_scheduling import EFFORT, MAX_ORDERED_JOBS, verification_seconds
 
-WIDTHS = (3.0, 1.5, 6.0)
-"""Of the rule `hold`: narrow jobs suit a long queue, wide ones an empty cluster."""
-LONGER = 2
-"""Factor between the values of `short_task` that the rule `reserve` is tried with."""
+# Tuning values.
+_HOLD_WIDTHS = (3.0, 1.5, 6.0)
+"""Settings of the rule `hold`: narrow jobs suit a long queue, wide ones an empty cluster."""
+_MAX_THRESHOLDS = 4
+"""The most values of `short_task` with which the rule `reserve` is tried."""
+_THRESHOLD_RATIO = 2
+"""The least ratio between two of these values."""
+_TASKS_PER_STAGE = 5
+"""Simulating a stage is taken to cost as much as this many tasks."""
+
+_PREFERRED_RULES = (*RULES, "hold", "order", "reserve", "sequence")
+"""The order of preference between equally good plans; Spark's rules are first."""
 
 
 class Search:
-    """`plans` yields what to replay, and reads in `total` and `best` how these did."""
+    """The state of the search.
+
+    `candidates` is a generator that adapts to the results. Its caller must `replay` each plan that
+    has no total yet before asking for the next.
+    """
 
     def __init__(self, instance: JobScheduling, run: Run, rules: Sequence[Rule]) -> None:
-        self.instance, self.view, self.run, self.rules = instance, instance.view, run, rules
+        self._instance = instance
+        self._view = instance.view
+        self._run = run
+        self._rules = rules
         if instance.scheduler == "spark":
-            self.rules = [rule for rule in rules if rule in SPARK_RULES]
-        self.is_sizing = instance.objective == "executors"
-        most = instance.executors
-        self.least = too_few(instance, most) + 1 if self.is_sizing else most
-        self.proof = certify(instance, max(self.least - 1, 1) if self.is_sizing else most)
+            self._rules = [rule for rule in rules if rule in SPARK_RULES]
+        # `hold` and `reserve` are not for Spark, or for a method that is one fixed rule.
+        self._tries_tuned_rules = len(self._rules) > 1 and instance.scheduler != "spark"
+        self._has_later_arrivals = self._view.arrival[0] < self._view.arrival[-1]
+
+        # When sizing, the certificate shows that one executor fewer than the minimum is too few.
+        self._is_sizing = instance.objective == "executors"
+        if self._is_sizing:
+            self._min_executors = too_few(instance, instance.executors) + 1
+            self.proof = certify(instance, max(self._min_executors - 1, 1))
+        else:
+            self._min_executors = instance.executors
+            self.proof = certify(instance, instance.executors)
         self.checked = check_certificate(instance, self.proof)
-        self.total: dict[DispatchPlan, int] = {}
-        self.is_custom = len(self.rules) > 1 and instance.scheduler != "spark"
-        self.best = self._plans(most)[0]
-        self.notes: list[str] = []
+
+        self.totals: dict[DispatchPlan, int] = {}
+        """The total of each plan that has been replayed."""
+        self.best = self._rule_plans(instance.executors)[0]
+        """The best plan; before the first replay, the most promising one."""
+        self._notes: list[str] = []
 
     def replay(self, plan: DispatchPlan) -> None:
-        """Try a plan, and report it if it is the best so far."""
-        self.total[plan] = Replay(self.instance, plan).total
-        if self.best not in self.total or plan == min(self.best, plan, key=self._merit):
-            self.best = plan
-            if self.keeps(plan):
-                bound = self.checked.bounds[self.instance.objective]
-                self.run.report("replay", answer=self.answer(), bound=bound)
+        """Simulate a plan, and keep it if it is the best so far."""
+        self.totals[plan] = Replay(self._instance, plan).total
+        has_rival = self.best in self.totals and self.best != plan
+        if has_rival and self._rank(self.best) <= self._rank(plan):
+            return
 
-    def _merit(self, plan: DispatchPlan) -> tuple[float, int, int]:
-        """Of equal plans, prefer the one that Spark can follow."""
-        count = plan.executors if self.keeps(plan) else float("inf")
-        return (
-            count,
-            self.total[plan],
-            [*RULES, "hold", "order", "reserve", "sequence"].index(plan.rule),
-        )
+        self.best = plan
+        if self.meets_limit(plan):
+            bound = self.checked.bounds[self._instance.objective]
+            self._run.report("replay", answer=self.answer(), bound=bound)
 
-    def keeps(self, plan: DispatchPlan) -> bool:
-        """Return whether a plan that was tried keeps the limit."""
-        return self.total[plan] <= self.view.allowed
+    def _rank(self, plan: DispatchPlan) -> tuple[float, int, int]:
+        """Return a plan's sort key. Plans that miss the limit come after all that meet it."""
+        executors = plan.executors if self.meets_limit(plan) else float("inf")
+        return executors, self.totals[plan], _PREFERRED_RULES.index(plan.rule)
+
+    def meets_limit(self, plan: DispatchPlan) -> bool:
+        """Return whether a replayed plan meets the limit on the mean completion time, if any."""
+        return self.totals[plan] <= self._view.allowed
+
+    def _best_objective(self) -> float:
+        if self._is_sizing:
+            return self.best.executors
+        return self._view.mean(self.totals[self.best])
 
     def answer(self) -> Answer:
-        """Return the best plan, with the other rules on as many executors as a note."""
-        count, mean = self.best.executors, self.view.mean
-        tried = sorted((self.total[p], p.rule) for p in self.total if p.executors == count)
-        least = {rule: mean(total) for total, rule in reversed(tried)}
-        others = ", ".join(f"`{rule}` {readable(time, DURATION)}" for rule, time in least.items())
-        notes = [f"Mean completion on {counted(count, 'executor')}: {others}.", *self.notes]
-        if (self.best.order or self.best.sequence) and self.view.arrival[0] < self.view.arrival[-1]:
-            notes.append("The order is chosen in hindsight; the rules do not know future arrivals.")
-        notes += self.order_notes()
-        value = count if self.is_sizing else mean(self.total[self.best])
-        return Answer(plan=self.best, objective=value, certificate=self.proof, notes=tuple(notes))
+        """Return the best plan, with a note that compares the rules on as many executors."""
+        executors = self.best.executors
+        results = [
+            (total, plan.rule) for plan, total in self.totals.items() if plan.executors == executors
+        ]
+        # Going from worst to best leaves each rule with its best setting.
+        mean_by_rule = {rule: self._view.mean(total) for total, rule in sorted(results)[::-1]}
+        means = [f"`{rule}` {readable(mean, DURATION)}" for rule, mean in mean_by_rule.items()]
+        comparison = f"Mean completion on {counted(executors, 'executor')}: {', '.join(means)}."
 
-    def order_notes(self) -> tuple[str, ...]:
-        """Return a note if a search of all schedules, now or later, fixes the order of tasks."""
-        has_unequal_tasks = any(len(stage.runs) > 1 for stage in self.view.stages)
-        if self.instance.tasks > FEW_TASKS or not has_unequal_tasks:
+        notes = [comparison, *self._notes]
+        if (self.best.order or self.best.sequence) and self._has_later_arrivals:
+            notes.append("The order is chosen in hindsight; the rules do not know future arrivals.")
+        notes += self.task_order_notes()
+        return Answer(
+            plan=self.best,
+            objective=self._best_objective(),
+            certificate=self.proof,
+            notes=tuple(notes),
+        )
+
+    def task_order_notes(self) -> tuple[str, ...]:
+        """Return the caveat that the search of all schedules keeps each stage's order of tasks."""
+        has_unequal_tasks = any(len(stage.runs) > 1 for stage in self._view.stages)
+        if self._instance.tasks > FEW_TASKS or not has_unequal_tasks:
             return ()
+
+        # Only `optimum` comes from that search. The other bounds hold for every order.
         if self.proof.optimum is None and self._is_closed():
-            return ()  # These bounds hold for every order.
+            return ()
         return (
             "Each stage's tasks start in the order of `task_times`; another order, such as "
             "longest first, may be faster.",
         )
 
-    def _plans(self, count: int) -> list[DispatchPlan]:
-        """Return the plans of the rules on so many executors, the most promising first."""
-        plan = partial(DispatchPlan, executors=count)
-        widths = WIDTHS if self.instance.move_delay and self.is_custom else ()
-        plans = [plan(rule="hold", width=width) for width in widths]
-        for rule in self.rules:
-            if rule == "order" and len(self.view.names) > MOST_ORDERED:
-                continue
-            orders = permutations(self.view.names if rule == "order" else ())
-            plans += [plan(rule=rule, order=order) for order in orders]
+    def candidates(self) -> Iterator[DispatchPlan]:
+        """Yield the plans of the four steps; a plan may come more than once."""
+        # Gallop up from the lower bound with doubling steps, and then bisect.
+        failing = self._min_executors - 1
+        sufficient = self._instance.executors + 1
+        step = 1
+        while failing + 1 < sufficient:
+            executors = min(failing + step, (failing + sufficient) // 2)
+            plan = self._rule_plans(executors)[0]
+            yield plan
+            if self.meets_limit(plan):
+                sufficient = executors
+            else:
+                failing = executors
+                step *= 2
+
+        # Fewer executors can end sooner (Graham 1969), so bisection alone may miss the fewest.
+        replay_limit = self._replay_limit()
+        for executors in range(failing, self._min_executors - 1, -1):
+            if len(self.totals) > replay_limit:
+                self._notes.append(
+                    f"Not every number of executors from {self._min_executors} to {executors} was "
+                    "tried; with a time limit the search goes on."
+                )
+                break
+            yield from self._rule_plans(executors)
+        yield from self._rule_plans(self.best.executors)
+
+        # Reserved cores serve short jobs that arrive while long tasks are running.
+        if self._tries_tuned_rules and self._has_later_arrivals:
+            yield from self._reserve_plans()
+        if "order" in self._rules and self._instance.tasks <= FEW_TASKS:
+            yield from self._sequence_plans()
+
+    def _rule_plans(self, executors: int) -> list[DispatchPlan]:
+        """Return the plans of the rules on this many executors, the most promising first."""
+        plans = []
+        if self._instance.move_delay and self._tries_tuned_rules:
+            for width in _HOLD_WIDTHS:
+                plans.append(DispatchPlan(executors=executors, rule="hold", width=width))
+
+        for rule in self._rules:
+            if rule != "order":
+                plans.append(DispatchPlan(executors=executors, rule=rule, order=()))
+            elif len(self._view.names) <= MAX_ORDERED_JOBS:
+                for job_order in permutations(self._view.names):
+                    plans.append(DispatchPlan(executors=executors, rule=rule, order=job_order))
         return plans
 
-    def plans(self) -> Iterator[DispatchPlan]:
-        """Gallop up from the bound and bisect with one rule, then try every smaller number.
-
-        Fewer executors can end sooner (Graham 1969), so that bisection alone may miss the fewest.
-        """
-        low, high, step = self.least - 1, self.instance.executors + 1, 1
-        while low + 1 < high:
-            count = min(low + step, (low + high) // 2)
-            yield (plan := self._plans(count)[0])
-            low, high, step = (low, count, step) if self.keeps(plan) else (count, high, 2 * step)
-        enough = len(self.total) + self._affordable()
-        for count in range(low, self.least - 1, -1):
-            if self.run.remaining() is None and len(self.total) > enough:
-                untried = f"Not every number of executors from {self.least} to {count} was tried"
-                self.notes.append(f"{untried}; with a time limit the search goes on.")
-                break
-            yield from self._plans(count)
-        yield from self._plans(self.best.executors)
-        if self.is_custom and self.view.arrival[0] < self.view.arrival[-1]:
-            yield from self._reserving()
-        if "order" in self.rules and self.instance.tasks <= FEW_TASKS:
-            yield from self._sequences()
-
-    def _affordable(self) -> float:
-        """Return how many replays an open-ended step takes when there is no time limit."""
-        return EFFORT / (self.instance.tasks + 5 * len(self.view.stages))
+    def _replay_limit(self) -> float:
+        """Return the count of replays at which a step that begins now ends, if no clock ends it."""
+        if self._run.remaining() is not None:
+            return float("inf")
+        effort_per_replay = self._instance.tasks + _TASKS_PER_STAGE * len(self._view.stages)
+        return len(self.totals) + EFFORT / effort_per_replay
 
     def _is_closed(self) -> bool:
-        if self.checked.infeasible or not self.keeps(self.best):
-            return self.checked.infeasible
-        value = self.best.executors if self.is_sizing else self.view.mean(self.total[self.best])
-        return is_closed(value, self.checked.bounds[self.instance.objective], self.run.budget.gap)
+        """Return whether the limit is proved unreachable, or the best plan is within the gap."""
+        if self.checked.infeasible:
+            return True
+        if not self.meets_limit(self.best):
+            return False
+        bound = self.checked.bounds[self._instance.objective]
+        return is_closed(self._best_objective(), bound, self._run.budget.gap)
 
-    def _fewer(self) -> int:
+    def _max_useful_executors(self) -> int:
         """Return the most executors on which a plan could be better than the best."""
-        is_sized = self.is_sizing and self.keeps(self.best)
-        return self.best.executors - 1 if is_sized else self.instance.executors
+        if self._is_sizing and self.meets_limit(self.best):
+            return self.best.executors - 1
+        return self._instance.executors
 
-    def _reserving(self) -> Iterator[DispatchPlan]:
+    def _reserve_plans(self) -> Iterator[DispatchPlan]:
         """Yield plans of the rule `reserve`, bisecting the number of executors."""
-        enough = len(self.total) + self._affordable()
-        low = self.least
-        while low <= (high := self._fewer()) and not self._is_closed():
-            count = (low + high) // 2
-            for plan in self._reserving_on(count):
-                if self.run.remaining() is None and len(self.total) > enough:
-                    self.notes.append("With a time limit, more settings of `reserve` are tried.")
+        replay_limit = self._replay_limit()
+        low = self._min_executors
+        high = self._max_useful_executors()
+        while low <= high and not self._is_closed():
+            executors = (low + high) // 2
+            for plan in self._tune_reserve(executors):
+                if len(self.totals) > replay_limit:
+                    self._notes.append("With a time limit, more settings of `reserve` are tried.")
                     return
                 yield plan
-            if self._fewer() == high:
-                low = count + 1
 
-    def _reserving_on(self, count: int) -> Iterator[DispatchPlan]:
-        """For each limit on short tasks, double the reserved cores while that pays, then refine."""
-        cores = min(count * self.instance.cores, self.instance.tasks)
-        for short in self._short_tasks:
-            plan = partial(DispatchPlan, executors=count, rule="reserve", short_task=short / SECOND)
-            totals: dict[int, int] = {}
-            reserved = 1
-            while reserved < cores and reserved <= 4 * min(
-                totals, key=totals.__getitem__, default=1
-            ):
-                yield plan(reserved=reserved)
-                totals[reserved] = self.total[plan(reserved=reserved)]
+            # A plan that meets the limit on these executors lowers the upper end.
+            if self._max_useful_executors() == high:
+                low = executors + 1
+            else:
+                high = self._max_useful_executors()
+
+    def _tune_reserve(self, executors: int) -> Iterator[DispatchPlan]:
+        """For each threshold of short tasks, search the number of reserved cores."""
+        cores = min(executors * self._instance.cores, self._instance.tasks)
+        for threshold in self._short_task_thresholds:
+            make_plan = partial(
+                DispatchPlan, executors=executors, rule="reserve", short_task=threshold / SECOND
+            )
+            total_by_reserved: dict[int, int] = {}
+
+            # Double the reserved cores until two doublings in a row gain nothing.
+            reserved = best_reserved = 1
+            while reserved < cores and reserved <= 4 * best_reserved:
+                plan = make_plan(reserved=reserved)
+                yield plan
+                total_by_reserved[reserved] = self.totals[plan]
+                best_reserved = min(total_by_reserved, key=total_by_reserved.__getitem__)
                 reserved *= 2
-            step = min(totals, key=totals.__getitem__, default=0) // 2
+
+            # Then try both sides of the best number, with halving steps.
+            step = best_reserved // 2
             while step:
-                best = min(totals, key=totals.__getitem__)
-                for reserved in (best - step, best + step):
+                for reserved in (best_reserved - step, best_reserved + step):
                     if 0 < reserved < cores:
-                        yield plan(reserved=reserved)
-                        totals[reserved] = self.total[plan(reserved=reserved)]
+                        plan = make_plan(reserved=reserved)
+                        yield plan
+                        total_by_reserved[reserved] = self.totals[plan]
+                best_reserved = min(total_by_reserved, key=total_by_reserved.__getitem__)
                 step //= 2
 
     @cached_property
-    def _short_tasks(self) -> list[int]:
-        """Up to four limits on short tasks, in ticks, those below the widest gaps first."""
-        times = sorted({time for stage in self.view.stages for time, _ in stage.runs})
-        chosen: list[int] = []
-        for short, _ in sorted(pairwise(times), key=lambda pair: pair[0] / pair[1]):
-            is_new = all(max(short, other) >= LONGER * min(short, other) for other in chosen)
-            if is_new and LONGER * short <= times[-1] and len(chosen) < 4:
-                chosen.append(short)
-        return chosen
+    def _short_task_thresholds(self) -> list[int]:
+        """Task times, in ticks, that separate short tasks from long ones at the widest gaps."""
+        times = sorted({time for stage in self._view.stages for time, _ in stage.runs})
+        ratio_to_next = {time: time / longer for time, longer in pairwise(times)}
 
-    def _sequences(self) -> Iterator[DispatchPlan]:
-        """Yield the best of all schedules, on ever fewer executors, and keep its proof."""
-        count = min(self._fewer(), self.instance.tasks) if self.is_sizing else self._fewer()
-        while count >= self.least and not self._is_closed() and not self.run.stopping():
-            best = best_sequence(self.instance, count, self.run.stopping)
-            is_enough = best.total <= self.view.allowed
-            if best.is_optimal and not (self.is_sizing and is_enough):
-                optimum = {"optimum": self.view.mean(best.total)}
-                self.proof = certify(self.instance, count).model_copy(update=optimum)
-                self.checked = check_certificate(self.instance, self.proof)
-            stages = self.view.stages
-            steps = [
-                Step(job=self.view.names[stages[at].job], stage=stages[at].name, core=core)
-                for at, core in best.steps
-            ]
-            yield DispatchPlan(executors=count, rule="sequence", sequence=tuple(steps))
-            count = count - 1 if is_enough else 0
+        thresholds: list[int] = []
+        for time in sorted(ratio_to_next, key=ratio_to_next.__getitem__):
+            is_distinct = all(
+                max(time, other) >= _THRESHOLD_RATIO * min(time, other) for other in thresholds
+            )
+            leaves_long_tasks = _THRESHOLD_RATIO * time <= times[-1]
+            if is_distinct and leaves_long_tasks and len(thresholds) < _MAX_THRESHOLDS:
+                thresholds.append(time)
+        return thresholds
+
+    def _sequence_plans(self) -> Iterator[DispatchPlan]:
+        """Yield the best of all schedules, on ever fewer executors while it meets the limit."""
+        view = self._view
+        executors = self._max_useful_executors()
+        if self._is_sizing:
+            executors = min(executors, self._instance.tasks)
+
+        while executors >= self._min_executors:
+            if self._is_closed() or self._run.stopping():
+                return
+            best = best_sequence(self._instance, executors, self._run.stopping)
+            meets_limit = best.total <= view.allowed
+
+            # When sizing, an optimum gives a bound only if it shows that the executors are too few.
+            if best.is_optimal and not (self._is_sizing and meets_limit):
+                optimum = {"optimum": view.mean(best.total)}
+                self.proof = certify(self._instance, executors).model_copy(update=optimum)
+                self.checked = check_certificate(self._instance, self.proof)
+
+            steps = []
+            for number, core in best.steps:
+                stage = view.stages[number]
+                steps.append(Step(job=view.names[stage.job], stage=stage.name, core=core))
+            yield DispatchPlan(executors=executors, rule="sequence", sequence=tuple(steps))
+            if not meets_limit:
+                return
+            executors -= 1
 
 
 @dataclass(frozen=True, slots=True)
 class BestOf:
-    """The method that chooses among some rules."""
+    """The method that chooses the best of some rules."""
 
     rules: tuple[Rule, ...]
 
     def opening(self, instance: JobScheduling, run: Run) -> Answer | None:
-        """Report the most promising plan untried; return it if time allows only verification."""
+        """Report the most promising plan without simulating it, as a fallback for a short run.
+
+        Return it as the final answer if the remaining time is needed for verification.
+        """
         if instance.limits.mean_completion is not None:
             run.report("opening", answer=Answer())  # An untried plan might miss the limit.
             return None
-        begun, worked = run.elapsed(), process_time()
+
+        # The ratio of wall time to CPU time shows how much a busy machine slows this process.
+        wall_before, cpu_before = run.elapsed(), process_time()
         search = Search(instance, run, self.rules)
-        slowdown = max(1.0, (run.elapsed() - begun) / max(process_time() - worked, 0.01))
-        run.report("opening", answer=(answer := Answer(plan=search.best, certificate=search.proof)))
-        is_late = (run.remaining() or 0.0) < 2 * slowdown * verification_seconds(instance)
-        return replace(answer, stopped_by="time", deterministic=False) if is_late else None
+        slowdown = max(1.0, (run.elapsed() - wall_before) / max(process_time() - cpu_before, 0.01))
+
+        answer = Answer(plan=search.best, certificate=search.proof)
+        run.report("opening", answer=answer)
+
+        # A search needs time for at least one replay, which takes about as long as verification.
+        if (run.remaining() or 0.0) < 2 * slowdown * verification_seconds(instance):
+            return replace(answer, stopped_by="time", deterministic=False)
+        return None
 
     def solve(self, instance: JobScheduling, run: Run) -> Answer:
-        """Return the best plan; only a single rule may return one over the limit."""
-        search, stopped = Search(instance, run, self.rules), None
+        """Return the best plan that meets the limit."""
+        search = Search(instance, run, self.rules)
         if search.checked.infeasible:
             return Answer(infeasible=True, certificate=search.proof)
-        for plan in (each for each in search.plans() if each not in search.total):
-            if search.total and (stopped := run.stopping()):
-                break
+
+        # The first plan is replayed even if the time is up.
+        stopped_by: StopReason | None = None
+        for plan in search.candidates():
+            if plan in search.totals:
+                continue
+            if search.totals:
+                stopped_by = run.stopping()
+                if stopped_by:
+                    break
             search.replay(plan)
+
+        # The search of all schedules may have strengthened the proof.
         if search.checked.infeasible:
-            return Answer(infeasible=True, certificate=search.proof, notes=search.order_notes())
-        answer = replace(search.answer(), stopped_by=stopped)
-        if search.keeps(search.best) or (len(self.rules) == 1 and not stopped):
+            return Answer(
+                infeasible=True, certificate=search.proof, notes=search.task_order_notes()
+            )
+
+        # A single rule is a baseline, whose plan is of interest even if it misses the limit.
+        answer = replace(search.answer(), stopped_by=stopped_by)
+        is_finished_baseline = len(self.rules) == 1 and not stopped_by
+        if search.meets_limit(search.best) or is_finished_baseline:
             return answer
+
         note = (
             "No plan that was tried meets `limits.mean_completion`, though the bound does not "
             "exclude one. "
         )
-        note += "Give it more time." if stopped else "Raise the limit or `executors`."
+        note += "Give it more time." if stopped_by else "Raise the limit or `executors`."
         return replace(answer, plan=None, objective=None, notes=(*answer.notes, note))
 
 
+# The methods, which `METHODS` refers to by name. The last of `RULES` is the most promising.
 best_rule = BestOf(tuple(reversed(RULES)))
 order = BestOf((*best_rule.rules, "order"))
-fifo, fair, shortest_work, shortest_remaining = (BestOf((rule,)) for rule in RULES)
+fifo = BestOf(("fifo",))
+fair = BestOf(("fair",))
+shortest_work = BestOf(("shortest_work",))
+shortest_remaining = BestOf(("shortest_remaining",))

@@ -82,7 +82,7 @@ def test_skipped_stages_repeated_attempts_and_jobs_in_a_row(read, monkeypatch):
     assert "attempts, left out: 2" in data["description"]
     whole = read(log, application=True)
     assert [pl.solve(whole | {"executors": n}).value for n in (2, 1)] == [5 + 1 + 3, 8 + 1 + 4]
-    monkeypatch.setattr("planner.formats.job_scheduling.spark_events.MOST_LISTED", 4)
+    monkeypatch.setattr("planner.formats.job_scheduling.spark_events.MAX_LISTED_TASKS", 4)
     assert read(log)["jobs"][1]["stages"][0]["task_time"] == "2000 ms"
 
 

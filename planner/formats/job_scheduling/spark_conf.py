@@ -1,4 +1,11 @@
-"""The number of executors and the scheduler mode, as lines of `spark-defaults.conf`."""
+"""The number of executors and the scheduler mode, as lines of `spark-defaults.conf`.
+
+For example:
+
+    spark.executor.instances 8
+    spark.executor.cores 4
+    spark.scheduler.mode FIFO
+"""
 
 from pathlib import Path
 from typing import Any
@@ -31,15 +38,20 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     plan = result.plan
     if plan is None or result.value is None or result.violations:
         raise CapabilityError(f"the result is {result.status}; export a feasible plan")
+
     fix = "solve with `--set scheduler=spark`"
     if plan.rule not in SPARK_RULES:
         fix += ", `--method fifo` or `--method fair`"
         raise CapabilityError(f"Spark has no rule `{plan.rule}`; {fix}")
+
+    # The plan may assume another order of stages than Spark's, so simulate it as Spark would run.
     total = Replay(instance, plan, in_spark=True).total
     mean = instance.view.mean(total)
     if total > instance.view.allowed:
         cause = f"in Spark's order of stages the mean is {mean:.6g} s"
         raise CapabilityError(f"{cause}, above `limits.mean_completion`; {fix}")
+
+    # The planner's cores are task slots, each of which takes `task_cpus` of Spark's cores.
     task_cpus = options.whole("task_cpus", 1, least=1, most=1024)
     cores = instance.cores * task_cpus
     lines = [
