@@ -1,11 +1,10 @@
-"""The number of executors and the scheduler mode, as lines of `spark-defaults.conf`.
+"""The number of executors and the scheduler mode, as lines of `spark-defaults.conf`."""
 
-For example:
-
-    spark.executor.instances 8
-    spark.executor.cores 4
-    spark.scheduler.mode FIFO
-"""
+# For example:
+#
+#   spark.executor.instances 8
+#   spark.executor.cores 4
+#   spark.scheduler.mode FIFO
 
 from pathlib import Path
 from typing import Any

@@ -1,15 +1,14 @@
-"""Import of jobs, stages and task times from the event log of one Spark application.
+"""Import of jobs, stages and task times from the event log of one Spark application."""
 
-The log has one JSON event per line, with times in milliseconds. Shortened, it looks like this:
-
-    {"Event": "SparkListenerJobStart", "Job ID": 0, "Submission Time": 1000, "Stage IDs": [0, 1]}
-    {"Event": "SparkListenerStageSubmitted", "Stage Info": {"Stage ID": 0, "Parent IDs": [], ...}}
-    {"Event": "SparkListenerTaskEnd", "Stage ID": 0, "Task Info": {"Launch Time": 1020, ...}}
-    {"Event": "SparkListenerJobEnd", "Job ID": 0}
-
-Logs can be very large, so they are decompressed and read as a stream. `_Log` collects the events,
-and `read` turns the result into an instance of job scheduling.
-"""
+# The log has one JSON event per line, with times in milliseconds. Shortened, it looks like this:
+#
+#   {"Event": "SparkListenerJobStart", "Job ID": 0, "Submission Time": 1000, "Stage IDs": [0, 1]}
+#   {"Event": "SparkListenerStageSubmitted", "Stage Info": {"Stage ID": 0, "Parent IDs": [], ...}}
+#   {"Event": "SparkListenerTaskEnd", "Stage ID": 0, "Task Info": {"Launch Time": 1020, ...}}
+#   {"Event": "SparkListenerJobEnd", "Job ID": 0}
+#
+# Logs can be very large, so they are decompressed and read as a stream. `_Log` collects the events,
+# and `read` turns the result into an instance of job scheduling.
 
 import gzip
 import importlib
