@@ -1,6 +1,9 @@
-"""What proves a least step time, or that no plan fits; `check` recomputes each of them.
+"""Certificates of a lower bound on the step time, or of infeasibility. `check` verifies them.
 
-Variables and their values are numbered as in `tables.costs`.
+A plan gives a value to each *variable*: the sharding of an operator, of a parameter or of its
+optimizer state. Variables and their values are numbered as in `tables.costs`. Variable elimination
+minimises the step time exactly, but cannot enforce the memory limit. A certificate therefore has a
+branch-and-bound tree, whose leaves relax that limit with Lagrange multipliers.
 """
 
 from typing import Annotated, Literal

@@ -1,9 +1,13 @@
-"""The optimum of a small instance by trying every plan, with the evaluator's own arithmetic."""
+"""Complete enumeration of a small instance with the evaluator's formulas, to test the solvers.
+
+All plans form an array with one axis per decision. The cost of an operator or tensor depends on
+only a few decisions, so it is evaluated for those and broadcast along the other axes.
+"""
 
 import itertools
 import math
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -13,53 +17,78 @@ from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.step import Sharding
 from planner.models.operator_sharding.view import View
 
-MOST_PLANS = 2_000_000
-Key = tuple[Node | Tensor, bool]
+MAX_PLANS = 2_000_000
+MAX_DECISIONS = 30
+"""Each decision is an axis, and older versions of numpy allow only 32 axes."""
+
+
+class _Decision(NamedTuple):
+    """The sharding of an operator, of a parameter, or of a parameter's optimizer state."""
+
+    owner: Node | Tensor
+    is_state: bool
 
 
 def optimum(instance: OperatorSharding) -> float | None:
-    """Return the least step time; `None` where no plan fits or there are too many to try."""
-    found = None if instance.pipeline else every_plan(instance.view)
-    if found is None:
+    """Return the minimum step time; `None` if no plan fits or there are too many to try."""
+    plans = None if instance.pipeline else every_plan(instance.view)
+    if plans is None:
         return None
-    seconds, memory = found
+    seconds, memory = plans
     best = float(seconds[memory <= instance.view.capacity].min(initial=np.inf))
     return best if math.isfinite(best) else None
 
 
 def every_plan(view: View) -> tuple[FloatArray, FloatArray] | None:
-    """Return seconds and peak bytes of all plans that can run; `None` above `MOST_PLANS`."""
-    keys: list[Key] = [(node, False) for node in view.nodes]
-    keys += itertools.product(view.parameters, (False, True) if view.training else (False,))
-    domains = {key: view.domain(key[0], is_state=key[1]) for key in keys}
-    if math.prod(map(len, domains.values())) > MOST_PLANS or len(keys) > 30:
+    """Return the seconds and peak bytes of all plans that can run; `None` if there are too many."""
+    decisions = [_Decision(node, is_state=False) for node in view.nodes]
+    for parameter in view.parameters:
+        decisions.append(_Decision(parameter, is_state=False))
+        if view.training:
+            decisions.append(_Decision(parameter, is_state=True))
+
+    domains = {
+        decision: view.domain(decision.owner, is_state=decision.is_state) for decision in decisions
+    }
+    plan_shape = [len(domain) for domain in domains.values()]
+    if math.prod(plan_shape) > MAX_PLANS or len(decisions) > MAX_DECISIONS:
         return None
     sharding = Sharding(view)
 
-    def of_node(node: Node) -> tuple[float, float]:
+    def operator_cost(node: Node) -> tuple[float, float]:
         work = sharding.work(node)
         return work.compute + work.inside, work.working
 
-    def of_tensor(tensor: Tensor) -> tuple[float, float]:
+    def tensor_cost(tensor: Tensor) -> tuple[float, float]:
         moves = sharding.moves([tensor])
         seconds = sum(math.inf if move.path is None else move.exposed for move in moves)
         return seconds, sum(sharding.resident(tensor))
 
-    def spread(owners: list[Any], measure: Callable[[Any], tuple[float, float]]) -> FloatArray:
-        """Return two figures of the first owner under all choices of the owners."""
-        free, rows = [key for key in keys if key[0] in owners], []
-        for chosen in itertools.product(*(domains[key] for key in free)):
-            for (owner, is_state), layout in zip(free, chosen, strict=True):
-                (sharding.states if is_state else sharding.chosen)[owner] = layout
-            rows.append(measure(owners[0]))
-        return np.array(rows).T.reshape(2, *(len(domains[x]) if x in free else 1 for x in keys))
+    def tabulate(
+        cost: Callable[[Any], tuple[float, float]], subject: Node | Tensor, neighbours: list[Node]
+    ) -> FloatArray:
+        """Return the subject's seconds and bytes over its own and its neighbours' decisions."""
+        varied = [decision for decision in decisions if decision.owner in (subject, *neighbours)]
+        costs = []
+        for layouts in itertools.product(*(domains[decision] for decision in varied)):
+            for decision, layout in zip(varied, layouts, strict=True):
+                sharding.choose(decision.owner, layout, is_state=decision.is_state)
+            costs.append(cost(subject))
+        shape = [len(domains[decision]) if decision in varied else 1 for decision in decisions]
+        return np.array(costs).T.reshape(2, *shape)
 
-    seconds, memory = totals = np.zeros((2, *map(len, domains.values())))
+    # Memory is the largest working set of an operator, plus the resident bytes of all tensors.
+    seconds = np.zeros(plan_shape)
+    memory = np.zeros(plan_shape)
     for node in view.nodes:
-        own, working = spread([node], of_node)
-        seconds += own
+        operator_seconds, working = tabulate(operator_cost, node, [])
+        seconds += operator_seconds
         np.maximum(memory, working, out=memory)
     for tensor in view.tensors.values():
-        near = [node for node in view.nodes if tensor in (node.output, *node.operands)]
-        totals += spread([tensor, *near], of_tensor)
-    return seconds[np.isfinite(seconds)], memory[np.isfinite(seconds)]
+        adjacent = [node for node in view.nodes if tensor in (node.output, *node.operands)]
+        resharding_seconds, resident = tabulate(tensor_cost, tensor, adjacent)
+        seconds += resharding_seconds
+        memory += resident
+
+    can_run = np.isfinite(seconds)
+    return seconds[can_run], memory[can_run]

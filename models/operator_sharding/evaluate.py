@@ -1,4 +1,9 @@
-"""What a plan is worth, from the instance and the plan alone."""
+"""Evaluates a plan: its step time, memory and violations, without the solvers' cost tables.
+
+The step time is the sum of the operators' compute, the collectives inside operators, and the
+*moves*, which reshard tensors between operators. Only the moves of parameters and their gradients
+can overlap with compute; the rest of their time is *exposed*.
+"""
 
 import math
 from collections import Counter
@@ -13,7 +18,7 @@ from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import text
 from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
 from planner.models.operator_sharding.stages import offers
-from planner.models.operator_sharding.step import Sharding
+from planner.models.operator_sharding.step import Move, Sharding, Work
 from planner.models.operator_sharding.view import View
 from planner.models.operator_sharding.warnings import megatron_overflow, uncounted_time
 
@@ -87,116 +92,149 @@ _STALE = (
 def evaluate(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Evaluation:
     """Return the step time (in seconds), metrics and violations of a plan."""
     if isinstance(plan, StagePlan) != (instance.pipeline is not None):
-        return _void(_incomplete("plans of kind `stages` need `model.gnn.pipeline`"))
+        return _invalid(_incomplete("plans of kind `stages` need `model.gnn.pipeline`"))
     if isinstance(plan, StagePlan):
         return _evaluate_stages(instance, plan)
+
     view = instance.view
     sharding, violations = read_plan(view, plan)
     if violations:
-        return _void(*violations)
+        return _invalid(*violations)
+
     moves = list(sharding.moves(view.tensors.values()))
     works = [sharding.work(node) for node in view.nodes]
-    sent = [math.fsum(each) for each in zip(*(work.sent for work in works), strict=True)]
-    for move in moves:
-        for step in move.path or ():
-            sent[step.dimension] += move.times * step.sent
-    weights = [move for move in moves if move.tensor.role == "parameter"]
-    others = [move.seconds for move in moves if move.tensor.role != "parameter"]
-    compute = math.fsum(work.compute for work in works)
-    activations = math.fsum(others + [work.inside for work in works])
-    parameters, memory = math.fsum(move.exposed for move in weights), sharding.memory()
+    parameter_moves = [move for move in moves if move.tensor.role == "parameter"]
+    activation_seconds = [move.seconds for move in moves if move.tensor.role != "parameter"]
+
+    compute_time = math.fsum(work.compute for work in works)
+    activation_time = math.fsum(activation_seconds + [work.inside for work in works])
+    parameter_time = math.fsum(move.exposed for move in parameter_moves)
+    unhidden_parameter_time = math.fsum(move.seconds for move in parameter_moves)
+    memory = sharding.memory()
     metrics: dict[str, Metric] = {
-        "compute_time": compute,
-        "activation_time": activations,
-        "parameter_time": parameters,
-        "unhidden_time": compute + activations + math.fsum(move.seconds for move in weights),
+        "compute_time": compute_time,
+        "activation_time": activation_time,
+        "parameter_time": parameter_time,
+        "unhidden_time": compute_time + activation_time + unhidden_parameter_time,
         "memory": sum(memory.values()),
-        **{f"memory_{term}": size for term, size in memory.items()},
-        "sent": sent,
+        **{f"memory_{category}": size for category, size in memory.items()},
+        "sent": _sent_bytes(works, moves),
         "reshardings": sum(move.times for move in moves if move.seconds),
     }
-    hidden = math.fsum(move.seconds - move.exposed for move in weights)
-    warnings = list(uncounted_time(sharding, compute, hidden))
+
+    hidden_time = math.fsum(move.seconds - move.exposed for move in parameter_moves)
+    warnings = list(uncounted_time(sharding, compute_time, hidden_time))
+
+    # Megatron-LM does not shard gradients, so it may need more memory than was counted above.
     settings = megatron.settings_of(instance, sharding)
     if settings and view.training and not view.has_megatron_memory:
-        needed = metrics["megatron_memory"] = megatron.peak_memory(sharding, settings)
+        megatron_memory = megatron.peak_memory(sharding, settings)
+        metrics["megatron_memory"] = megatron_memory
         # Plain data parallelism is no sign that the plan is meant for Megatron-LM.
-        if settings.tensor > 1 and needed > view.capacity:
-            warnings.append(megatron_overflow(view, needed))
+        if settings.tensor > 1 and megatron_memory > view.capacity:
+            warnings.append(megatron_overflow(view, megatron_memory))
+
     return Evaluation(
-        objectives=_time(compute + activations + parameters),
+        objectives=_objectives(compute_time + activation_time + parameter_time),
         metrics=metrics,
-        violations=tuple(_broken(sharding, memory)),
-        notes=(_INFERENCE,) * (view.training is None),
+        violations=tuple(_constraint_violations(sharding, memory)),
+        notes=(_INFERENCE,) if view.training is None else (),
         warnings=tuple(warnings),
     )
 
 
+def _sent_bytes(works: list[Work], moves: list[Move]) -> list[float]:
+    """Return the bytes that a device sends in a step, per mesh dimension."""
+    by_dimension = zip(*(work.sent for work in works), strict=True)
+    sent = [math.fsum(by_operator) for by_operator in by_dimension]
+    for move in moves:
+        for step in move.path or ():
+            sent[step.dimension] += move.times * step.sent
+    return sent
+
+
 def read_plan(view: View, plan: SignaturePlan) -> tuple[Sharding, list[Violation]]:
-    """Return a plan in the terms of the graph, and what keeps it from running at all."""
-    sharding, violations = Sharding(view), list(_misnamed(view, plan))
+    """Parse a plan, and return it with the violations that prevent it from running at all.
+
+    If there are any violations, the sharding may be incomplete.
+    """
+    sharding = Sharding(view)
+    violations = list(_name_violations(view, plan))
     if violations:
         return sharding, violations
-    entries: list[tuple[Node | Tensor, str, bool]] = [
-        *((view.operators[each.name], each.signature, False) for each in plan.operators),
-        *((view.tensors[each.name], each.placement, False) for each in plan.parameters),
-        *((view.tensors[x.name], x.state or x.placement, True) for x in plan.parameters),
-    ]
-    for owner, written, is_state in entries:
+
+    def read(owner: Node | Tensor, written: str, *, is_state: bool = False) -> None:
         try:
-            (sharding.states if is_state else sharding.chosen)[owner] = view.read(owner, written)
+            sharding.choose(owner, view.read(owner, written), is_state=is_state)
         except ValueError as error:
             where = f"{owner.name}: {error}"
             violations.append(Violation(code="sharding-invalid", constraint="model", where=where))
-    return sharding, violations or [
-        Violation(
-            code="partial-unreachable",
-            constraint="policy.to_partial",
-            where=f"{move.tensor.name}: from {text(move.source)} to {text(move.target)}",
-        )
-        for move in sharding.moves(view.tensors.values())
-        if move.path is None
-    ]
+
+    for operator in plan.operators:
+        read(view.operators[operator.name], operator.signature)
+    for parameter in plan.parameters:
+        read(view.tensors[parameter.name], parameter.placement)
+    for parameter in plan.parameters:
+        read(view.tensors[parameter.name], parameter.state or parameter.placement, is_state=True)
+    if violations:
+        return sharding, violations
+
+    # Collectives can reach every placement except a partial sum.
+    for move in sharding.moves(view.tensors.values()):
+        if move.path is None:
+            where = f"{move.tensor.name}: from {text(move.source)} to {text(move.target)}"
+            violations.append(
+                Violation(code="partial-unreachable", constraint="policy.to_partial", where=where)
+            )
+    return sharding, violations
 
 
-def _misnamed(view: View, plan: SignaturePlan) -> Iterator[Violation]:
-    for what, named, due in (
-        ("operator", [each.name for each in plan.operators], list(view.operators)),
-        ("parameter", [x.name for x in plan.parameters], [x.name for x in view.parameters]),
+def _name_violations(view: View, plan: SignaturePlan) -> Iterator[Violation]:
+    """Yield a violation for each operator or parameter that the plan does not list exactly once."""
+    listed_operators = Counter(choice.name for choice in plan.operators)
+    listed_parameters = Counter(choice.name for choice in plan.parameters)
+    for what, listed, expected in (
+        ("operator", listed_operators, Counter(node.name for node in view.nodes)),
+        ("parameter", listed_parameters, Counter(tensor.name for tensor in view.parameters)),
     ):
-        for name in Counter(due) - Counter(named):
+        for name in expected - listed:
             yield _incomplete(f"the {what} {name} is missing")
-        for name in Counter(named) - Counter(due):
+        for name in listed - expected:
             yield _incomplete(f"{name} is not a known {what}, or is listed twice")
 
 
-def _broken(sharding: Sharding, memory: dict[str, float]) -> Iterator[Violation]:
+def _constraint_violations(sharding: Sharding, memory: dict[str, float]) -> Iterator[Violation]:
     view = sharding.view
     for field, where in sharding.forbidden():
         yield Violation(code="sharding-forbidden", constraint=field, where=where)
-    if view.limit is not None and sum(memory.values()) > view.capacity:
+
+    total_memory = sum(memory.values())
+    if view.limit is not None and total_memory > view.capacity:
         yield Violation(
             code="memory-over-limit",
             constraint="limits.memory",
             where=f"every device; largest term: {max(memory, key=memory.__getitem__)}",
-            amount=sum(memory.values()) - view.limit,
+            amount=total_memory - view.limit,
             unit="B",
         )
 
 
 def _evaluate_stages(instance: OperatorSharding, plan: StagePlan) -> Evaluation:
     assert instance.model.gnn is not None
-    epochs, stages, layers = offers(instance), len(plan.layers), instance.model.gnn.layers
+    layers = instance.model.gnn.layers
+    stages = len(plan.layers)
+    epochs = offers(instance)
     if stages not in epochs:
-        return _void(_incomplete(f"{stages} stages; allowed: {', '.join(map(str, epochs))}"))
+        return _invalid(_incomplete(f"{stages} stages; allowed: {', '.join(map(str, epochs))}"))
     if sum(plan.layers) != layers or max(plan.layers) > math.ceil(layers / stages):
-        return _void(_incomplete(f"the stages do not divide {layers} layers evenly"))
+        return _invalid(_incomplete(f"the stages do not divide {layers} layers evenly"))
+
     epoch = epochs[stages]
     metrics = {"stages": stages, "graph_parts": epoch.parts, "volume": epoch.volume}
-    return Evaluation(objectives=_time(epoch.seconds), metrics=metrics, notes=(_STALE,))
+    return Evaluation(objectives=_objectives(epoch.seconds), metrics=metrics, notes=(_STALE,))
 
 
-def _time(seconds: float | None) -> tuple[Objective]:
+def _objectives(seconds: float | None) -> tuple[Objective]:
     return (Objective(name="step_time", value=seconds, unit="s"),)
 
 
@@ -204,5 +242,5 @@ def _incomplete(where: str) -> Violation:
     return Violation(code="sharding-incomplete", constraint="model", where=where)
 
 
-def _void(*violations: Violation) -> Evaluation:
-    return Evaluation(objectives=_time(None), metrics={}, violations=violations)
+def _invalid(*violations: Violation) -> Evaluation:
+    return Evaluation(objectives=_objectives(None), metrics={}, violations=violations)

@@ -1,4 +1,9 @@
-"""The fields of this problem from the shared `cluster`, `model` and `job`."""
+"""Derives this problem's fields from the shared descriptions `cluster`, `model` and `job`.
+
+The cluster becomes a device mesh: its first dimension is the network between NVLink domains, and
+the others are the tiers inside a domain. The model becomes `model.transformer`, and the job gives
+the batch and `training`. In all functions, `given` holds the fields that the user wrote.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -8,7 +13,7 @@ from pydantic_core import PydanticCustomError
 from planner.models.base.field_errors import fix_of
 from planner.models.base.quantities import COMPUTE, DURATION, RATE, SIZE
 from planner.models.costs.tensors import ACTIVATION_BYTES
-from planner.models.descriptions.cluster import Cluster
+from planner.models.descriptions.cluster import Cluster, Pool
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
@@ -33,14 +38,17 @@ def expand(
     tiers = None if cluster is None else tiers_of(cluster)
     if tiers is not None:
         _add_mesh(expansion, tiers, model, job or Job(), given)
+
     if model is not None:
         _add_transformer(expansion, model, job_value(job, "sequence", "4096"))
         if tiers is not None and "megatron" in str(given_at(given, "policy.frameworks")):
             _pad_vocabulary(expansion, model.vocabulary, tiers.gpus_per_domain)
+
     if job is None:
         return expansion
     if model is not None or given_at(given, "model.transformer") is not None:
         _add_batch(expansion, job, given)
+
     # `training: null` asks for one forward pass, and so does a job without a batch.
     if given.get("training", job.global_batch) is not None:
         expansion.fields["training"] = job.model_dump(include={"gradient_bytes", "optimizer_bytes"})
@@ -56,45 +64,68 @@ def _add_mesh(
     job: Job,
     given: Mapping[str, Any],
 ) -> None:
+    dimensions = _mesh_dimensions(expansion, tiers)
+    device = _device(expansion, tiers.pool, model, given)
+    memory_limit = tiers.pool.gpu.memory * job.memory_share
+
+    expansion.fields["topology"] = {"kind": "mesh", "dimensions": dimensions, "device": device}
+    expansion.fields["limits"] = {"memory": quantity(memory_limit, SIZE)}
+    expansion.sources |= {"topology": "cluster", "limits": "cluster"}
+    expansion.uses |= {"cluster", "job.memory_share"}
+    expansion.notes += tiers.notes
+
+
+def _mesh_dimensions(expansion: Expansion, tiers: Tiers) -> list[dict[str, Any]]:
+    """Return the mesh dimensions, outermost first, each with its bandwidth per GPU."""
     pool = tiers.pool
+    network = tiers.network
     dimensions = []
-    if (network := tiers.network) is not None:
-        outside = network.achieved * pool.fit.network_efficiency / pool.gpus_per_node
+    if network is not None:
+        network_bandwidth = network.achieved * pool.fit.network_efficiency / pool.gpus_per_node
         dimensions.append(
             {
                 "name": tiers.outer_name,
                 "size": tiers.domains,
-                "bandwidth": quantity(outside, RATE),
+                "bandwidth": quantity(network_bandwidth, RATE),
                 "latency": quantity(network.nic.one_way_latency, DURATION),
             }
         )
-        if tiers.domains > 1 and not isinstance(network.nic.efficiency, float):
+        has_efficiency_curve = not isinstance(network.nic.efficiency, float)
+        if tiers.domains > 1 and has_efficiency_curve:
             expansion.notes.append(
                 "All transfers use the NICs' efficiency at the largest size of their curves: "
                 f"{network.nic.large_efficiency:.0%}."
             )
-    for tier in reversed(tiers.inner):
-        sharers = tiers.gpus_per_domain // tier.size if tier.name == "package" else 1
-        inside = quantity(tier.unit_bandwidth * pool.fit.link_efficiency / sharers, RATE)
-        dimensions.append({"name": tier.name, "size": tier.size, "bandwidth": inside})
 
+    for tier in reversed(tiers.inner):
+        # The dies of a package share its link.
+        gpus_per_link = tiers.gpus_per_domain // tier.size if tier.name == "package" else 1
+        bandwidth = quantity(tier.unit_bandwidth * pool.fit.link_efficiency / gpus_per_link, RATE)
+        dimensions.append({"name": tier.name, "size": tier.size, "bandwidth": bandwidth})
+    return dimensions
+
+
+def _device(
+    expansion: Expansion, pool: Pool, model: Transformer | None, given: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the achieved compute rate, unless the user gave one, and the memory bandwidth."""
     device = {}
     if given_at(given, "topology.device.compute") is None:
-        narrowness = 1 if model is None else 1 + pool.fit.matrix_width / model.hidden
-        achieved = gpu_value(pool, "peak") * pool.fit.matrix_efficiency / narrowness
+        # Narrow matrices are slower: a hidden size of `matrix_width` halves the efficiency.
+        slowdown = 1 if model is None else 1 + pool.fit.matrix_width / model.hidden
+        achieved = gpu_value(pool, "peak") * pool.fit.matrix_efficiency / slowdown
         device["compute"] = quantity(achieved * pool.speed, COMPUTE)
-        expansion.notes += validation_notes(pool.gpu) if pool.calibration is None else []
+
+        if pool.calibration is None:
+            expansion.notes += validation_notes(pool.gpu)
         expansion.notes.append(
             "Operators run at the GPU's achieved matrix rate or its memory bandwidth. Kernel "
             "launches and the optimizer's update are not counted, so real steps take longer."
         )
+
     if pool.gpu.memory_bandwidth is not None:
         device["memory_bandwidth"] = quantity(pool.gpu.memory_bandwidth * pool.speed, RATE)
-    expansion.fields["topology"] = {"kind": "mesh", "dimensions": dimensions, "device": device}
-    expansion.fields["limits"] = {"memory": quantity(pool.gpu.memory * job.memory_share, SIZE)}
-    expansion.sources |= {"topology": "cluster", "limits": "cluster"}
-    expansion.uses |= {"cluster", "job.memory_share"}
-    expansion.notes += tiers.notes
+    return device
 
 
 def _add_transformer(expansion: Expansion, model: Transformer, sequence: int) -> None:
@@ -105,6 +136,7 @@ def _add_transformer(expansion: Expansion, model: Transformer, sequence: int) ->
         raise ExpansionError("model", error.message(), fix, code=error.type) from None
     expansion.sources["model"] = "model"
     expansion.uses.add("model")
+
     if model.tied:
         expansion.notes.append(
             "The tied embedding is planned as two matrices, which adds "
@@ -117,13 +149,14 @@ def _add_transformer(expansion: Expansion, model: Transformer, sequence: int) ->
         expansion.notes.append("Tokens are assumed to be routed evenly; the router is not counted.")
 
 
-def _pad_vocabulary(expansion: Expansion, vocabulary: int, tensor: int) -> None:
-    """Make the rows of the embedding divisible among a tensor group, as Megatron-LM does."""
-    if missing := -vocabulary % tensor:
-        expansion.fields["model"]["transformer"]["vocabulary"] = vocabulary + missing
+def _pad_vocabulary(expansion: Expansion, vocabulary: int, tensor_degree: int) -> None:
+    """Round the vocabulary up to a multiple of the tensor-parallel degree, as Megatron-LM does."""
+    padding = -vocabulary % tensor_degree
+    if padding:
+        expansion.fields["model"]["transformer"]["vocabulary"] = vocabulary + padding
         expansion.notes.append(
-            f"The vocabulary is padded from {vocabulary:,} to {vocabulary + missing:,} rows, so "
-            f"that {tensor} GPUs can split it."
+            f"The vocabulary is padded from {vocabulary:,} to {vocabulary + padding:,} rows, so "
+            f"that {tensor_degree} GPUs can split it."
         )
 
 
@@ -134,13 +167,21 @@ def _add_batch(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None
             "attention is one fused operator here, which never stores its scores",
             "Remove `flash_attention: false`, or use `heterogeneous_training`.",
         )
+
+    # If neither the job nor the model has a value, `job_value` raises an error with the example.
     fields = expansion.fields.setdefault("model", {})
-    for own, name, example in (("sequence", "sequence", "4096"), ("batch", "global_batch", "64")):
-        if getattr(job, name) is not None or given_at(given, f"model.{own}") is None:
-            fields[own] = job_value(job, name, example)
-            expansion.sources[f"model.{own}"] = f"job.{name}"
+    for model_field, job_field, example in (
+        ("sequence", "sequence", "4096"),
+        ("batch", "global_batch", "64"),
+    ):
+        if getattr(job, job_field) is not None or given_at(given, f"model.{model_field}") is None:
+            fields[model_field] = job_value(job, job_field, example)
+            expansion.sources[f"model.{model_field}"] = f"job.{job_field}"
+
+    # The names of all weights start with `w_`.
     if job.parameter_bytes != ACTIVATION_BYTES:
         fields["bytes"] = {"w_*": job.parameter_bytes}
         expansion.sources["model.bytes"] = "job.parameter_bytes"
-    names = ("sequence", "global_batch", "flash_attention", "parameter_bytes")
-    expansion.uses |= {f"job.{name}" for name in names}
+
+    used_fields = ("sequence", "global_batch", "flash_attention", "parameter_bytes")
+    expansion.uses |= {f"job.{name}" for name in used_fields}

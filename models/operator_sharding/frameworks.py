@@ -1,13 +1,19 @@
-"""Which signatures and resting placements a framework can express."""
+"""The rules by which DTensor, JAX, OneFlow and Megatron-LM restrict a sharding.
+
+Signatures of operators and placements of tensors have one symbol per mesh dimension (see
+`layouts`): a split axis, `B` for replicas or `P` for partial sums. An operator's *role* is its name
+without the layer number, such as `qkv`.
+"""
 
 from planner.models.operator_sharding.graph import Shape
 from planner.models.operator_sharding.input.fields import Fields
-from planner.models.operator_sharding.layouts import B, Layout, in_order, is_in_order
+from planner.models.operator_sharding.layouts import B, Layout, in_order, is_in_order, symbols
 
-_TENSOR_PARALLEL = {
+_TENSOR_PARALLEL_AXIS = {
     "embedding": "v", "qkv": "a", "attention": "a", "projection": "a",
     "up": "f", "act": "f", "down": "f", "head": "v", "loss": "v",
 }  # fmt: skip
+"""The axis that Megatron-LM splits, by role: `v` vocabulary, `a` head groups, `f` feed-forward."""
 
 MEGATRON = ("megatron", "megatron_sequence")
 FLOAT32 = 4
@@ -23,44 +29,61 @@ RULES = {
 }
 
 
-def is_for(framework: str, instance: Fields) -> bool:
-    """Return whether a framework takes this kind of model and so many mesh dimensions."""
+def supports_instance(framework: str, instance: Fields) -> bool:
+    """Return whether a framework supports this kind of model and this number of mesh dimensions."""
     if framework == "oneflow":
-        return sum(each.size > 1 for each in instance.topology.dimensions) <= 2
-    shape = instance.model.transformer
-    return not framework.startswith("megatron") or (shape is not None and shape.experts == 1)
+        return sum(dimension.size > 1 for dimension in instance.topology.dimensions) <= 2
+    if framework in MEGATRON:
+        transformer = instance.model.transformer
+        return transformer is not None and transformer.experts == 1
+    return True
 
 
-def megatron(role: str, sizes: Shape, *, sequence: bool) -> Layout:
-    """Return the signature of an operator of a transformer in Megatron-LM.
+def megatron_signature(role: str, mesh_sizes: Shape, *, sequence_parallel: bool) -> Layout:
+    """Return the signature of a transformer's operator in Megatron-LM.
 
-    Shoeybi et al. (arXiv 1909.08053); with `sequence`, Korthikanti et al. (arXiv 2205.05198).
+    The last mesh dimension is tensor parallel (Shoeybi et al., arXiv 1909.08053), and the others
+    split the batch `b`. Norms and residual additions are replicated, or split along the sequence
+    `s` under sequence parallelism (Korthikanti et al., arXiv 2205.05198).
     """
-    words = [*"b" * (len(sizes) - 1), _TENSOR_PARALLEL.get(role, "s" if sequence else "B")]
-    return in_order([word if size > 1 else "B" for word, size in zip(words, sizes, strict=True)])
+    last = _TENSOR_PARALLEL_AXIS.get(role, "s" if sequence_parallel else "B")
+    mesh_symbols = ["b"] * (len(mesh_sizes) - 1) + [last]
+    pairs = zip(mesh_symbols, mesh_sizes, strict=True)
+    return in_order([symbol if size > 1 else "B" for symbol, size in pairs])
 
 
-def runs(framework: str, role: str, signature: Layout, sizes: Shape) -> bool:
+def allows_signature(framework: str, role: str, signature: Layout, mesh_sizes: Shape) -> bool:
     """Return whether a framework can give an operator this signature."""
     if framework == "jax":
-        return all(word[0] != "P" for word, _ in signature)
-    if framework.startswith("megatron"):
-        return signature == megatron(role, sizes, sequence=framework != "megatron")
+        return not any(symbol.startswith("P") for symbol in symbols(signature))
+    if framework in MEGATRON:
+        sequence_parallel = framework == "megatron_sequence"
+        required = megatron_signature(role, mesh_sizes, sequence_parallel=sequence_parallel)
+        return signature == required
     return is_in_order(signature)
 
 
-def holds(framework: str, layout: Layout, used: Layout | None, *, is_state: bool) -> bool:
-    """Return whether a framework can keep a parameter, or its optimizer state, in a placement.
+def allows_placement(
+    framework: str, placement: Layout, megatron_placement: Layout | None, *, is_state: bool
+) -> bool:
+    """Return whether a framework can store a parameter, or its optimizer state, in a placement.
 
-    `used` is where Megatron's operator wants it. Its distributed optimizer spreads the state of
-    that shard over all data-parallel devices.
+    `megatron_placement` is the placement in which Megatron-LM's operator reads the parameter. It is
+    `None` for the other frameworks.
     """
-    if not framework.startswith("megatron") or used is None:
-        return framework == "jax" or is_in_order(layout)
-    return layout[-1] == used[-1] and (is_state or set(layout[:-1]) <= {B})
+    if framework == "jax":
+        return True
+    if megatron_placement is None:
+        return is_in_order(placement)
+
+    # Megatron-LM stores a parameter as it is read. Only its distributed optimizer shards anything
+    # along the data-parallel dimensions, which are all but the last.
+    if placement[-1] != megatron_placement[-1]:
+        return False
+    return is_state or all(entry == B for entry in placement[:-1])
 
 
-def megatron_state(optimizer_bytes: float, gradient_bytes: float) -> float:
+def megatron_state_bytes(optimizer_bytes: float, gradient_bytes: float) -> float:
     """Return the bytes per parameter that Megatron-LM's distributed optimizer shards.
 
     The optimizer reads float32 gradients, so it copies narrower ones. With weights and gradients,

@@ -1,4 +1,4 @@
-"""The instance of operator sharding."""
+"""The instance of operator sharding: its fields, with the compiled graph and cost tables."""
 
 import functools
 import math
@@ -8,7 +8,7 @@ from typing import Any, Self, cast
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.descriptions.transformer import Transformer
-from planner.models.operator_sharding.frameworks import MEGATRON, is_for
+from planner.models.operator_sharding.frameworks import MEGATRON, supports_instance
 from planner.models.operator_sharding.input.fields import Fields
 from planner.models.operator_sharding.tables.costs import Costs, build_costs
 from planner.models.operator_sharding.validation import find_issues
@@ -32,20 +32,21 @@ class OperatorSharding(Fields):
         return build_costs(self.view)
 
     def __getstate__(self) -> dict[Any, Any]:
-        # Tables are known by their `id`, which means nothing in another process.
+        # Drop the cached tables: their caches use `id` as a key, which another process cannot use.
         return {**super().__getstate__(), "__dict__": self.changed().__dict__}
 
     def changed(self, **fields: Any) -> Self:
         """Return a copy with other fields, unchecked, and with nothing computed yet."""
-        kept = {name: getattr(self, name) for name in type(self).model_fields}
-        return cast("Self", self.model_construct(**kept | fields))
+        current = {name: getattr(self, name) for name in type(self).model_fields}
+        return cast("Self", self.model_construct(**current | fields))
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
-        """Yield what the shape of a named `model.transformer` cannot say."""
+        """Yield notes on what is approximated if `model.transformer` names a catalog model."""
         written = given.get("model")
         name = written.get("transformer") if isinstance(written, Mapping) else None
         if not isinstance(name, str):
             return
+
         model = Transformer.named(name)
         if model.tied:
             yield (
@@ -60,25 +61,32 @@ class OperatorSharding(Fields):
         training = self.training
         if training is None or self.pipeline:
             return self
+
+        # Each of three options is turned on if it matters here and the user has left it unset.
         changes: dict[str, Any] = {}
         narrowest = min([self.model.element_bytes, *self.model.bytes.values()])
-        is_wider = training.gradient_bytes > narrowest
-        if is_wider and training.reduce_at_gradient_bytes is None:
+        has_wider_gradients = training.gradient_bytes > narrowest
+        if has_wider_gradients and training.reduce_at_gradient_bytes is None:
             changes["training"] = training.model_copy(update={"reduce_at_gradient_bytes": True})
+
         policy = self.policy
         is_megatron = any(name in MEGATRON for name in policy.frameworks)
         if is_megatron and policy.framework_memory is None:
-            policy = changes["policy"] = policy.model_copy(update={"framework_memory": True})
-        # Also without the policy, a plan with Megatron-LM's layout reports its memory there.
-        counts_megatron = is_for("megatron", self) and policy.framework_memory is not False
-        if counts_megatron and policy.regather_inputs is None:
-            changes["policy"] = policy.model_copy(update={"regather_inputs": True})
+            policy = policy.model_copy(update={"framework_memory": True})
+            changes["policy"] = policy
+
+        # Even if the policy names no framework, a plan that happens to have Megatron-LM's layout
+        # gets the metric `megatron_memory`, which depends on `regather_inputs`.
+        if supports_instance("megatron", self) and policy.framework_memory is not False:
+            if policy.regather_inputs is None:
+                changes["policy"] = policy.model_copy(update={"regather_inputs": True})
+
         return self.changed(**changes) if changes else self
 
     def summary(self) -> str:
         """Return one line that counts operators, weights and devices."""
         view = self.view
-        weights = sum(math.prod(each.shape) for each in view.parameters)
+        weights = sum(math.prod(parameter.shape) for parameter in view.parameters)
         return (
             f"{'training' if self.training else 'inference'}, "
             f"{counted(len(view.nodes), 'operator')}, {counted(weights, 'weight')}, "

@@ -1,9 +1,23 @@
-"""Placements of tensors and signatures of operators (OneFlow, arXiv 2110.15032, with order).
+"""Placements of tensors and signatures of operators on a device mesh.
 
-Both are layouts: a word and a turn per mesh dimension. Words of placements are `S0`, `S1`, ...
-(split), `B` (broadcast) and `P` (partial). Words of signatures are a letter (split it), `B`
-(repeat), `P` (add partial sums) and `P0`, `P1` (that operand of a product is partial). Dimensions
-that split the same axis cut it in the order of their turns, from 0.
+This is the SBP notation of OneFlow (arXiv 2110.15032), extended by the order of splits. Both
+placements and signatures are *layouts*, which have one pair (symbol, order) per mesh dimension.
+
+The symbols of a tensor's *placement* are:
+
+- `S0`, `S1`, ...: this axis of the tensor is split among the devices;
+- `B` (broadcast): every device has a replica;
+- `P` (partial): the tensor is the sum of the devices' values.
+
+The symbols of an operator's *signature* are:
+
+- a letter of its einsum equation: this axis is split in every tensor that has it;
+- `B`: every device repeats the whole computation;
+- `P`: an addition of partial sums;
+- `P0`, `P1`: a product whose first or second operand is a partial sum.
+
+If several mesh dimensions split the same axis, the one with order 0 splits it first, the one with
+order 1 splits those shards again, and so on. All other entries have order 0.
 """
 
 import itertools
@@ -14,130 +28,207 @@ from collections.abc import Iterator, Sequence
 from planner.models.operator_sharding.graph import Form, Shape
 
 Layout = tuple[tuple[str, int], ...]
-B, P = ("B", 0), ("P", 0)
+B = ("B", 0)
+P = ("P", 0)
+ANY = ("*", 0)
+"""The entry of a pin that leaves its mesh dimension to the planner."""
 
-_WORDS = {"R": "B", "Replicate": "B", "repeat": "B", "broadcast": "B", "Partial": "P"}
+OUTPUT = -1
+"""The slot of an operator's output. Its operands have the slots 0, 1, ..."""
+
+_SYNONYMS = {"R": "B", "Replicate": "B", "repeat": "B", "broadcast": "B", "Partial": "P"}
+_ORDER_SUFFIXES = ("1", "2", "3", "4")
+_NO_SUFFIX = 5
+"""The rank of an entry without a suffix: it splits after all entries that have one."""
 
 
-def is_split(word: str) -> bool:
-    """Return whether a word cuts an axis."""
-    return word[0] not in "BP*"
+def symbols(layout: Layout) -> list[str]:
+    """Return the symbol of each mesh dimension."""
+    return [symbol for symbol, _ in layout]
 
 
-def in_order(words: Sequence[str]) -> Layout:
-    """Return the layout whose dimensions cut from left to right."""
-    return tuple((w, words[:at].count(w) if is_split(w) else 0) for at, w in enumerate(words))
+def is_split(symbol: str) -> bool:
+    """Return whether a symbol splits an axis."""
+    return not symbol.startswith(("B", "P", "*"))
+
+
+def split_axis(symbol: str) -> int:
+    """Return the tensor axis that a placement symbol splits: 2 for `S2`."""
+    return int(symbol[1])
+
+
+def in_order(mesh_symbols: Sequence[str]) -> Layout:
+    """Return the layout with these symbols in which mesh dimensions split from left to right."""
+    layout = []
+    for dimension, symbol in enumerate(mesh_symbols):
+        order = mesh_symbols[:dimension].count(symbol) if is_split(symbol) else 0
+        layout.append((symbol, order))
+    return tuple(layout)
 
 
 def is_in_order(layout: Layout) -> bool:
-    """Return whether dimensions cut from left to right, as in DTensor and OneFlow."""
-    return layout == in_order([word for word, _ in layout])
+    """Return whether mesh dimensions split from left to right, as in DTensor and OneFlow."""
+    return layout == in_order(symbols(layout))
 
 
-def cutters(layout: Layout, word: str) -> list[int]:
-    """Return the mesh dimensions that have a word, major first."""
-    return [at for _, at in sorted((t, at) for at, (w, t) in enumerate(layout) if w == word)]
+def dimensions_with(layout: Layout, wanted: str) -> list[int]:
+    """Return the mesh dimensions that have the `wanted` symbol, in the order of their splits."""
+    ordered = sorted(
+        (order, dimension) for dimension, (symbol, order) in enumerate(layout) if symbol == wanted
+    )
+    return [dimension for _, dimension in ordered]
 
 
-def ways(layout: Layout, sizes: Shape) -> int:
-    """Return into how many pieces a layout cuts."""
-    return math.prod(size for (word, _), size in zip(layout, sizes, strict=True) if is_split(word))
+def shard_count(layout: Layout, mesh_sizes: Shape) -> int:
+    """Return into how many shards a layout splits a tensor, or the work of an operator."""
+    return math.prod(
+        size for (symbol, _), size in zip(layout, mesh_sizes, strict=True) if is_split(symbol)
+    )
 
 
-def placement_words(shape: Shape) -> dict[str, int]:
-    """Return the words of a tensor, each with the length that its cuts must divide, or 0."""
-    return {f"S{axis}": length for axis, length in enumerate(shape)} | {"B": 0, "P": 0}
+def placement_symbols(shape: Shape) -> dict[str, int]:
+    """Map each symbol that a tensor may have to the length of the axis that it splits, or to 0."""
+    splits = {f"S{axis}": length for axis, length in enumerate(shape)}
+    return splits | {"B": 0, "P": 0}
 
 
-def signature_words(form: Form) -> dict[str, int]:
-    """Return the words of an operator, each with the length that its cuts must divide, or 0."""
+def signature_symbols(form: Form) -> dict[str, int]:
+    """Map each symbol that an operator may have to the length that it splits, or to 0."""
     tensors = list(zip(form.letters, form.shapes, strict=True))
-    lengths = {
-        letter: math.gcd(*(shape[axes.index(letter)] for axes, shape in tensors if letter in axes))
-        for letter in form.splittable
-    }
-    passing = {"matmul": ("P0", "P1"), "add": ("P",)}.get(form.kind, ())
-    return lengths | dict.fromkeys(("B", *passing), 0)
+    lengths = {}
+    for letter in form.splittable:
+        # A dispatch or combine changes the length of the token axis, and both must split evenly.
+        in_tensors = [shape[axes.index(letter)] for axes, shape in tensors if letter in axes]
+        lengths[letter] = math.gcd(*in_tensors)
+    lengths["B"] = 0
+
+    # Only linear operators can work on partial sums.
+    if form.kind == "matmul":
+        lengths |= {"P0": 0, "P1": 0}
+    elif form.kind == "add":
+        lengths["P"] = 0
+    return lengths
 
 
-def every_layout(words: dict[str, int], sizes: Shape) -> Iterator[Layout]:
-    """Yield all layouts with even shards; along a dimension of size 1 there is only `B`."""
-    for chosen in itertools.product(*(words if size > 1 else "B" for size in sizes)):
-        groups = {w: [at for at, x in enumerate(chosen) if x == w] for w in chosen if is_split(w)}
-        if any(words[w] % math.prod(sizes[at] for at in group) for w, group in groups.items()):
+def every_layout(lengths: dict[str, int], mesh_sizes: Shape) -> Iterator[Layout]:
+    """Yield all layouts with even shards, given the allowed symbols and the lengths they split."""
+    options = [list(lengths) if size > 1 else ["B"] for size in mesh_sizes]
+    for chosen in itertools.product(*options):
+        splitters: dict[str, list[int]] = {}
+        for dimension, symbol in enumerate(chosen):
+            if is_split(symbol):
+                splitters.setdefault(symbol, []).append(dimension)
+
+        is_uneven = any(
+            lengths[symbol] % math.prod(mesh_sizes[dimension] for dimension in dimensions)
+            for symbol, dimensions in splitters.items()
+        )
+        if is_uneven:
             continue
-        for orders in itertools.product(*map(itertools.permutations, groups.values())):
-            turns = {at: turn for order in orders for turn, at in enumerate(order)}
-            yield tuple((word, turns.get(at, 0)) for at, word in enumerate(chosen))
+
+        # The mesh dimensions that split the same axis can do so in any order.
+        for permutations in itertools.product(*map(itertools.permutations, splitters.values())):
+            orders = [0] * len(chosen)
+            for dimensions in permutations:
+                for order, dimension in enumerate(dimensions):
+                    orders[dimension] = order
+            yield tuple(zip(chosen, orders, strict=True))
 
 
 def placement(form: Form, signature: Layout, slot: int) -> Layout:
-    """Return the placement of an operand under a signature; slot -1 is the output."""
+    """Return the placement that a signature implies for an operand, or for the `OUTPUT`."""
     letters = form.letters[slot]
-    found = []
-    for word, turn in signature:
-        if word in letters:
-            found.append((f"S{letters.index(word)}", turn))
-        elif slot < 0:
-            found.append(B if word == "B" else P)
+    entries = []
+    for symbol, order in signature:
+        if symbol in letters:
+            entries.append((f"S{letters.index(symbol)}", order))
+        elif slot == OUTPUT:
+            # Splitting a contracted axis, or taking a partial operand, leaves a partial sum.
+            entries.append(B if symbol == "B" else P)
+        elif symbol in ("P", f"P{slot}"):
+            entries.append(P)
         else:
-            found.append(P if word in ("P", f"P{slot}") else B)
-    return tuple(found)
+            entries.append(B)
+    return tuple(entries)
 
 
 def gradient(form: Form, signature: Layout, slot: int) -> Layout:
-    """Return where the gradient of an operand appears, or that of the output (-1) is wanted.
+    """Return the placement of a gradient in the backward pass of an operator.
 
-    `B` and `P` change places, except where the operator is repeated.
+    The operator needs the gradient of its `OUTPUT`, and produces those of its operands.
     """
-    pairs = zip(placement(form, signature, slot), signature, strict=True)
-    return tuple(B if own == P or chosen == B else P if own == B else own for own, chosen in pairs)
+    entries = []
+    for forward, signature_entry in zip(placement(form, signature, slot), signature, strict=True):
+        if forward == P or signature_entry == B:
+            # All terms of a sum have the same gradient, and so do repeated computations.
+            entries.append(B)
+        elif forward == B:
+            # Each device used the replica for its own share of the work.
+            entries.append(P)
+        else:
+            entries.append(forward)
+    return tuple(entries)
 
 
 def text(layout: Layout) -> str:
-    """Return `S0 B`, or `S0.2 S0.1` where an axis is not cut from left to right."""
-    words = [word for word, _ in layout]
+    """Return `S0 B`, or `S0.2 S0.1` if an axis is not split from left to right."""
+    mesh_symbols = symbols(layout)
     if is_in_order(layout):
-        return " ".join(words)
-    return " ".join(f"{w}.{t + 1}" if is_split(w) and words.count(w) > 1 else w for w, t in layout)
+        return " ".join(mesh_symbols)
+
+    entries = []
+    for symbol, order in layout:
+        needs_suffix = is_split(symbol) and mesh_symbols.count(symbol) > 1
+        entries.append(f"{symbol}.{order + 1}" if needs_suffix else symbol)
+    return " ".join(entries)
 
 
-def parse(written: str, words: dict[str, int], letters: str, sizes: Shape) -> Layout:
-    """Return the layout that a text writes; one entry stands for every dimension.
+def parse(written: str, lengths: dict[str, int], letters: str, mesh_sizes: Shape) -> Layout:
+    """Return the layout of a text such as `S0.2 S0.1`, `[b, h]` or `(Shard(dim=0), Replicate())`.
 
-    An axis is named by its place (`S0`, `Shard(0)`) or its letter in `letters`. Raises `ValueError`
-    with what is wrong.
+    `lengths` has the allowed symbols, each with the length that it splits. An axis may be named by
+    its number or by its letter in `letters`. A single entry applies to every mesh dimension.
+    Raises `ValueError` with a message for the user.
     """
+    # Remove the punctuation of lists and of DTensor's notation.
     entries = re.sub(r"\(dim=|\(sum\)|[()\[\]]", "", written).replace(",", " ").split()
-    entries *= len(sizes) if len(entries) == 1 else 1
-    if len(entries) != len(sizes):
+    if len(entries) == 1:
+        entries *= len(mesh_sizes)
+    if len(entries) != len(mesh_sizes):
         raise ValueError(
-            f"`{written}` has {len(entries)} entries, but the mesh has {len(sizes)} dimensions"
+            f"`{written}` has {len(entries)} entries, but the mesh has {len(mesh_sizes)} dimensions"
         )
-    names = dict(_WORDS)
+
+    synonyms = dict(_SYNONYMS)
     for axis, letter in enumerate(letters):
-        names |= {letter: f"S{axis}", f"S{axis}": letter}
-    read = []
-    for at, entry in enumerate(entries):
-        name, _, turn = re.sub("^S(?=[a-z]$)", "", entry.replace("Shard", "S")).partition(".")
-        word = name if name in words else names.get(name, name)
-        if word not in words or turn not in ("", "1", "2", "3", "4"):
-            raise ValueError(f"`{entry}` is not one of {', '.join(words)}")
-        read.append((word if sizes[at] > 1 else "B", int(turn or 5)))
+        synonyms |= {letter: f"S{axis}", f"S{axis}": letter}
+
+    ranked = []
+    for entry, size in zip(entries, mesh_sizes, strict=True):
+        # `Shard0` becomes `S0`, and `Sh` becomes the letter `h`.
+        name, _, suffix = re.sub("^S(?=[a-z]$)", "", entry.replace("Shard", "S")).partition(".")
+        symbol = name if name in lengths else synonyms.get(name, name)
+        if symbol not in lengths or suffix not in ("", *_ORDER_SUFFIXES):
+            raise ValueError(f"`{entry}` is not one of {', '.join(lengths)}")
+        ranked.append((symbol if size > 1 else "B", int(suffix or _NO_SUFFIX)))
+
+    # Turn the ranks into the orders 0, 1, ... of each axis, and check that shards are even.
     layout = []
-    for at, (word, _) in enumerate(read):
-        group = cutters(tuple(read), word)
-        pieces = math.prod(sizes[each] for each in group)
-        if words[word] % pieces:
+    for dimension, (symbol, _) in enumerate(ranked):
+        splitters = dimensions_with(tuple(ranked), symbol)
+        shards = math.prod(mesh_sizes[splitter] for splitter in splitters)
+        if lengths[symbol] % shards:
             raise ValueError(
-                f"`{word}` has length {words[word]} and cannot be split into {pieces} equal shards"
+                f"`{symbol}` has length {lengths[symbol]} and cannot be split into {shards} equal "
+                "shards"
             )
-        layout.append((word, group.index(at) if is_split(word) else 0))
+        layout.append((symbol, splitters.index(dimension) if is_split(symbol) else 0))
     return tuple(layout)
 
 
 def matches(layout: Layout, pin: Layout) -> bool:
-    """Return whether a layout is the pinned one; a pin with `*` leaves the order open too."""
-    if ("*", 0) not in pin:
+    """Return whether a layout satisfies a pin; a pin with `*` also allows any order of splits."""
+    if ANY not in pin:
         return layout == pin
-    return all(want in ("*", word) for (word, _), (want, _) in zip(layout, pin, strict=True))
+    pairs = zip(symbols(layout), symbols(pin), strict=True)
+    return all(pinned in ("*", symbol) for symbol, pinned in pairs)

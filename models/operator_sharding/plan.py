@@ -1,4 +1,4 @@
-"""Plans: a signature per operator and a resting place per parameter, or the stages of a GNN."""
+"""Plans: a sharding of each operator and parameter, or the pipeline stages of a GNN."""
 
 from typing import Literal
 

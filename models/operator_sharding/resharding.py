@@ -1,7 +1,12 @@
-"""The evaluator's re-sharding: the fastest path of collectives, tried out on real blocks.
+"""The fastest sequence of collectives between two placements, by Dijkstra's algorithm.
 
-Nothing here is shared with the cost tables. Bytes are counted from the shapes of the blocks that a
-device holds before and after a step.
+A placement has one entry (symbol, order) per mesh dimension. The symbol `S<axis>` splits that axis
+of the tensor, `B` replicates the tensor, and `P` holds partial sums. Mesh dimensions that split the
+same axis do so in ascending order. One ring collective changes the entry of one mesh dimension. A
+device's *block* is the part of the tensor that it holds.
+
+The evaluator uses this module, which shares nothing with the solvers' cost tables. It counts bytes
+from the shapes of blocks, and tests every path by running its collectives on small arrays.
 """
 
 import functools
@@ -16,17 +21,34 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import AuditError
 from planner.models.operator_sharding.graph import Shape, Tensor
-from planner.models.operator_sharding.layouts import B, Layout, P, cutters, is_split, text
+from planner.models.operator_sharding.layouts import (
+    B,
+    Layout,
+    P,
+    dimensions_with,
+    is_split,
+    split_axis,
+    symbols,
+    text,
+)
 from planner.models.operator_sharding.view import View
 
 _COLLECTIVES = {
     "SB": "all_gather", "SS": "all_to_all", "PS": "reduce_scatter",
     "PB": "all_reduce", "BS": "slice", "BP": "to_partial",
 }  # fmt: skip
+"""The collective by the initials of the old and the new symbol."""
+_STEP_PENALTY = 1e-14
+"""Relative penalty per step, so that rounding does not make a longer path look faster."""
+_MAX_AXES = 6
+"""The most axes that the input allows a tensor to have."""
+
+_Blocks = dict[Shape, IntArray]
+"""The block of each device, by the device's coordinates in the mesh."""
 
 
 class Step(NamedTuple):
-    """One collective in all groups along one mesh dimension."""
+    """One collective, which runs in all groups of devices along one mesh dimension."""
 
     collective: str
     dimension: int
@@ -40,17 +62,17 @@ class Step(NamedTuple):
 Path = tuple[Step, ...]
 
 
-def block_shape(shape: Shape, placement: Layout, sizes: Shape) -> list[int]:
-    """Return the shape of what one device holds."""
+def block_shape(shape: Shape, placement: Layout, mesh_sizes: Shape) -> list[int]:
+    """Return the shape of one device's block."""
     block = list(shape)
-    for (word, _), size in zip(placement, sizes, strict=True):
-        if is_split(word):
-            block[int(word[1])] //= size
+    for (symbol, _), size in zip(placement, mesh_sizes, strict=True):
+        if is_split(symbol):
+            block[split_axis(symbol)] //= size
     return block
 
 
 class Router:
-    """Finds paths by Dijkstra's algorithm, and remembers them for equal tensors."""
+    """Finds the fastest paths, and caches them by the tensor's shape and element size."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -58,105 +80,173 @@ class Router:
         self._steps: dict[object, list[Step]] = {}
 
     def path(self, tensor: Tensor, source: Layout, target: Layout) -> Path | None:
-        """Return the fastest path, of equal ones the shortest; `None` where there is none."""
+        """Return the fastest path, or `None` if there is none. Ties go to fewer steps."""
         key = (tensor.shape, tensor.width, source, target)
         if key not in self._paths:
-            found = self._paths[key] = self._search(tensor, source, target)
-            small = tuple(min(size, 2) for size in self._view.sizes)
-            if found and not arrives(found, small):
+            path = self._paths[key] = self._search(tensor, source, target)
+            test_mesh = tuple(min(size, 2) for size in self._view.sizes)
+            if path and not arrives(path, test_mesh):
                 raise AuditError(f"cannot reshard from {text(source)} to {text(target)}")
         return self._paths[key]
 
     def _search(self, tensor: Tensor, source: Layout, target: Layout) -> Path | None:
+        # An entry is (penalised seconds, number of steps, placement, seconds, path).
         queue: list[tuple[float, int, Layout, float, Path]] = [(0.0, 0, source, 0.0, ())]
-        done = set()
+        settled = set()
         while queue:
-            _, count, here, seconds, path = heapq.heappop(queue)
-            if here == target:
+            _, step_count, placement, seconds, path = heapq.heappop(queue)
+            if placement == target:
                 return path
-            if here in done:
+            if placement in settled:
                 continue
-            done.add(here)
-            key = (tensor.shape, tensor.width, here)
+            settled.add(placement)
+
+            key = (tensor.shape, tensor.width, placement)
             if key not in self._steps:
-                self._steps[key] = list(self._from(tensor, here))
+                self._steps[key] = list(self._steps_from(tensor, placement))
             for step in self._steps[key]:
-                if step.after not in done:
+                if step.after not in settled:
                     total = seconds + step.seconds
-                    # So that rounding does not make a longer path look faster.
-                    rank = total * (1 + 1e-14 * count)
-                    heapq.heappush(queue, (rank, count + 1, step.after, total, (*path, step)))
+                    penalised = total * (1 + _STEP_PENALTY * step_count)
+                    entry = (penalised, step_count + 1, step.after, total, (*path, step))
+                    heapq.heappush(queue, entry)
         return None
 
-    def _from(self, tensor: Tensor, here: Layout) -> Iterator[Step]:
-        view, words = self._view, [word for word, _ in here]
-        old = block_shape(tensor.shape, here, view.sizes)
-        for at, (word, turn) in enumerate(here):
-            size, link = view.sizes[at], view.mesh[at]
-            if size == 1 or (is_split(word) and turn + 1 < words.count(word)):
+    def _steps_from(self, tensor: Tensor, placement: Layout) -> Iterator[Step]:
+        """Yield every single collective that can be applied to a placement."""
+        view = self._view
+        mesh_symbols = symbols(placement)
+        block = block_shape(tensor.shape, placement, view.sizes)
+
+        for dimension, (symbol, order) in enumerate(placement):
+            size = view.sizes[dimension]
+            if size == 1:
                 continue
-            cuts = [f"S{axis}" for axis, length in enumerate(old) if length % size == 0]
-            entries = [B, *((cut, words.count(cut)) for cut in cuts)]
-            for entry in entries + [P] * (word == "B" and view.policy.to_partial):
-                if entry[0] == word:
-                    continue
-                after = (*here[:at], entry, *here[at + 1 :])
-                new = block_shape(tensor.shape, after, view.sizes)
-                rounds = 0 if word == "B" else (size - 1) * (2 if (word, entry) == ("P", B) else 1)
-                # A ring of sums passes one chunk per round; otherwise what is missing is sent.
-                missing = math.prod(new) - math.prod(map(min, old, new))
-                sent = (rounds * math.prod(old) / size if word == "P" else missing) * tensor.width
-                seconds = rounds * link.latency + sent / link.bandwidth
-                yield Step(_COLLECTIVES[word[0] + entry[0][0]], at, here, after, sent, seconds)
+            # Only the last split of an axis can be undone, as only its blocks are adjacent.
+            if is_split(symbol) and order + 1 < mesh_symbols.count(symbol):
+                continue
+
+            # A new split must be even, and comes after the existing splits of its axis.
+            splits = [f"S{axis}" for axis, length in enumerate(block) if length % size == 0]
+            new_entries = [B, *((split, mesh_symbols.count(split)) for split in splits)]
+            if symbol == "B" and view.policy.to_partial:
+                new_entries.append(P)
+
+            for new_symbol, new_order in new_entries:
+                if new_symbol != symbol:
+                    after = list(placement)
+                    after[dimension] = (new_symbol, new_order)
+                    yield self._step(tensor, block, dimension, placement, tuple(after))
+
+    def _step(
+        self, tensor: Tensor, block: list[int], dimension: int, before: Layout, after: Layout
+    ) -> Step:
+        """Return the collective along `dimension`; `block` is the block shape before it."""
+        link = self._view.mesh[dimension]
+        old_symbol, _ = before[dimension]
+        new_symbol, _ = after[dimension]
+        collective = _COLLECTIVES[old_symbol[0] + new_symbol[0]]
+
+        if old_symbol == "B":
+            rounds = 0
+        elif collective == "all_reduce":
+            rounds = 2 * (link.size - 1)
+        else:
+            rounds = link.size - 1
+
+        if old_symbol == "P":
+            # A ring reduction passes one of `link.size` chunks of the block in each round.
+            elements = rounds * math.prod(block) / link.size
+        else:
+            # A device receives the part of its new block that its old block does not overlap.
+            new_block = block_shape(tensor.shape, after, self._view.sizes)
+            elements = math.prod(new_block) - math.prod(map(min, block, new_block))
+
+        sent = elements * tensor.width
+        seconds = rounds * link.latency + sent / link.bandwidth
+        return Step(collective, dimension, before, after, sent, seconds)
 
 
-def arrives(path: Sequence[Step], sizes: Shape) -> bool:
-    """Return whether the collectives of a path leave every device of a mesh with its block."""
-    return _arrives(tuple(step._replace(sent=0.0, seconds=0.0) for step in path), tuple(sizes))
+def arrives(path: Sequence[Step], mesh_sizes: Shape) -> bool:
+    """Return whether the collectives of a path leave every device with the right block."""
+    # Without its costs, a path is the same cache key for tensors of any size.
+    without_costs = tuple(step._replace(sent=0.0, seconds=0.0) for step in path)
+    return _arrives(without_costs, tuple(mesh_sizes))
 
 
 @functools.lru_cache(maxsize=4096)
-def _arrives(path: Path, sizes: Shape) -> bool:
-    """Try a path out; without its costs it is the same for tensors of any size."""
-    seen = [path[0].before, *(step.after for step in path)]
+def _arrives(path: Path, mesh_sizes: Shape) -> bool:
+    placements = [path[0].before, *(step.after for step in path)]
+    target = placements[-1]
+
+    def shards(placement: Layout, axis: int) -> int:
+        splitters = dimensions_with(placement, f"S{axis}")
+        return math.prod(mesh_sizes[dimension] for dimension in splitters)
+
+    # Take the smallest tensor that all these placements split evenly, with distinct elements.
     shape = [
-        math.lcm(*(math.prod(sizes[at] for at in cutters(each, f"S{axis}")) for each in seen))
-        for axis in range(6)
+        math.lcm(*(shards(placement, axis) for placement in placements))
+        for axis in range(_MAX_AXES)
     ]
-    whole = np.arange(1, math.prod(shape) + 1).reshape(shape)
-    held = deal(whole, seen[0], sizes)
+    tensor = np.arange(1, math.prod(shape) + 1).reshape(shape)
+
+    blocks = deal(tensor, placements[0], mesh_sizes)
     for step in path:
-        at = step.dimension
-        held = _collective(held, at, sizes[at], step.before[at][0], step.after[at][0])
-    for at in cutters(seen[-1], "P"):
-        held = _collective(held, at, sizes[at], "P", "B")
-    due = deal(whole, tuple(B if entry == P else entry for entry in seen[-1]), sizes)
-    return all(np.array_equal(held[device], block) for device, block in due.items())
+        old_symbol, _ = step.before[step.dimension]
+        new_symbol, _ = step.after[step.dimension]
+        blocks = _run_collective(blocks, mesh_sizes, step.dimension, old_symbol, new_symbol)
+
+    # The terms of a partial sum are not unique, so compare their totals.
+    for dimension in dimensions_with(target, "P"):
+        blocks = _run_collective(blocks, mesh_sizes, dimension, "P", "B")
+    reduced_target = tuple(B if entry == P else entry for entry in target)
+    expected = deal(tensor, reduced_target, mesh_sizes)
+    return all(np.array_equal(blocks[device], block) for device, block in expected.items())
 
 
-def deal(whole: IntArray, placement: Layout, sizes: Shape) -> dict[Shape, IntArray]:
-    """Return the block of each device; partial sums are multiples that add up to the whole."""
-    held = {}
-    for device in itertools.product(*map(range, sizes)):
-        block = whole
-        for at, (word, _) in sorted(enumerate(placement), key=lambda item: item[1]):
-            if is_split(word):
-                block = np.split(block, sizes[at], int(word[1]))[device[at]]
-            elif word == "P":
-                block = block * (-1 if device[at] else sizes[at])
-        held[device] = block
-    return held
+def deal(tensor: IntArray, placement: Layout, mesh_sizes: Shape) -> _Blocks:
+    """Distribute a tensor over the devices, and return their blocks."""
+    # Sorting by (symbol, order) applies the splits of each axis in their order.
+    dimensions = sorted(range(len(placement)), key=placement.__getitem__)
+
+    blocks = {}
+    for device in itertools.product(*map(range, mesh_sizes)):
+        block = tensor
+        for dimension in dimensions:
+            symbol, _ = placement[dimension]
+            size = mesh_sizes[dimension]
+            rank = device[dimension]
+            if is_split(symbol):
+                block = np.split(block, size, split_axis(symbol))[rank]
+            elif symbol == "P":
+                # The factors size, -1, ..., -1 add up to 1.
+                block = block * (size if rank == 0 else -1)
+        blocks[device] = block
+    return blocks
 
 
-def _collective(
-    held: dict[Shape, IntArray], at: int, size: int, old: str, new: str
-) -> dict[Shape, IntArray]:
-    after = {}
-    for device, block in held.items():
-        group = [held[(*device[:at], rank, *device[at + 1 :])] for rank in range(size)]
-        if old != "B":
-            block = np.sum(group, axis=0) if old == "P" else np.concatenate(group, int(old[1]))
-        if is_split(new):
-            block = np.split(block, size, int(new[1]))[device[at]]
-        after[device] = block * 0 if new == "P" and device[at] else block
-    return after
+def _run_collective(
+    blocks: _Blocks, mesh_sizes: Shape, dimension: int, old_symbol: str, new_symbol: str
+) -> _Blocks:
+    """Return the blocks after one mesh dimension changes from one symbol to another."""
+    size = mesh_sizes[dimension]
+    new_blocks = {}
+    for device, block in blocks.items():
+        rank = device[dimension]
+        group = [
+            blocks[(*device[:dimension], peer, *device[dimension + 1 :])] for peer in range(size)
+        ]
+
+        # Assemble the data of the whole group.
+        if old_symbol == "P":
+            block = np.sum(group, axis=0)
+        elif is_split(old_symbol):
+            block = np.concatenate(group, split_axis(old_symbol))
+
+        # Keep this device's share of it. Of a new partial sum, the first device holds everything.
+        if is_split(new_symbol):
+            block = np.split(block, size, split_axis(new_symbol))[rank]
+        elif new_symbol == "P" and rank > 0:
+            block = block * 0
+        new_blocks[device] = block
+    return new_blocks

@@ -1,9 +1,12 @@
-"""What a study may vary: the shape of the mesh."""
+"""Scenarios for studies: other shapes of the device mesh."""
 
 from collections.abc import Iterator
 from typing import Any
 
 from planner.models.operator_sharding.instance import OperatorSharding
+
+_MAX_DIMENSION_SIZE = 65_536
+"""The largest `size` that the input accepts."""
 
 
 def mesh_shapes(
@@ -14,12 +17,19 @@ def mesh_shapes(
     `largest` is the most devices along the last dimension, such as those of an NVLink domain; 0
     for any number. A mesh of one dimension has no other shape.
     """
-    sizes = [each.size for each in instance.topology.dimensions]
+    sizes = [dimension.size for dimension in instance.topology.dimensions]
     if len(sizes) < 2:
         return
-    devices, last = sizes[-2] * sizes[-1], len(sizes) - 1
-    for inner in range(1, min(largest or devices, devices, 65_536) + 1):
-        if devices % inner == 0 and inner != sizes[-1]:
-            shape = [*sizes[:-2], devices // inner, inner]
-            changes = {f"topology.dimensions[{at}].size": shape[at] for at in (last - 1, last)}
-            yield " x ".join(map(str, shape)), changes
+
+    *leading_sizes, outer_size, inner_size = sizes
+    devices = outer_size * inner_size
+    last = len(sizes) - 1
+    for inner in range(1, min(largest or devices, devices, _MAX_DIMENSION_SIZE) + 1):
+        if devices % inner or inner == inner_size:
+            continue
+        outer = devices // inner
+        changes = {
+            f"topology.dimensions[{last - 1}].size": outer,
+            f"topology.dimensions[{last}].size": inner,
+        }
+        yield " x ".join(map(str, [*leading_sizes, outer, inner])), changes

@@ -1,4 +1,14 @@
-"""One step under a plan, operator by operator and tensor by tensor, without the cost tables."""
+"""Time and memory of one training or inference step under a given sharding.
+
+The evaluator uses this module. It shares no cost formula with the solvers' tables, so each checks
+the other.
+
+A plan gives each operator a *signature*, which fixes the *placements* of its operands and output:
+along each mesh dimension a tensor is split, replicated or a partial sum. A tensor's *home* is the
+placement in which it is produced or stored. An operator that needs another placement causes a
+*move*, which reshards the tensor by collectives. A parameter's *state*, which is its gradient and
+optimizer state, has a placement of its own.
+"""
 
 import math
 from collections.abc import Iterable, Iterator
@@ -6,16 +16,23 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from planner.models.operator_sharding import layouts
-from planner.models.operator_sharding.graph import BACKWARD, ROW_BYTES, Node, Tensor
-from planner.models.operator_sharding.layouts import Layout
+from planner.models.operator_sharding.graph import (
+    BACKWARD,
+    CROSS_ENTROPY_REDUCTIONS,
+    ROW_BYTES,
+    Node,
+    Tensor,
+)
+from planner.models.operator_sharding.layouts import OUTPUT, Layout
 from planner.models.operator_sharding.resharding import Path, Router, block_shape
 from planner.models.operator_sharding.view import View
 
-MEMORY_TERMS = ("parameters", "states", "saved", "working")
+_Transfers = dict[tuple[str, Layout, Layout], int]
+"""How often per step a tensor is needed, by (phase, source placement, target placement)."""
 
 
 class Move(NamedTuple):
-    """One re-sharding."""
+    """One resharding of a tensor or of its gradient."""
 
     tensor: Tensor
     phase: str
@@ -23,163 +40,273 @@ class Move(NamedTuple):
     source: Layout
     target: Layout
     times: int
+    """How often it happens in a step."""
     path: Path | None
-    """`None` where no collectives lead there."""
+    """The collectives; `None` if no sequence of collectives reaches the target."""
     seconds: float
-    """Of all its times."""
+    """Seconds per step, including repetitions."""
     exposed: float
-    """Seconds that compute does not hide."""
+    """The part of `seconds` that does not overlap with compute."""
 
 
 class Work(NamedTuple):
-    """What one operator takes, forward and backward."""
+    """The cost of one operator on one device, forward and backward."""
 
     compute: float
+    """Seconds of computation."""
     inside: float
-    """Seconds of its own collectives."""
+    """Seconds of the collectives inside the operator."""
     sent: list[float]
-    """Bytes of these that a device sends, per mesh dimension."""
+    """Bytes that a device sends in those collectives, per mesh dimension."""
     working: float
-    """Bytes of its working set."""
+    """Bytes of its working set: operands and output, and in training also their gradients."""
+
+
+class Resident(NamedTuple):
+    """Bytes that one tensor keeps on a device when the backward pass starts."""
+
+    parameters: float = 0.0
+    states: float = 0.0
+    saved: float = 0.0
 
 
 @dataclass
 class Sharding:
-    """A plan in the terms of the graph."""
+    """A plan whose names and texts have been resolved to the graph's objects and to layouts."""
 
     view: View
     chosen: dict[Node | Tensor, Layout] = field(default_factory=dict)
-    """Signatures of operators and resting placements of parameters."""
+    """The signature of each operator, and the placement in which each parameter is stored."""
     states: dict[Node | Tensor, Layout] = field(default_factory=dict)
+    """The placement of each parameter's state."""
 
     def __post_init__(self) -> None:
         self._router = Router(self.view)
 
-    def at(self, node: Node, slot: int) -> Layout:
-        """Return the placement of an operand of an operator, or of its output (-1)."""
+    def choose(self, owner: Node | Tensor, layout: Layout, *, is_state: bool) -> None:
+        """Set the layout of an operator, a parameter or a parameter's state."""
+        if is_state:
+            self.states[owner] = layout
+        else:
+            self.chosen[owner] = layout
+
+    def placement(self, node: Node, slot: int) -> Layout:
+        """Return the placement of an operator's operand number `slot`, or of its `OUTPUT`."""
         return layouts.placement(node.form, self.chosen[node], slot)
 
     def gradient(self, node: Node, slot: int) -> Layout:
-        """Return the placement of the gradient of an operand, or of the output (-1)."""
+        """Return the placement of the gradient of an operand, or of the `OUTPUT`."""
         return layouts.gradient(node.form, self.chosen[node], slot)
 
     def home(self, tensor: Tensor) -> Layout:
-        """Return where a tensor is made, rests or arrives."""
+        """Return the placement in which a tensor is produced or stored."""
         if tensor.producer is not None:
-            return self.at(self.view.nodes[tensor.producer], -1)
-        return self.chosen.get(tensor) or self.view.pins.get(tensor, self.view.everywhere)
+            return self.placement(self.view.nodes[tensor.producer], OUTPUT)
+        if tensor in self.chosen:
+            return self.chosen[tensor]
+        # Every device can read an input, unless it is pinned.
+        return self.view.pins.get(tensor, self.view.everywhere)
 
-    def held(self, tensor: Tensor, placement: Layout) -> float:
+    def local_bytes(self, tensor: Tensor, placement: Layout) -> float:
         """Return the bytes of a tensor on one device."""
-        return self.elements(tensor, placement) * tensor.width
+        return self.local_elements(tensor, placement) * tensor.width
 
-    def elements(self, tensor: Tensor, placement: Layout) -> int:
+    def local_elements(self, tensor: Tensor, placement: Layout) -> int:
         """Return the elements of a tensor on one device."""
         return math.prod(block_shape(tensor.shape, placement, self.view.sizes))
 
     def work(self, node: Node) -> Work:
         """Return the roofline time of an operator, its own collectives and its working set."""
-        view, form, signature = self.view, node.form, self.chosen[node]
-        back = int(view.training is not None)
-        read = [self.held(each, self.at(node, slot)) for slot, each in enumerate(node.operands)]
-        made = self.held(node.output, self.at(node, -1))
-        touched = read[0] + 2 * made if form.kind == "embedding" else sum(read) + made
-        once = max(
-            form.flop / layouts.ways(signature, view.sizes) / view.device.compute,
-            touched / (view.device.memory_bandwidth or math.inf),
+        view = self.view
+        form = node.form
+        operand_bytes = [
+            self.local_bytes(operand, self.placement(node, slot))
+            for slot, operand in enumerate(node.operands)
+        ]
+        output_bytes = self.local_bytes(node.output, self.placement(node, OUTPUT))
+        tensor_bytes = sum(operand_bytes) + output_bytes
+
+        memory_traffic = tensor_bytes
+        if form.kind == "embedding":
+            # It reads the ids and only their rows of the table, which have the size of the output.
+            memory_traffic = operand_bytes[0] + 2 * output_bytes
+        forward_seconds = max(
+            form.flop / layouts.shard_count(self.chosen[node], view.sizes) / view.device.compute,
+            memory_traffic / (view.device.memory_bandwidth or math.inf),
         )
-        inside, sent = 0.0, [0.0] * len(view.sizes)
-        for at in layouts.cutters(signature, form.axis):
-            size, rounds = view.sizes[at], 0
+
+        inside, sent = self._inner_collectives(node, operand_bytes[0])
+        if view.training is None:
+            return Work(forward_seconds * form.passes, inside, sent, tensor_bytes)
+        compute = forward_seconds * (form.passes + BACKWARD.get(form.kind, 1.0))
+        return Work(compute, inside, sent, 2 * tensor_bytes)
+
+    def _inner_collectives(self, node: Node, operand_bytes: float) -> tuple[float, list[float]]:
+        """Return the seconds of an operator's own collectives, and the bytes per mesh dimension.
+
+        An operator needs them if the axis that it works along is split. `operand_bytes` is the
+        size of its first operand on a device.
+        """
+        view = self.view
+        form = node.form
+        all_passes = form.passes if view.training is None else form.passes + 1
+
+        seconds = 0.0
+        sent = [0.0] * len(view.sizes)
+        for dimension in layouts.dimensions_with(self.chosen[node], form.axis):
+            link = view.mesh[dimension]
+            rounds = 0
             if form.kind == "aggregate":
-                rounds = (form.passes + back) * (size - 1)
-                sent[at] = (form.passes + back) * form.halo * read[0]
+                # In each pass, a vertex is sent to the `halo` other partitions that need it.
+                rounds = all_passes * (link.size - 1)
+                sent[dimension] = all_passes * form.halo * operand_bytes
             elif form.kind in ("norm", "cross_entropy"):
-                block = block_shape(form.shapes[0], self.at(node, 0), view.sizes)
-                del block[form.letters[0].index(form.axis)]
-                sums = form.passes + back if form.kind == "norm" else 3 * form.passes
-                rounds = sums * 2 * (size - 1)
-                sent[at] = rounds * math.prod(block) * ROW_BYTES / size
-            inside += rounds * view.mesh[at].latency + sent[at] / view.mesh[at].bandwidth
-        compute = once * (form.passes + back * BACKWARD.get(form.kind, 1.0))
-        return Work(compute, inside, sent, (1 + back) * (sum(read) + made))
+                # Ring all-reduces add up one statistic per row.
+                row_shape = block_shape(form.shapes[0], self.placement(node, 0), view.sizes)
+                del row_shape[form.letters[0].index(form.axis)]
+                if form.kind == "norm":
+                    all_reduces = all_passes
+                else:
+                    all_reduces = CROSS_ENTROPY_REDUCTIONS * form.passes
+                rounds = all_reduces * 2 * (link.size - 1)
+                sent[dimension] = rounds * math.prod(row_shape) * ROW_BYTES / link.size
+            seconds += rounds * link.latency + sent[dimension] / link.bandwidth
+        return seconds, sent
 
     def moves(self, tensors: Iterable[Tensor]) -> Iterator[Move]:
-        """Yield the re-shardings of tensors and their gradients; readers share equal ones."""
+        """Yield the reshardings of these tensors and their gradients.
+
+        Operators that need a tensor in the same placement share one move.
+        """
         training = self.view.training
         for tensor in tensors:
-            share = 1 - training.hidden if training and tensor.role == "parameter" else 1.0
-            for (phase, source, target), times in self._needs(tensor).items():
-                if source != target:
-                    width = self.view.sent_width(tensor, phase)
-                    sent = tensor if width == tensor.width else replace(tensor, width=width)
-                    path = self._router.path(sent, source, target)
-                    seconds = times * sum(step.seconds for step in path or ())
-                    yield Move(tensor, phase, source, target, times, path, seconds, share * seconds)
+            exposed_share = 1.0
+            if tensor.role == "parameter":
+                transfers = self._parameter_transfers(tensor)
+                if training:
+                    exposed_share = 1 - training.hidden
+            else:
+                transfers = self._activation_transfers(tensor)
 
-    def resident(self, tensor: Tensor, *, in_megatron: bool = False) -> tuple[float, float, float]:
-        """Return the bytes that a tensor keeps as parameter, as state, and saved."""
-        training, readers = self.view.training, self.readers(tensor)
-        saved = {self.at(node, slot) for node, slot in readers if node.saves[slot]}
-        if saved and self.view.is_regathered(tensor, in_megatron=in_megatron):
-            saved = {self.home(tensor)}
+            for (phase, source, target), times in transfers.items():
+                if source == target:
+                    continue
+                # A gradient may be sent at a higher precision than its parameter.
+                width = self.view.sent_width(tensor, phase)
+                payload = tensor if width == tensor.width else replace(tensor, width=width)
+                path = self._router.path(payload, source, target)
+                seconds = times * sum(step.seconds for step in path or ())
+                exposed = exposed_share * seconds
+                yield Move(tensor, phase, source, target, times, path, seconds, exposed)
+
+    def _parameter_transfers(self, parameter: Tensor) -> _Transfers:
+        training = self.view.training
+        readers = self.readers(parameter)
+        home = self.home(parameter)
+        transfers = {("gather", home, self.placement(node, slot)): 1 for node, slot in readers}
+        if training is None:
+            return transfers
+
+        # A gathered copy that was freed must be gathered again for the backward pass.
+        if not training.keep_gathered:
+            for node, slot in readers:
+                if node.saves[slot]:
+                    transfers["gather", home, self.placement(node, slot)] = 2
+
+        # Gradients go to the optimizer state, and the updated values return from there.
+        state = self.states[parameter]
+        for node, slot in readers:
+            transfers["gradient", self.gradient(node, slot), state] = 1
+        transfers["update", state, home] = 1
+        return transfers
+
+    def _activation_transfers(self, tensor: Tensor) -> _Transfers:
+        readers = self.readers(tensor)
+        home = self.home(tensor)
+        forward_passes = max((node.form.passes for node, _ in readers), default=1)
+
+        # A pinned tensor goes to its readers by way of the pinned placement.
+        pinned = self.view.pins.get(tensor, home)
+        transfers = {("forward", home, pinned): forward_passes}
+        for node, slot in readers:
+            transfers["forward", pinned, self.placement(node, slot)] = forward_passes
+
+        # Inputs have no producer, and need no gradient.
+        if self.view.training and tensor.producer is not None:
+            target = self.gradient(self.view.nodes[tensor.producer], OUTPUT)
+            for node, slot in readers:
+                transfers["backward", self.gradient(node, slot), target] = 1
+        return transfers
+
+    def resident(self, tensor: Tensor, *, in_megatron: bool = False) -> Resident:
+        """Return the bytes that a tensor keeps on a device; see `memory` for `in_megatron`."""
+        saved_placements = {
+            self.placement(node, slot) for node, slot in self.readers(tensor) if node.saves[slot]
+        }
+        if saved_placements and self.view.is_regathered(tensor, in_megatron=in_megatron):
+            saved_placements = {self.home(tensor)}
         if tensor.role != "parameter":
-            return 0.0, 0.0, math.fsum(self.held(tensor, each) for each in saved)
-        copies, state = {self.chosen[tensor]}, 0.0
+            saved = math.fsum(self.local_bytes(tensor, copy) for copy in saved_placements)
+            return Resident(saved=saved)
+
+        training = self.view.training
+        copies = {self.chosen[tensor]}
+        state_bytes = 0.0
         if training is not None:
-            copies |= saved if training.keep_gathered else set()
+            if training.keep_gathered:
+                copies |= saved_placements
             widths = self.view.state_widths(tensor)
-            state = self.elements(tensor, self.states[tensor]) * widths.with_state
-            state += self.elements(tensor, self.chosen[tensor]) * widths.with_parameter
-        return math.fsum(self.held(tensor, each) for each in copies), state, 0.0
+            state_bytes = self.local_elements(tensor, self.states[tensor]) * widths.with_state
+            state_bytes += self.local_elements(tensor, self.chosen[tensor]) * widths.with_parameter
+        parameter_bytes = math.fsum(self.local_bytes(tensor, copy) for copy in copies)
+        return Resident(parameters=parameter_bytes, states=state_bytes)
 
     def memory(self, *, in_megatron: bool = False) -> dict[str, float]:
-        """Return the bytes of a device by term, at the turn from forward to backward.
+        """Return the bytes on a device by category, when the backward pass starts.
 
-        With `in_megatron`, activations are saved as under Megatron-LM's sequence parallelism.
+        With `in_megatron`, the output of a norm is saved in shards, as under Megatron-LM's
+        sequence parallelism.
         """
         tensors = self.view.tensors.values()
-        terms = zip(*(self.resident(x, in_megatron=in_megatron) for x in tensors), strict=True)
+        residents = [self.resident(tensor, in_megatron=in_megatron) for tensor in tensors]
+
+        # Operators with the same form and signature have the same working set.
         distinct = {(node.form, self.chosen[node]): node for node in self.view.nodes}
-        working = max(self.work(node).working for node in distinct.values())
-        return dict(zip(MEMORY_TERMS, (*map(math.fsum, terms), working), strict=True))
+        return {
+            "parameters": math.fsum(resident.parameters for resident in residents),
+            "states": math.fsum(resident.states for resident in residents),
+            "saved": math.fsum(resident.saved for resident in residents),
+            "working": max(self.work(node).working for node in distinct.values()),
+        }
 
     def readers(self, tensor: Tensor) -> list[tuple[Node, int]]:
-        """Return the operators that read a tensor, and as which operand."""
-        return [(self.view.nodes[place], slot) for place, slot in tensor.readers]
+        """Return the operators that read a tensor, each with the number of that operand."""
+        return [(self.view.nodes[node_index], slot) for node_index, slot in tensor.readers]
 
     def owned(self, node: Node) -> list[Tensor]:
-        """Return the inputs and parameters that an operator reads first, and its output."""
-        given = [each for each in dict.fromkeys(node.operands) if each.producer is None]
-        return [*(each for each in given if self.readers(each)[0][0] is node), node.output]
+        """Return the tensors whose moves are reported under an operator.
+
+        These are the inputs and parameters that it is the first to read, and its output.
+        """
+        first_read = [
+            operand
+            for operand in dict.fromkeys(node.operands)
+            if operand.producer is None and self.view.nodes[operand.readers[0].node_index] is node
+        ]
+        return [*first_read, node.output]
 
     def choices(self) -> Iterator[tuple[Node | Tensor, Layout, bool]]:
-        """Yield every signature and resting placement, and whether it is that of a state."""
-        yield from ((*item, False) for item in self.chosen.items())
-        yield from ((*item, True) for item in self.states.items() if self.view.training)
+        """Yield each decision of the plan as (operator or parameter, layout, is_state)."""
+        for owner, layout in self.chosen.items():
+            yield owner, layout, False
+        if self.view.training:
+            for owner, layout in self.states.items():
+                yield owner, layout, True
 
     def forbidden(self) -> Iterator[tuple[str, str]]:
-        """Yield each field of the instance that rules a choice out, and that choice."""
+        """For each forbidden decision, yield the instance's field that forbids it, and a label."""
         for owner, layout, is_state in self.choices():
-            if rule := self.view.forbids(owner, layout, is_state=is_state):
-                yield rule, f"{'state of ' * is_state}{owner.name}: {layouts.text(layout)}"
-
-    def _needs(self, tensor: Tensor) -> dict[tuple[str, Layout, Layout], int]:
-        training, readers, home = self.view.training, self.readers(tensor), self.home(tensor)
-        if tensor.role == "parameter":
-            needs = {("gather", home, self.at(*each)): 1 for each in readers}
-            if training and not training.keep_gathered:
-                needs |= {("gather", home, self.at(x, at)): 2 for x, at in readers if x.saves[at]}
-            if training:
-                state = self.states[tensor]
-                needs |= {("gradient", self.gradient(*each), state): 1 for each in readers}
-                needs["update", state, home] = 1
-            return needs
-        times = max((node.form.passes for node, _ in readers), default=1)
-        pinned = self.view.pins.get(tensor, home)
-        needs = {("forward", home, pinned): times}
-        needs |= {("forward", pinned, self.at(*each)): times for each in readers}
-        if training and tensor.producer is not None:
-            wanted = self.gradient(self.view.nodes[tensor.producer], -1)
-            needs |= {("backward", self.gradient(*each), wanted): 1 for each in readers}
-        return needs
+            constraint = self.view.forbidding_field(owner, layout, is_state=is_state)
+            if constraint:
+                name = f"state of {owner.name}" if is_state else owner.name
+                yield constraint, f"{name}: {layouts.text(layout)}"

@@ -1,4 +1,11 @@
-"""An instance as the graph, the mesh, and what each operator and parameter may choose."""
+"""The compiled instance: its graph, its mesh, and the shardings allowed by pins and frameworks.
+
+A plan gives each operator a *signature*, and each parameter one *placement* for its values and one
+for its *state*, which is its gradient and optimizer state. Signatures and placements are both
+*layouts*, with one entry per mesh dimension: a split axis, `B` (replicated) or `P` (partial sum).
+The *owner* of a layout is the operator or tensor that has it. A *pin* is a layout that the user
+has fixed.
+"""
 
 import fnmatch
 import functools
@@ -11,37 +18,54 @@ from planner.models.operator_sharding import frameworks, layouts
 from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.input.fields import Fields
 from planner.models.operator_sharding.input.named import role_of, written_out
-from planner.models.operator_sharding.input.shapes import GraphError, build_graph, unknown, wrong
-from planner.models.operator_sharding.layouts import B, Layout, P
+from planner.models.operator_sharding.input.shapes import (
+    GraphError,
+    build_graph,
+    graph_error,
+    unknown_name,
+)
+from planner.models.operator_sharding.layouts import OUTPUT, B, Layout, P
 
-FITS = 1 + 1e-12
-"""Memory may exceed its limit by this factor, which is rounding."""
+MEMORY_TOLERANCE = 1 + 1e-12
+"""Memory may exceed its limit by this factor, to allow for rounding."""
+_WEIGHT_SLOT = 1
+"""The operators of a transformer have their weight as the second operand."""
 
 
 class StateWidths(NamedTuple):
-    """Bytes of gradient and optimizer state per element, by the placement that they follow."""
+    """Bytes of gradient and optimizer state per element of a parameter."""
 
     with_parameter: float
+    """The bytes that are sharded like the parameter itself."""
     with_state: float
+    """The bytes that are sharded by the placement of the state."""
 
 
 class View:
-    """The compiled instance; making it raises `GraphError` for errors of graph and pins."""
+    """The compiled instance. Raises `GraphError` if the graph or a pin is invalid."""
 
     def __init__(self, instance: Fields) -> None:
-        self.mesh, self.device = instance.topology.dimensions, instance.topology.device
+        self.mesh = instance.topology.dimensions
         self.sizes = tuple(dimension.size for dimension in self.mesh)
-        self.training, self.policy = instance.training, instance.policy
+        self.device = instance.topology.device
+        self.everywhere: Layout = (B,) * len(self.sizes)
+        """The placement with a replica on every device."""
+
+        self.training = instance.training
+        self.policy = instance.policy
         self.limit = instance.limits.memory
-        self.capacity = math.inf if self.limit is None else self.limit * FITS
-        self.has_megatron_memory = bool(self.policy.framework_memory) and any(
-            name in frameworks.MEGATRON for name in self.policy.frameworks
-        )
+        self.capacity = math.inf if self.limit is None else self.limit * MEMORY_TOLERANCE
+        """Bytes that a plan may use on a device."""
+        is_megatron = any(name in frameworks.MEGATRON for name in self.policy.frameworks)
+        self.has_megatron_memory = bool(self.policy.framework_memory) and is_megatron
+        """Whether memory is counted as Megatron-LM allocates it, with unsharded gradients."""
+
         self.is_named = not instance.model.operators
+        """Whether the graph is generated for a transformer, MoE or GNN, not listed by the user."""
         model = written_out(instance.model, is_training=self.training is not None)
         self.nodes, self.tensors = build_graph(model, self.training)
-        self.parameters = [each for each in self.tensors.values() if each.role == "parameter"]
-        self.everywhere: Layout = (B,) * len(self.sizes)
+        self.parameters = [tensor for tensor in self.tensors.values() if tensor.role == "parameter"]
+
         self.pins: dict[Node | Tensor, Layout] = {}
         self._domains: dict[object, tuple[Layout, ...]] = {}
         issues = list(self._read_pins(instance))
@@ -54,121 +78,153 @@ class View:
         return {node.name: node for node in self.nodes}
 
     def is_regathered(self, tensor: Tensor, *, in_megatron: bool = False) -> bool:
-        """Return whether an activation is saved as it is made, not as its readers take it.
+        """Return whether an activation is saved in shards, and gathered again for backward.
 
         Megatron-LM does so with the output of a norm under sequence parallelism (Korthikanti et
         al., arXiv 2205.05198, section 4.2.2); compute hides the second gather. `in_megatron`
-        asks for that whatever the policy's frameworks.
+        applies this rule even if the policy does not name that framework.
         """
-        applies = in_megatron or "megatron_sequence" in self.policy.frameworks
-        if not (applies and self.policy.regather_inputs) or tensor.producer is None:
+        is_sequence_parallel = in_megatron or "megatron_sequence" in self.policy.frameworks
+        if not is_sequence_parallel or not self.policy.regather_inputs:
             return False
-        return self.nodes[tensor.producer].form.kind == "norm"
+        return tensor.producer is not None and self.nodes[tensor.producer].form.kind == "norm"
 
     def sent_width(self, tensor: Tensor, phase: str) -> float:
-        """Return the bytes per element that a tensor is sent with in a phase of the step."""
+        """Return the bytes per element with which a tensor is sent in a phase of the step."""
         if phase == "gradient" and self.training and self.training.reduce_at_gradient_bytes:
             return max(tensor.width, self.training.gradient_bytes)
         return tensor.width
 
     def state_widths(self, parameter: Tensor) -> StateWidths:
-        """Return where the gradient and the optimizer state of a parameter take memory."""
+        """Return the bytes per element of a parameter's gradient and optimizer state."""
         training = self.training
         if training is None:
             return StateWidths(with_parameter=0.0, with_state=0.0)
         if not self.has_megatron_memory:
             both = training.optimizer_bytes + training.gradient_bytes
             return StateWidths(with_parameter=0.0, with_state=both)
+
+        # Megatron-LM keeps a gradient buffer for all weights that a rank holds.
         gradient = max(parameter.width, training.gradient_bytes)
-        state = frameworks.megatron_state(training.optimizer_bytes, gradient)
+        state = frameworks.megatron_state_bytes(training.optimizer_bytes, gradient)
         return StateWidths(with_parameter=gradient, with_state=state)
 
     def read(self, owner: Node | Tensor, written: str, *, is_pin: bool = False) -> Layout:
-        """Return the signature or placement that a text writes; raises `ValueError`."""
-        open_ = {"*": 0} if is_pin else {}
-        if isinstance(owner, Node):
-            words = layouts.signature_words(owner.form) | open_
-            return layouts.parse(written, words, owner.output.letters, self.sizes)
-        words = layouts.placement_words(owner.shape)
-        if owner.role == "parameter":
-            del words["P"]
-            words |= open_
-        return layouts.parse(written, words, owner.letters, self.sizes)
+        """Parse a signature or placement; raises `ValueError` if the owner cannot have it."""
+        lengths = _symbols_of(owner)
 
-    def forbids(self, owner: Node | Tensor, layout: Layout, *, is_state: bool = False) -> str:
-        """Return the field that rules out a signature or resting placement; empty if none does."""
+        # A pin may say `*` only where the planner has a choice: for operators and parameters.
+        if is_pin and (isinstance(owner, Node) or owner.role == "parameter"):
+            lengths["*"] = 0
+        letters = owner.output.letters if isinstance(owner, Node) else owner.letters
+        return layouts.parse(written, lengths, letters, self.sizes)
+
+    def forbidding_field(
+        self, owner: Node | Tensor, layout: Layout, *, is_state: bool = False
+    ) -> str:
+        """Return the field of the instance that rules out a layout, or "" if it is allowed."""
+        # The pin of a parameter does not apply to its state.
         if not is_state and not layouts.matches(layout, self.pins.get(owner, layout)):
             return "pin"
         for name in self.policy.frameworks:
             if not self.expresses(name, owner, layout, is_state=is_state):
                 return "policy.frameworks"
-        if isinstance(owner, Node) and self._ends_whole(owner):
-            return "model" if P in layouts.placement(owner.form, layout, -1) else ""
+        if isinstance(owner, Node) and self._must_reduce_output(owner):
+            if P in layouts.placement(owner.form, layout, OUTPUT):
+                return "model"
         return ""
 
-    def expresses(self, name: str, owner: Node | Tensor, layout: Layout, *, is_state: bool) -> bool:
-        """Return whether a framework has this signature or resting placement."""
+    def expresses(
+        self, framework: str, owner: Node | Tensor, layout: Layout, *, is_state: bool
+    ) -> bool:
+        """Return whether a framework can give an operator or a parameter this layout."""
         if isinstance(owner, Node):
-            return frameworks.runs(name, role_of(owner.name), layout, self.sizes)
-        used = None
-        if name.startswith("megatron"):
-            node = self.nodes[owner.readers[0][0]]
-            signature = frameworks.megatron(role_of(node.name), self.sizes, sequence=False)
-            used = layouts.placement(node.form, signature, 1)
-        return frameworks.holds(name, layout, used, is_state=is_state)
+            return frameworks.allows_signature(framework, role_of(owner.name), layout, self.sizes)
+
+        megatron_placement = None
+        if framework in frameworks.MEGATRON:
+            node = self.nodes[owner.readers[0].node_index]
+            role = role_of(node.name)
+            signature = frameworks.megatron_signature(role, self.sizes, sequence_parallel=False)
+            megatron_placement = layouts.placement(node.form, signature, _WEIGHT_SLOT)
+        return frameworks.allows_placement(framework, layout, megatron_placement, is_state=is_state)
 
     def domain(self, owner: Node | Tensor, *, is_state: bool = False) -> tuple[Layout, ...]:
-        """Return what an operator or parameter may choose; equal ones get the same object.
+        """Return the allowed layouts of an operator or parameter, in order of preference.
 
-        Ties go to the earliest: the finest cut, then from left to right, then the first axis.
+        The solvers break ties by this order: more shards first, then splits from left to right,
+        then earlier axes. Equivalent owners get the same tuple object, so callers can use its `id`
+        to recognise identical layers.
         """
-        kind = (owner.form, self._ends_whole(owner)) if isinstance(owner, Node) else owner.shape
+        kind = (
+            (owner.form, self._must_reduce_output(owner))
+            if isinstance(owner, Node)
+            else owner.shape
+        )
+        # Megatron-LM's rules depend on the role, which is the name without its layer number.
         role = role_of(owner.name) if self.policy.frameworks and self.is_named else ""
         key = (kind, role, self.pins.get(owner), is_state)
-        if key not in self._domains:
-            if isinstance(owner, Node):
-                words = layouts.signature_words(owner.form)
-            else:
-                words = layouts.placement_words(owner.shape)
-                del words["P"]
-            every = layouts.every_layout(words, self.sizes)
-            found = [each for each in every if not self.forbids(owner, each, is_state=is_state)]
-            found.sort(key=lambda x: (-layouts.ways(x, self.sizes), not layouts.is_in_order(x)))
-            self._domains[key] = tuple(found)
+        if key in self._domains:
+            return self._domains[key]
+
+        def preference(layout: Layout) -> tuple[int, bool]:
+            return -layouts.shard_count(layout, self.sizes), not layouts.is_in_order(layout)
+
+        allowed = [
+            layout
+            for layout in layouts.every_layout(_symbols_of(owner), self.sizes)
+            if not self.forbidding_field(owner, layout, is_state=is_state)
+        ]
+        self._domains[key] = tuple(sorted(allowed, key=preference))
         return self._domains[key]
 
-    def _ends_whole(self, node: Node) -> bool:
-        """Return whether this makes the result of a named model, which is no partial sum."""
-        is_last = self.is_named and self.training is None and node is self.nodes[-1]
-        return is_last and node.output not in self.pins
+    def _must_reduce_output(self, node: Node) -> bool:
+        """Return whether the operator's output may not be a partial sum.
+
+        This holds for the final result of inference with a generated model, since no later operator
+        would pay for its reduction. If the result is pinned, resharding to the pin pays instead.
+        """
+        is_final_result = self.is_named and self.training is None and node is self.nodes[-1]
+        return is_final_result and node.output not in self.pins
 
     def _read_pins(self, instance: Fields) -> Iterator[Issue]:
-        known: dict[str, Node | Tensor] = {**self.tensors, **self.operators}
+        """Fill `pins` from the instance's names and patterns, and yield the errors."""
+        owners: dict[str, Node | Tensor] = {**self.tensors, **self.operators}
         for key, written in instance.pin.items():
-            names = [key] if key in known else fnmatch.filter(known, key)
+            names = [key] if key in owners else fnmatch.filter(owners, key)
             try:
                 if not names:
-                    raise unknown(("pin", key), "tensor or operator", key, known)
+                    raise unknown_name(("pin", key), "tensor or operator", key, owners)
                 for name in names:
-                    # A name in full goes before a pattern.
+                    # An exact name overrides a pattern.
                     if name == key or name not in instance.pin:
-                        self._pin(key, known[name], written)
+                        self._pin(key, owners[name], written)
             except GraphError as error:
                 yield from error.issues
 
     def _pin(self, key: str, owner: Node | Tensor, written: str) -> None:
-        loc, name = ("pin", key), owner.name
+        loc = ("pin", key)
+        name = owner.name
         if name in self.tensors and name in self.operators:
-            raise wrong("pin-layout", loc, f"`{name}` is a tensor and an operator", "Rename one.")
+            message = f"`{name}` is a tensor and an operator"
+            raise graph_error("pin-layout", loc, message, "Rename one.")
+
         try:
             layout = self.read(owner, written, is_pin=True)
         except ValueError as error:
             fix = "Write one entry per mesh dimension, with shard counts that divide their axes."
-            raise wrong("pin-layout", loc, f"`{name}`: {error}", fix) from None
+            raise graph_error("pin-layout", loc, f"`{name}`: {error}", fix) from None
+
         if self.pins.setdefault(owner, layout) != layout:
-            raise wrong(
-                "pin-layout",
-                loc,
-                f"two patterns pin `{name}` differently",
-                "Make one pattern more specific.",
-            )
+            message = f"two patterns pin `{name}` differently"
+            raise graph_error("pin-layout", loc, message, "Make one pattern more specific.")
+
+
+def _symbols_of(owner: Node | Tensor) -> dict[str, int]:
+    """Return the symbols that the owner's layout may have, each with the length that it splits."""
+    if isinstance(owner, Node):
+        return layouts.signature_symbols(owner.form)
+    lengths = layouts.placement_symbols(owner.shape)
+    if owner.role == "parameter":
+        del lengths["P"]
+    return lengths

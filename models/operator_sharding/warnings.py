@@ -1,4 +1,4 @@
-"""Why the step time or the memory of a plan may not hold on real devices."""
+"""Warnings that a plan's step time or memory may not hold on real devices."""
 
 from collections.abc import Iterator
 
@@ -34,7 +34,7 @@ WARNINGS = {
 
 
 def uncounted_time(sharding: Sharding, compute: float, hidden: float) -> Iterator[PlanWarning]:
-    """Yield what the step time leaves out.
+    """Yield a warning for each cost that the step time leaves out.
 
     Parameters
     ----------
@@ -47,23 +47,29 @@ def uncounted_time(sharding: Sharding, compute: float, hidden: float) -> Iterato
 
     """
     view = sharding.view
+
+    # The generated models have many operators without FLOP, such as norms and additions.
     if view.is_named and view.device.memory_bandwidth is None:
-        free = sum(node.form.flop == 0 for node in view.nodes)
+        untimed = sum(node.form.flop == 0 for node in view.nodes)
         yield PlanWarning(
             code="memory-traffic-free",
             field="topology.device.memory_bandwidth",
-            message=f"Memory traffic is not counted, so {counted(free, 'operator')} without FLOP "
-            "take 0 s. Set `topology.device.memory_bandwidth`.",
+            message=f"Memory traffic is not counted, so {counted(untimed, 'operator')} without "
+            "FLOP take 0 s. Set `topology.device.memory_bandwidth`.",
         )
+
     if hidden > compute:
         yield PlanWarning(
             code="overlap-exceeds-compute",
             field="training.hidden",
             message=f"{readable(hidden, DURATION)} of communication are assumed to overlap "
-            f"with only "
-            f"{readable(compute, DURATION)} of compute. Lower `training.hidden`.",
+            f"with only {readable(compute, DURATION)} of compute. Lower `training.hidden`.",
         )
-    for tensor in () if view.training else view.tensors.values():
+
+    # In inference, a tensor that no operator reads is a result. Only a pin makes it be reduced.
+    if view.training:
+        return
+    for tensor in view.tensors.values():
         if not tensor.readers and tensor not in view.pins and P in sharding.home(tensor):
             yield PlanWarning(
                 code="result-left-partial",
@@ -74,7 +80,7 @@ def uncounted_time(sharding: Sharding, compute: float, hidden: float) -> Iterato
 
 
 def megatron_overflow(view: View, needed: float) -> PlanWarning:
-    """Return the warning for a plan that needs `needed` bytes in Megatron-LM, which is too much."""
+    """Return the warning that the `needed` bytes in Megatron-LM exceed the memory limit."""
     if view.has_megatron_memory:
         field = "limits.memory"
         fix = "Add devices, or raise `limits.memory`."

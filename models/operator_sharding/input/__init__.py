@@ -1,1 +1,1 @@
-"""What a user writes, and how it becomes a graph of operators."""
+"""The input fields, and their translation into a graph of operators."""

@@ -1,4 +1,4 @@
-"""What a user writes: a device mesh, a model, and what is fixed or limited."""
+"""The input fields: a device mesh, a model, training settings, limits, pins and a policy."""
 
 import re
 from collections.abc import Mapping
@@ -21,9 +21,11 @@ Framework = Literal["dtensor", "jax", "oneflow", "megatron", "megatron_sequence"
 
 
 def _letters(value: object) -> object:
-    """Return axes as one word, be they written `th`, `t h` or `[t, h]`."""
-    if isinstance(value, list | tuple) and all(isinstance(x, str) and len(x) == 1 for x in value):
-        value = "".join(value)
+    """Return axis letters as one string, whether they are written `th`, `t h` or `[t, h]`."""
+    if isinstance(value, list | tuple):
+        if all(isinstance(letter, str) and len(letter) == 1 for letter in value):
+            value = "".join(value)
+
     word = "" if value is None else re.sub(r"[\s,]", "", str(value))
     if not re.fullmatch("[a-z]{0,6}", word) or len(set(word)) < len(word):
         message = f"`{word[:60]}` is not a list of up to six distinct lowercase letters"
@@ -34,6 +36,7 @@ def _letters(value: object) -> object:
 
 
 def _entries(value: object) -> object:
+    """Return a list such as `[S0, B]` as the text `S0 B`."""
     return " ".join(map(str, value)) if isinstance(value, list | tuple) else value
 
 
@@ -139,19 +142,22 @@ class Transformer(Record):
 def transformer_fields(model: shared.Transformer) -> dict[str, Any]:
     """Return the fields of `Transformer` for a shared description, or raise a validation error.
 
-    A window becomes full attention, and a tied embedding two matrices.
+    Sliding-window attention becomes full attention, and a tied embedding becomes two matrices.
     """
-    priced = ("experts", "window", "head_size")
-    lacking = [each.phrase for name, each in model.features.items() if name not in priced]
+    supported = ("experts", "window", "head_size")
+    unsupported = [
+        feature.phrase for name, feature in model.features.items() if name not in supported
+    ]
     if model.moe_layers and model.shared_feed_forward:
-        lacking.append("shared experts")
+        unsupported.append("shared experts")
     if model.moe_layers and model.feed_forward_layers:
-        lacking.append("dense layers among MoE layers")
-    if lacking:
+        unsupported.append("dense layers among MoE layers")
+    if unsupported:
         label = f"`{model.name}`" if model.name else "the model"
-        message = f"{label} has {', '.join(lacking)}, which `operator_sharding` does not model"
+        message = f"{label} has {', '.join(unsupported)}, which `operator_sharding` does not model"
         fix = "Use `hierarchical_sharding`, or list the model's `operators`."
         raise field_error("model-unsupported", message, fix)
+
     fields = model.model_dump(include={"layers", "hidden", "heads", "vocabulary", "gated"})
     fields |= {"kv_heads": model.key_value_heads, "ffn": model.effective_feed_forward}
     if "head_size" in model.features:

@@ -1,1 +1,1 @@
-"""Cost tables that the methods and the certificate check share; the evaluator uses none."""
+"""Cost tables for the solvers and for verification. The evaluator does not use them."""

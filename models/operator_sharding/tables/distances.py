@@ -1,7 +1,15 @@
-"""Seconds between all placements of a tensor: shortest paths over ring collectives."""
+"""Resharding times between all placements of a tensor, by the Floyd-Warshall algorithm.
+
+Along each mesh dimension, a placement splits an axis of the tensor (`S`), replicates the tensor
+(`B`) or holds partial sums (`P`). One ring collective changes one mesh dimension. If that dimension
+has n devices with v bytes each, a device sends (n-1) v in an all-gather, (n-1)/n v in an all-to-all
+or reduce-scatter, and twice that in an all-reduce (OneFlow, arXiv 2110.15032, where these are
+summed over the devices).
+"""
 
 import math
 from collections import defaultdict
+from typing import NamedTuple
 
 import numpy as np
 
@@ -12,34 +20,65 @@ from planner.models.operator_sharding.layouts import Layout
 from planner.models.operator_sharding.view import View
 
 
-def distances(view: View, shape: Shape, width: float) -> tuple[dict[Layout, int], FloatArray]:
-    """Return the number of each placement and seconds[from, to], infinite where no path leads.
+class _Ring(NamedTuple):
+    steps: int
+    share: float
+    """The fraction of its bytes that a device sends in each step."""
 
-    Two placements that differ along one mesh dimension of size n are one collective apart. Of its
-    v bytes a device sends (n-1) v in an all-gather, (n-1)/n v in an all-to-all or reduce-scatter,
-    twice that in an all-reduce (OneFlow, arXiv 2110.15032, there summed over devices).
+
+def distances(view: View, shape: Shape, width: float) -> tuple[dict[Layout, int], FloatArray]:
+    """Return the index of each placement, and the matrix seconds[source, target].
+
+    `width` is the bytes per element. An entry is infinite if no collectives lead to the target.
     """
-    every = list(layouts.every_layout(layouts.placement_words(shape), view.sizes))
-    held = [math.prod(shape) * width / layouts.ways(each, view.sizes) for each in every]
-    seconds = np.full((len(every), len(every)), np.inf)
-    for at, link in enumerate(view.mesh):
-        n = link.size
-        # Ring steps, and the share of v that each sends.
-        rings = {"SB": (n - 1, 1.0), "SS": (n - 1, 1 / n), "PS": (n - 1, 1 / n)}
-        rings |= {"PB": (2 * n - 2, 1 / n), "BS": (0, 0.0)}
-        rings |= {"BP": (0, 0.0)} if view.policy.to_partial else {}
-        # A cut that is not the last of its axis leaves a gap in the turns, and so stays alone.
-        alike = defaultdict(list)
-        for number, each in enumerate(every):
-            alike[each[:at] + each[at + 1 :]].append((number, each[at][0][0]))
-        for group in alike.values():
-            for source, old in group:
-                for target, new in group:
-                    if old + new in rings:
-                        steps, share = rings[old + new]
-                        sent = share * held[source]
-                        seconds[source, target] = steps * (link.latency + sent / link.bandwidth)
+    placements = list(layouts.every_layout(layouts.placement_symbols(shape), view.sizes))
+    local_bytes = [
+        math.prod(shape) * width / layouts.shard_count(placement, view.sizes)
+        for placement in placements
+    ]
+
+    seconds = np.full((len(placements), len(placements)), np.inf)
+    for dimension, link in enumerate(view.mesh):
+        rings = _rings(link.size, to_partial=view.policy.to_partial)
+        for group in _neighbour_groups(placements, dimension):
+            for source, old_kind in group:
+                for target, new_kind in group:
+                    ring = rings.get(old_kind + new_kind)
+                    if ring is None:
+                        continue
+                    sent = ring.share * local_bytes[source]
+                    seconds[source, target] = ring.steps * (link.latency + sent / link.bandwidth)
+
     np.fill_diagonal(seconds, 0.0)
-    for via in range(len(every)):
+    for via in range(len(placements)):
         np.minimum(seconds, seconds[:, via, None] + seconds[via], out=seconds)
-    return {each: number for number, each in enumerate(every)}, seconds
+    return {placement: index for index, placement in enumerate(placements)}, seconds
+
+
+def _rings(devices: int, *, to_partial: bool) -> dict[str, _Ring]:
+    """Return the possible collectives, by the old and the new kind of placement."""
+    rings = {
+        "SB": _Ring(devices - 1, 1.0),  # all-gather
+        "SS": _Ring(devices - 1, 1 / devices),  # all-to-all
+        "PS": _Ring(devices - 1, 1 / devices),  # reduce-scatter
+        "PB": _Ring(2 * devices - 2, 1 / devices),  # all-reduce
+        "BS": _Ring(0, 0.0),  # a local slice
+    }
+    if to_partial:
+        rings["BP"] = _Ring(0, 0.0)
+    return rings
+
+
+def _neighbour_groups(placements: list[Layout], dimension: int) -> list[list[tuple[int, str]]]:
+    """Group the placements that differ only in one mesh dimension, as (index, `S`, `B` or `P`).
+
+    Only the last of several nested splits of an axis can be undone. This needs no test, because the
+    entries of a placement number the splits of an axis consecutively: changing an earlier split
+    would leave a gap in the numbers, so such a placement is alone in its group.
+    """
+    groups = defaultdict(list)
+    for index, placement in enumerate(placements):
+        symbol, _ = placement[dimension]
+        other_dimensions = placement[:dimension] + placement[dimension + 1 :]
+        groups[other_dimensions].append((index, symbol[0]))
+    return list(groups.values())

@@ -1,9 +1,19 @@
-"""The terms of a labelling problem as joint tables over their variables."""
+"""The factor graph of the sharding problem, on which variable elimination works.
+
+Each variable chooses the sharding of an operator or parameter, and has costs of its own. A *term*
+is the cost of resharding or saving a tensor: a table whose row is selected by the variable of the
+tensor's source, and whose columns by the variables of its readers (see `costs`). This module turns
+all these costs into *factors*: arrays with one axis for each variable in their *scope*.
+
+The memory limit, and the limits on counts that branching adds, are not enforced by the factors.
+They enter as Lagrange multipliers: a `price` per byte, and a *toll* per counted variable.
+"""
 
 import functools
 import math
 from collections import defaultdict
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -13,173 +23,256 @@ from planner.models.operator_sharding.tables.costs import Costs, End, Memo, Term
 
 Scope = tuple[int, ...]
 Factor = tuple[Scope, FloatArray]
-"""Variables in rising order, and a table with an axis for each."""
+"""Variables in ascending order, and a table with an axis for each."""
+_Penalty = tuple[tuple[int, ...], float]
+"""Some values of a variable, and the extra cost of taking one of them."""
 
-MOST_STORED = 30_000_000
-"""Entries of a table that is kept."""
-MOST_JOINED = 1_000_000_000
-"""Entries of the sum from which one variable is minimised out, a slice at a time."""
-_CROWDED = 50_000
-"""Two readers get proxies from so many pairs of signatures on; more readers always do."""
+MAX_STORED_ENTRIES = 30_000_000
+"""The largest table that is kept in memory. A tuning value."""
+MAX_JOINED_ENTRIES = 1_000_000_000
+"""The largest sum of tables from which a variable is eliminated, in slices. A tuning value."""
+_MIN_PAIRS_FOR_PROXIES = 50_000
+"""Two readers get proxies only if they have this many pairs of values. A tuning value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Region:
-    """The plans of one case of a proof."""
+    """The set of plans at one node of the branch-and-bound tree."""
 
     above: float = -math.inf
+    """A plan's largest working set has more bytes than this."""
     cap: float = math.inf
-    """The largest working set has more bytes than `above`, and at most so many."""
+    """A plan's largest working set has at most this many bytes."""
     banned: frozenset[tuple[int, int]] = frozenset()
-    """Variables with values that they do not have."""
+    """The excluded pairs of variable and value."""
     quotas: tuple[CountSplit, ...] = ()
-    """Counts that are at most their `most`. Like memory they are priced, not enforced."""
+    """For each quota, at most `most` of its `variables` have one of its `values`."""
 
     def halves(self, split: Split, costs: Costs) -> tuple["Region", "Region"]:
-        """Return two regions that together hold all plans of this one."""
+        """Return the subregion in which the split's condition holds, and its complement."""
         if isinstance(split, WorkingSplit):
-            low = replace(self, cap=min(self.cap, split.cap))
-            return low, replace(self, above=max(self.above, split.cap))
-        if isinstance(split, CountSplit):
-            # More than k of n have these values where at most n - k - 1 have others.
-            values = set(range(len(costs.variables[split.variables[0]].domain))) - set(split.values)
-            most = len(split.variables) - split.most - 1
-            other = CountSplit(variables=split.variables, values=tuple(sorted(values)), most=most)
-            few = replace(self, quotas=(*self.quotas, split))
-            return few, replace(self, quotas=(*self.quotas, other))
-        count = len(costs.variables[split.variable].domain)
-        every = {(split.variable, value) for value in range(count)}
-        named = every & {(split.variable, value) for value in split.values}
-        first = replace(self, banned=self.banned | (every - named))
-        return first, replace(self, banned=self.banned | named)
+            within_cap = replace(self, cap=min(self.cap, split.cap))
+            above_cap = replace(self, above=max(self.above, split.cap))
+            return within_cap, above_cap
 
-    def floor(self, costs: Costs) -> float:
-        """Return bytes that the largest working set has at least; infinite without any plan."""
-        levels = costs.levels
-        return float(levels[(levels > self.above) & (levels <= self.cap)].min(initial=np.inf))
+        if isinstance(split, CountSplit):
+            # More than k of n variables have these values if at most n - k - 1 have other values.
+            value_count = len(costs.variables[split.variables[0]].domain)
+            other_values = set(range(value_count)) - set(split.values)
+            complement = CountSplit(
+                variables=split.variables,
+                values=tuple(sorted(other_values)),
+                most=len(split.variables) - split.most - 1,
+            )
+            few = replace(self, quotas=(*self.quotas, split))
+            many = replace(self, quotas=(*self.quotas, complement))
+            return few, many
+
+        value_count = len(costs.variables[split.variable].domain)
+        all_pairs = {(split.variable, value) for value in range(value_count)}
+        listed_pairs = all_pairs & {(split.variable, value) for value in split.values}
+        with_values = replace(self, banned=self.banned | (all_pairs - listed_pairs))
+        without_values = replace(self, banned=self.banned | listed_pairs)
+        return with_values, without_values
+
+    def min_working(self, costs: Costs) -> float:
+        """Return a lower bound on a plan's largest working set; infinite if no size is possible."""
+        sizes = costs.working_sizes
+        return float(sizes[(sizes > self.above) & (sizes <= self.cap)].min(initial=np.inf))
+
+
+class _JointCosts(NamedTuple):
+    """The sums of all terms that have the same scope."""
+
+    seconds: FloatArray
+    resident: FloatArray
 
 
 class Factors:
-    """The scopes of the tables of a problem; the tables are made when first asked for.
+    """The factors of a problem: one per variable, followed by one per scope of its terms.
 
-    Variables with one value are in no scope. Each of several readers of a tensor may have a
-    proxy, numbered after the variables, that tells only which placement it wants.
+    The scopes are known at once, but the tables are only computed when needed. A variable with a
+    single value is in no scope.
+
+    A tensor with several readers would need a table over all their signatures, although only the
+    placement that each reader needs matters. Such a reader is therefore replaced by a *proxy*, an
+    extra variable with one value per class of signatures that treat the tensor alike.
     """
 
     def __init__(self, costs: Costs) -> None:
-        self.costs, self._memo = costs, Memo()
-        self.sizes = [len(each.domain) for each in costs.variables]
-        by_tensor, self._groups = defaultdict(list), defaultdict[Scope, list[Term]](list)
+        self.costs = costs
+        self.sizes = [len(variable.domain) for variable in costs.variables]
+        """The number of values of each variable, followed by those of the proxies."""
+        self._memo = Memo()
+
+        terms_by_tensor = defaultdict(list)
         for term in costs.terms:
-            by_tensor[term.tensor].append(term)
-        for terms in by_tensor.values():
+            terms_by_tensor[term.tensor].append(term)
+
+        self._terms_by_scope = defaultdict[Scope, list[Term]](list)
+        for terms in terms_by_tensor.values():
             for term in self._with_proxies(terms):
-                ends = {end.variable for end in (term.source, *term.readers)}
-                self._groups[tuple(sorted(x for x in ends if self.sizes[x] > 1))].append(term)
-        own = [(number,) * (len(each.domain) > 1) for number, each in enumerate(costs.variables)]
-        self.scopes: list[Scope] = [*own, *self._groups]
+                scope = self._scope({end.variable for end in term.ends})
+                self._terms_by_scope[scope].append(term)
+
+        unary_scopes = [self._scope({variable}) for variable in range(len(costs.variables))]
+        self.scopes: list[Scope] = [*unary_scopes, *self._terms_by_scope]
+
+    def _scope(self, variables: set[int]) -> Scope:
+        return tuple(sorted(variable for variable in variables if self.sizes[variable] > 1))
 
     def entries(self, scope: Scope | set[int]) -> int:
-        """Return the size of a table over some variables."""
-        return math.prod([self.sizes[each] for each in scope])
+        """Return the size of a table over these variables."""
+        return math.prod([self.sizes[variable] for variable in scope])
 
     def priced(
         self, price: float | None, region: Region, tolls: tuple[float, ...] = ()
     ) -> list[Factor]:
-        """Return tables of seconds + `price` x resident bytes, or of bytes alone for `None`.
+        """Return the factors of seconds + `price` x resident bytes, or of bytes alone for `None`.
 
-        A value that a quota of the region counts pays the toll of that quota.
+        Values that the region bans, or whose working set exceeds its cap, cost infinity. Values
+        that a quota of the region counts cost its toll more. Equal tables are the same object.
         """
 
-        def mixed(seconds: FloatArray, resident: FloatArray) -> FloatArray:
+        def objective(seconds: FloatArray, resident: FloatArray) -> FloatArray:
             if price is None:
+                # An impossible resharding takes infinitely long, and must stay infinite.
                 return scaled(seconds, 0.0) + resident
-            return seconds + price * resident if price and resident.any() else seconds
+            if price and resident.any():
+                return seconds + price * resident
+            return seconds
 
-        def own(each: Variable, extras: list[tuple[Scope, float]]) -> FloatArray:
-            table = np.where(each.working > region.cap, np.inf, mixed(each.seconds, each.resident))
-            for values, extra in extras:
-                table[list(values)] += extra
+        def unary_table(variable: Variable, penalties: list[_Penalty]) -> FloatArray:
+            cost = objective(variable.seconds, variable.resident)
+            table = np.where(variable.working > region.cap, np.inf, cost)
+            for values, penalty in penalties:
+                table[list(values)] += penalty
             return table.squeeze()
 
-        memo, extras = Memo(), defaultdict[int, list[tuple[Scope, float]]](list)
-        for variable, value in sorted(region.banned):
-            extras[variable].append(((value,), math.inf))
+        penalties_of = defaultdict[int, list[_Penalty]](list)
+        for index, value in sorted(region.banned):
+            penalties_of[index].append(((value,), math.inf))
         for quota, toll in zip(region.quotas, tolls, strict=False):
-            for variable in quota.variables if toll else ():
-                extras[variable].append((quota.values, toll))
-        tables = [
-            memo.once((id(each.seconds), id(each.resident), *extras[at]), own, each, extras[at])
-            for at, each in enumerate(self.costs.variables)
-        ]
-        tables += [memo.once(id(pair), mixed, *pair) for pair in self._joint]
+            if toll:
+                for index in quota.variables:
+                    penalties_of[index].append((quota.values, toll))
+
+        memo = Memo()
+        tables = []
+        for index, variable in enumerate(self.costs.variables):
+            key = (id(variable.seconds), id(variable.resident), *penalties_of[index])
+            tables.append(memo.once(key, unary_table, variable, penalties_of[index]))
+        for joint in self._joint_costs:
+            tables.append(memo.once(id(joint), objective, joint.seconds, joint.resident))
         return list(zip(self.scopes, tables, strict=True))
 
     @functools.cached_property
-    def kinds(self) -> list[object]:
-        """For each table a key that equal tables share."""
-        keys: list[object] = [(id(x.seconds), id(x.resident)) for x in self.costs.variables]
-        for scope, terms in self._groups.items():
-            axis = {variable: place for place, variable in enumerate(scope)}
-            keys.append(
-                tuple(
-                    (
-                        id(term.table),
-                        *((axis.get(v), id(x)) for v, x in (term.source, *term.readers)),
-                    )
-                    for term in terms
-                )
-            )
+    def table_keys(self) -> list[object]:
+        """A key for each factor. Factors with the same key have the same costs."""
+        keys: list[object] = [
+            (id(variable.seconds), id(variable.resident)) for variable in self.costs.variables
+        ]
+
+        # A joint table is determined by its terms' arrays, and by the axes that these apply to.
+        for scope, terms in self._terms_by_scope.items():
+            axis_of = {variable: axis for axis, variable in enumerate(scope)}
+            term_keys = []
+            for term in terms:
+                ends = [(axis_of.get(end.variable), id(end.positions)) for end in term.ends]
+                term_keys.append((id(term.table), *ends))
+            keys.append(tuple(term_keys))
         return keys
 
     @functools.cached_property
-    def _joint(self) -> list[list[FloatArray]]:
-        memo, keys = Memo(), self.kinds[len(self.costs.variables) :]
-        groups = zip(keys, self._groups.items(), strict=True)
-        return [memo.once(key, self._tables, *group) for key, group in groups]
+    def _joint_costs(self) -> list[_JointCosts]:
+        memo = Memo()
+        keys = self.table_keys[len(self.costs.variables) :]
+        return [
+            memo.once(key, self._sum_terms, scope, terms)
+            for key, (scope, terms) in zip(keys, self._terms_by_scope.items(), strict=True)
+        ]
 
-    def _tables(self, scope: Scope, terms: list[Term]) -> list[FloatArray]:
-        """Return the seconds and the bytes of the terms of one scope."""
-        sums: list[FloatArray] = [np.zeros([self.sizes[each] for each in scope]), np.zeros(())]
+    def _sum_terms(self, scope: Scope, terms: list[Term]) -> _JointCosts:
+        seconds: FloatArray = np.zeros([self.sizes[variable] for variable in scope])
+        resident: FloatArray = np.zeros(())
         for term in terms:
-            places = (
-                place.reshape([-1 if each == variable else 1 for each in scope])
-                for variable, place in (term.source, *term.readers)
-            )
-            sums[term.is_memory] = sums[term.is_memory] + term.spread(*places)
-        return sums
+            # Lay each end's rows or columns along its variable's axis, so that they broadcast.
+            positions = [
+                end.positions.reshape([-1 if variable == end.variable else 1 for variable in scope])
+                for end in term.ends
+            ]
+            if term.is_memory:
+                resident = resident + term.cost_array(*positions)
+            else:
+                seconds = seconds + term.cost_array(*positions)
+        return _JointCosts(seconds, resident)
 
     def _with_proxies(self, terms: list[Term]) -> list[Term]:
-        crowd = {end.variable for term in terms if len(term.readers) > 1 for end in term.readers}
-        if len(crowd) < 2 or (len(crowd) == 2 and self.entries(crowd) < _CROWDED):
+        """Return the terms of one tensor, with proxies for its readers where that is worthwhile."""
+        joint_readers = {
+            end.variable for term in terms if len(term.readers) > 1 for end in term.readers
+        }
+        if len(joint_readers) < 2:
             return terms
-        places = defaultdict(list)
-        for term in terms:
-            for variable, place in (term.source, *term.readers):
-                places[variable].append(place)
-        links, stands = [], dict[tuple[int, int], End]()
-        for variable in sorted(crowd):
-            old = places[variable]
-            new, which, own, same = self._memo.once(tuple(map(id, old)), _classes, old)
-            if len(own) < self.sizes[variable]:
-                proxy = len(self.sizes)
-                self.sizes.append(len(own))
-                stands |= {(variable, id(a)): End(proxy, b) for a, b in zip(old, new, strict=True)}
-                ends = End(proxy, own), (End(variable, which),)
-                links.append(Term("proxy", terms[0].tensor, *ends, same))
+        if len(joint_readers) == 2 and self.entries(joint_readers) < _MIN_PAIRS_FOR_PROXIES:
+            return terms
 
-        def moved(end: End) -> End:
-            return stands.get((end.variable, id(end.place)), end)
+        position_arrays = defaultdict(list)
+        for term in terms:
+            for end in term.ends:
+                position_arrays[end.variable].append(end.positions)
+
+        links = []
+        proxy_ends: dict[tuple[int, int], End] = {}
+        for variable in sorted(joint_readers):
+            arrays = position_arrays[variable]
+            classes = self._memo.once(tuple(map(id, arrays)), _value_classes, arrays)
+            if len(classes.indices) == self.sizes[variable]:
+                continue  # A proxy would have as many values as the variable.
+
+            proxy = len(self.sizes)
+            self.sizes.append(len(classes.indices))
+            for by_value, by_class in zip(arrays, classes.position_arrays, strict=True):
+                proxy_ends[variable, id(by_value)] = End(proxy, by_class)
+
+            # An extra term forces the proxy to equal the class of the variable's value.
+            source = End(proxy, classes.indices)
+            reader = End(variable, classes.class_of_value)
+            links.append(Term("proxy", terms[0].tensor, source, (reader,), classes.equality))
+
+        def redirect(end: End) -> End:
+            return proxy_ends.get((end.variable, id(end.positions)), end)
 
         return links + [
-            term._replace(source=moved(term.source), readers=tuple(map(moved, term.readers)))
+            term._replace(source=redirect(term.source), readers=tuple(map(redirect, term.readers)))
             for term in terms
         ]
 
 
-def _classes(places: list[IntArray]) -> tuple[list[IntArray], IntArray, IntArray, FloatArray]:
-    """Return the places by class of values, each value's class, the classes, and their link."""
-    _, first, which = np.unique(places, axis=1, return_index=True, return_inverse=True)
-    order, own = np.argsort(first), np.arange(len(first))
-    link = np.where(own[:, None] == own, 0.0, np.inf)
-    return [each[first[order]] for each in places], np.argsort(order)[which.ravel()], own, link
+class _ValueClasses(NamedTuple):
+    """A partition of a variable's values into classes."""
+
+    indices: IntArray
+    """0, 1, ..., one for each class."""
+    class_of_value: IntArray
+    position_arrays: list[IntArray]
+    """The variable's position arrays, indexed by class instead of by value."""
+    equality: FloatArray
+    """A table over pairs of classes: 0 on the diagonal, and infinite elsewhere."""
+
+
+def _value_classes(position_arrays: list[IntArray]) -> _ValueClasses:
+    """Group the values of a variable that select the same row or column in every term."""
+    _, first_value, unique_index = np.unique(
+        position_arrays, axis=1, return_index=True, return_inverse=True
+    )
+
+    # Number the classes by their first value, so that ties still go to the earliest value.
+    order = np.argsort(first_value)
+    indices = np.arange(len(first_value))
+    return _ValueClasses(
+        indices=indices,
+        class_of_value=np.argsort(order)[unique_index.ravel()],
+        position_arrays=[positions[first_value[order]] for positions in position_arrays],
+        equality=np.where(indices[:, None] == indices, 0.0, np.inf),
+    )
