@@ -1,6 +1,13 @@
-"""Why a plan is as it is: what the next best signature or placement would cost, and in what."""
+"""Sensitivity analysis of a plan: the next best sharding of each operator and tensor, and its cost.
 
-import functools
+Each operator and parameter is a *variable*, whose values are its allowed *layouts*: signatures for
+an operator, placements for a parameter. An alternative value is costed in one of two ways:
+
+- with all other variables fixed, which gives its change of time and memory;
+- with all other variables re-optimised for time, ignoring memory. This is only meaningful if the
+  plan is itself the fastest of all plans.
+"""
+
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -11,7 +18,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.operator_sharding import layouts
 from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.instance import OperatorSharding
-from planner.models.operator_sharding.layouts import Layout
+from planner.models.operator_sharding.layouts import OUTPUT, Layout
 from planner.models.operator_sharding.step import Sharding
 from planner.models.operator_sharding.tables.costs import Memo
 from planner.models.operator_sharding.tables.factors import Region
@@ -24,122 +31,205 @@ class Alternative(NamedTuple):
     layout: Layout
     seconds: float
     memory: float | None
-    """Bytes, where all else stays as it is; `None` where all else is chosen again for speed."""
+    """Extra bytes with all other variables fixed; `None` if the others were re-optimised."""
+
+
+class RunnersUp(NamedTuple):
+    """The next best signatures of an operator; `None` if there is no such signature."""
+
+    overall: Alternative | None
+    other_split: Alternative | None
+    """The best that differs in more than the order in which mesh dimensions split an axis."""
+
+
+class _Changes(NamedTuple):
+    """What each value of a variable adds to the plan's costs, with all other variables fixed."""
+
+    seconds: FloatArray
+    memory: FloatArray
+    seconds_by_cause: dict[str, FloatArray]
+    """The keys are `operator` for its own time, and the phases of reshardings."""
 
 
 class Alternatives:
-    """The alternatives to a plan that keeps its pins and policy."""
+    """The alternatives to a plan, which must respect the pins and the policy."""
 
     def __init__(self, instance: OperatorSharding, sharding: Sharding) -> None:
-        self._instance, self._costs, self._memo = instance, instance.costs, Memo()
-        variables = self._costs.variables
-        self._number = {each.owner: at for at, each in enumerate(variables) if not each.is_state}
-        values = [
-            each.domain.index((sharding.states if each.is_state else sharding.chosen)[each.owner])
-            for each in variables
-        ]
+        self._instance = instance
+        self._costs = instance.costs
+        self._memo = Memo()
+
+        self._index_of: dict[Node | Tensor, int] = {}
+        values = []
+        working_sets = [0.0]
+        for index, variable in enumerate(self._costs.variables):
+            if variable.is_state:
+                layout = sharding.states[variable.owner]
+            else:
+                layout = sharding.chosen[variable.owner]
+                self._index_of[variable.owner] = index
+            value = variable.domain.index(layout)
+            values.append(value)
+            working_sets.append(variable.working[value])
+
         self._point = self._costs.point(values)
-        self._noise = self._point.seconds * 1e-11
-        self._peaks = sorted([0.0, *(x.working[v] for x, v in zip(variables, values, strict=True))])
+        self._second_working, self._largest_working = sorted(working_sets)[-2:]
+        self._rounding_noise = self._point.seconds * 1e-11
 
-    def runners_up(self, nodes: Sequence[Node]) -> list[tuple[Alternative | None, ...]]:
-        """Return of each operator the next best signature, and the next that differs beyond order.
+    def runners_up(self, nodes: Sequence[Node]) -> list[RunnersUp]:
+        """Return the next best signatures of each operator."""
+        indices = [self._index_of[node] for node in nodes]
+        other_signatures = {}
+        other_splits = {}
+        for index in indices:
+            domain = self._costs.variables[index].domain
+            unordered = self._memo.once(id(domain), list, map(layouts.symbols, domain))
+            other_signatures[index] = self._other_values(index, domain)
+            other_splits[index] = self._other_values(index, unordered)
 
-        Beside the fastest of all plans, everything else is chosen again, memory aside. Beside any
-        other, everything else stays, and signatures that fit come first.
-        """
-        steps, numbers = elimination_of(self._instance), [self._number[node] for node in nodes]
-        fastest = steps.solve(0.0, Region()) if steps.is_narrow else None
-        is_best = fastest and self._costs.point(fastest).seconds >= self._point.seconds * (1 - 1e-9)
-        rivals = {each: self._rivals(each) for each in numbers}
-        wanted = {each: splits or every for each, (every, splits) in rivals.items()}
-        losses = steps.losses(wanted) if is_best else {}
+        # `losses` computes the cheapest values up to the first of those that it is given. The other
+        # splits are a subset of the other signatures, so asking for them covers both.
+        losses = {}
+        if self._is_fastest_plan():
+            wanted = {index: other_splits[index] or other_signatures[index] for index in indices}
+            losses = elimination_of(self._instance).losses(wanted)
+
         return [
-            tuple(self._runner_up(each, others, losses.get(each)) for others in rivals[each])
-            for each in numbers
+            RunnersUp(
+                overall=self._runner_up(index, other_signatures[index], losses.get(index)),
+                other_split=self._runner_up(index, other_splits[index], losses.get(index)),
+            )
+            for index in indices
         ]
 
-    def _rivals(self, number: int) -> tuple[list[int], list[int]]:
-        """Return the other signatures of an operator, and those that differ beyond order."""
-        domain = self._costs.variables[number].domain
-        words = self._memo.once(id(domain), lambda: [[word for word, _ in x] for x in domain])
-        return self._others(number, domain), self._others(number, words)
+    def _is_fastest_plan(self) -> bool:
+        """Return whether elimination confirms that no plan of any size is faster."""
+        elimination = elimination_of(self._instance)
+        fastest = elimination.solve(0.0, Region()) if elimination.is_narrow else None
+        if not fastest:
+            return False
+        return self._costs.point(fastest).seconds >= self._point.seconds * (1 - 1e-9)
 
     def _runner_up(
-        self, number: int, others: list[int], losses: FloatArray | None
+        self, index: int, candidates: list[int], reoptimised_seconds: FloatArray | None
     ) -> Alternative | None:
-        if losses is not None:
-            return self._cheapest(number, others, losses)
-        seconds, memory, _ = self._changes(number)
-        fitting = [each for each in others if self._fits(memory[each])]
-        found = self._cheapest(number, fitting, seconds, memory)
-        return found or self._cheapest(number, others, seconds, memory)
+        if reoptimised_seconds is not None:
+            return self._cheapest(index, candidates, reoptimised_seconds)
+
+        # With everything else fixed, prefer the signatures that fit in memory.
+        changes = self._changes(index)
+        fitting = [value for value in candidates if self._fits(changes.memory[value])]
+        best_fitting = self._cheapest(index, fitting, changes.seconds, changes.memory)
+        return best_fitting or self._cheapest(index, candidates, changes.seconds, changes.memory)
 
     def decision(self, tensor: Tensor) -> tuple[str, Alternative | None]:
-        """Return the term that decides a placement, and the best other one while all else stays.
+        """Return why a tensor has its placement, and the best other one with all else fixed.
 
-        For a parameter that is one of another size. The term is what grows most (`operator`, or a
-        phase of moves), `memory`, `tie`, `pin`, `input`, `no_choice`, or `nothing` where the other
-        placement is better.
+        The reason is one of:
+
+        - `operator`, or a phase of resharding: the time that the alternative increases most;
+        - `memory`: the alternative is no slower, but does not fit;
+        - `tie`: it is equally fast, and fits;
+        - `nothing`: it is faster, and fits;
+        - `pin`, `input` or `no_choice`: there is no alternative.
         """
         view = self._instance.view
         if tensor.role == "input":
-            return "pin" if tensor in view.pins else "input", None
+            return ("pin" if tensor in view.pins else "input"), None
+
+        # An activation's placement is decided by the signature of the operator that produces it.
         owner = tensor if tensor.producer is None else view.nodes[tensor.producer]
-        number = self._number[owner]
-        variable = self._costs.variables[number]
-        keys = variable.resident.tolist()
+        index = self._index_of[owner]
+        variable = self._costs.variables[index]
         if isinstance(owner, Node):
-            made = functools.partial(layouts.placement, owner.form, slot=-1)
-            keys = self._memo.once((id(variable.domain), -1), list, map(made, variable.domain))
-        seconds, memory, terms = self._changes(number)
-        found = self._cheapest(number, self._others(number, keys), seconds, memory)
-        if found is None:
-            return "pin" if owner in view.pins else "no_choice", None
-        value = variable.domain.index(found.layout)
-        if found.seconds > 0:
-            term = max(terms, key=lambda name: terms[name][value])
-        elif not self._fits(memory[value]):
-            term = "memory"
+            candidates = self._other_values(index, self._output_placements(owner))
         else:
-            term = "nothing" if found.seconds else "tie"
-        return term, found._replace(layout=keys[value]) if owner is not tensor else found
+            # For a parameter, only a placement of another size is of interest.
+            candidates = self._other_values(index, variable.resident.tolist())
 
-    def _fits(self, more: float) -> bool:
-        return self._point.memory + more <= self._instance.view.capacity
+        changes = self._changes(index)
+        alternative = self._cheapest(index, candidates, changes.seconds, changes.memory)
+        if alternative is None:
+            return ("pin" if owner in view.pins else "no_choice"), None
 
-    def _others(self, number: int, keys: Sequence[object]) -> list[int]:
-        own = keys[self._point.values[number]]
-        return [value for value, key in enumerate(keys) if key != own]
+        value = variable.domain.index(alternative.layout)
+        if alternative.seconds > 0:
+            by_cause = changes.seconds_by_cause
+            reason = max(by_cause, key=lambda cause: by_cause[cause][value])
+        elif not self._fits(changes.memory[value]):
+            reason = "memory"
+        elif alternative.seconds:
+            reason = "nothing"
+        else:
+            reason = "tie"
+
+        if isinstance(owner, Node):
+            alternative = alternative._replace(layout=self._output_placements(owner)[value])
+        return reason, alternative
+
+    def _output_placements(self, node: Node) -> list[Layout]:
+        """Return the placement of an operator's output under each of its signatures."""
+        domain = self._costs.variables[self._index_of[node]].domain
+        placements = (layouts.placement(node.form, signature, OUTPUT) for signature in domain)
+        return self._memo.once((id(domain), OUTPUT), list, placements)
+
+    def _fits(self, extra_bytes: float) -> bool:
+        return self._point.memory + extra_bytes <= self._instance.view.capacity
+
+    def _other_values(self, index: int, key_by_value: Sequence[object]) -> list[int]:
+        """Return the values of a variable whose key differs from that of the plan's value."""
+        current_key = key_by_value[self._point.values[index]]
+        return [value for value, key in enumerate(key_by_value) if key != current_key]
 
     def _cheapest(
-        self, number: int, among: list[int], seconds: FloatArray, memory: FloatArray | None = None
+        self,
+        index: int,
+        candidates: list[int],
+        seconds: FloatArray,
+        memory: FloatArray | None = None,
     ) -> Alternative | None:
-        least = float(seconds[among].min(initial=np.inf))
-        if least == np.inf:
+        """Return the first of the fastest candidate values; `None` if none of them can run."""
+        minimum = float(seconds[candidates].min(initial=np.inf))
+        if minimum == np.inf:
             return None
-        value = among[int((seconds[among] <= least + self._noise).argmax())]
+
+        is_fastest = seconds[candidates] <= minimum + self._rounding_noise
+        value = candidates[int(is_fastest.argmax())]
         return Alternative(
-            self._costs.variables[number].domain[value],
-            least if abs(least) > self._noise else 0.0,
-            None if memory is None else float(memory[value]),
+            layout=self._costs.variables[index].domain[value],
+            seconds=minimum if abs(minimum) > self._rounding_noise else 0.0,
+            memory=None if memory is None else float(memory[value]),
         )
 
-    def _changes(self, number: int) -> tuple[FloatArray, FloatArray, dict[str, FloatArray]]:
-        """Return what each value of one variable adds: seconds, bytes, and seconds by term."""
-        variable, values = self._costs.variables[number], self._point.values
-        sums: dict[str, FloatArray] = defaultdict(lambda: np.zeros(len(variable.domain)))
-        beside = self._peaks[-2 if variable.working[values[number]] == self._peaks[-1] else -1]
-        sums["operator"] += variable.seconds
-        sums["saved"] += variable.resident + np.maximum(variable.working, beside)
-        for term in (self._costs.terms[each] for each in self._costs.touching[number]):
-            ends = (term.source, *term.readers)
-            sums[term.name] += term.spread(*(x if v == number else x[values[v]] for v, x in ends))
-        terms = {name: total - total[values[number]] for name, total in sums.items()}
-        memory = terms.pop("saved")
-        return np.sum(list(terms.values()), axis=0), memory, terms
+    def _changes(self, index: int) -> _Changes:
+        variable = self._costs.variables[index]
+        values = self._point.values
+        current = values[index]
+
+        # Only the largest working set counts, so compare with the largest of the other operators.
+        other_working = self._largest_working
+        if variable.working[current] == self._largest_working:
+            other_working = self._second_working
+        memory = variable.resident + np.maximum(variable.working, other_working)
+
+        seconds: dict[str, FloatArray] = defaultdict(lambda: np.zeros(len(variable.domain)))
+        seconds["operator"] += variable.seconds
+        for term_index in self._costs.incident_terms[index]:
+            # Look the term up for all values of this variable, and the plan's value of the others.
+            term = self._costs.terms[term_index]
+            positions = [
+                end.positions if end.variable == index else end.positions[values[end.variable]]
+                for end in term.ends
+            ]
+            if term.is_memory:
+                memory += term.cost_array(*positions)
+            else:
+                seconds[term.name] += term.cost_array(*positions)
+
+        by_cause = {cause: total - total[current] for cause, total in seconds.items()}
+        return _Changes(np.sum(list(by_cause.values()), axis=0), memory - memory[current], by_cause)
 
 
 def alternatives(instance: OperatorSharding, sharding: Sharding) -> Alternatives | None:
-    """Return the alternatives to a plan; `None` where it breaks a pin or the policy."""
+    """Return the alternatives to a plan; `None` if it breaks a pin or the policy."""
     return None if any(sharding.forbidden()) else Alternatives(instance, sharding)

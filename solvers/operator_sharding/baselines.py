@@ -1,13 +1,19 @@
-"""Layouts that people and other tools choose. They keep pins and policy, and ignore memory.
+"""Baselines: data parallelism, FSDP, Megatron-LM's layouts, and two greedy heuristics.
 
-Where shards would be uneven or a pin is in the way, an operator gets the nearest signature. For
-Megatron-LM such a layout only serves as a warm start: its methods return plans that it can run.
-Optimizer state, and parameters that the layout leaves open, lie where they cost least.
+A baseline is built in two steps:
+
+1. Each operator gets the baseline's *target* signature or, if pins or uneven shards rule that out,
+   the nearest allowed one. `propagate` has no targets, and takes the cheapest signature given the
+   earlier operators.
+2. Variable elimination finds the fastest placements of parameters and optimizer state among those
+   that the baseline allows.
+
+Baselines respect the pins and the policy, but ignore the memory limit. An approximation of
+Megatron-LM's layout serves only as a warm start: `cannot_run` refuses it as a method.
 """
 
 import functools
 import math
-from collections.abc import Iterator
 
 import numpy as np
 
@@ -29,123 +35,188 @@ NAMES = (
     "fully_sharded", "data_parallel", "megatron", "megatron_sequence", "propagate", "per_dimension"
 )  # fmt: skip
 
+# The distance of a signature from its target. In each mesh dimension that differs, replication is
+# nearer than another split. An unusual order of splits only breaks ties.
+_REPLICATED_DISTANCE = 4
+_OTHER_SYMBOL_DISTANCE = 5
+_OUT_OF_ORDER_DISTANCE = 0.5
+
 
 def refuses(name: str, instance: OperatorSharding) -> str | None:
     """Say why a baseline has no layout for an instance."""
-    if name.startswith("megatron") and not frameworks.is_for(name, instance):
+    if name in frameworks.MEGATRON and not frameworks.supports_instance(name, instance):
         return "it needs a dense `model.transformer`"
     return None
 
 
 def cannot_run(name: str, instance: OperatorSharding) -> str | None:
-    """Say why a baseline has no layout, or none that the framework of its name can run."""
-    if (why := refuses(name, instance)) or name not in frameworks.MEGATRON:
-        return why
+    """Say why a baseline has no layout, or why Megatron-LM could not run the one named after it."""
+    refusal = refuses(name, instance)
+    if refusal or name not in frameworks.MEGATRON:
+        return refusal
+
+    # Identical layers share their allowed layouts, so only the first of them is checked.
     view = instance.view
     owners: list[Node | Tensor] = [*view.nodes, *view.parameters]
-    # Equal layers share their domain, so one of them stands for all.
-    distinct = {(role_of(x.name), id(view.domain(x))): x for x in reversed(owners)}
+    distinct = {(role_of(owner.name), id(view.domain(owner))): owner for owner in reversed(owners)}
     for owner in reversed(distinct.values()):
-        if not any(view.expresses(name, owner, x, is_state=False) for x in view.domain(owner)):
-            cause = (
-                "its pin" if owner in view.pins else "this mesh and policy (shards must be even)"
-            )
-            return f"Megatron-LM's layout of `{owner.name}` is not possible with {cause}"
+        if any(
+            view.expresses(name, owner, option, is_state=False) for option in view.domain(owner)
+        ):
+            continue
+        cause = "its pin" if owner in view.pins else "this mesh and policy (shards must be even)"
+        return f"Megatron-LM's layout of `{owner.name}` is not possible with {cause}"
     return None
 
 
 def layout(name: str, instance: OperatorSharding) -> Point | None:
-    """Return the plan of a baseline; `None` where it does not reach a pinned partial sum."""
-    costs, view, memo = instance.costs, instance.view, Memo()
-    wishes = dict(zip(view.nodes, _wishes(name, instance), strict=False))
-    fixed: dict[int, int] = {}
-    for number, each in enumerate(costs.variables):
-        if isinstance(each.owner, Node):
-            score, wish = _after(costs, number, fixed, memo), wishes.get(each.owner)
-            if wish is not None:
-                distance = memo.once((id(each.domain), wish), _distance, each.domain, wish)
-                score = np.where(np.isinf(score), np.inf, distance)
-            fixed[number] = int(score.argmin())
-    rest, banned = costs.fixed(fixed), set()
-    for number, each in enumerate(costs.variables):
-        if name in NAMES[:2] and number not in fixed and not each.is_state:
-            held = each.resident.min() if name == "fully_sharded" else each.resident.max()
-            banned |= {(number, value) for value in np.flatnonzero(each.resident != held).tolist()}
-        if name in frameworks.MEGATRON and number not in fixed:
-            key = (role_of(each.owner.name), id(each.domain))
-            banned |= {(number, value) for value in memo.once(key, _foreign, name, view, each)}
-    values = Elimination(rest).solve(0.0, Region(banned=frozenset(banned)))
+    """Return the plan of a baseline; `None` if it does not produce a partial sum that is pinned."""
+    costs = instance.costs
+    signatures = _choose_signatures(costs, _targets(name, instance))
+    banned = _banned_placements(name, instance)
+
+    values = Elimination(costs.fixed(signatures)).solve(0.0, Region(banned=banned))
     if values is None:
         return None
-    return costs.point([fixed.get(number, value) for number, value in enumerate(values)])
+    return costs.point([signatures.get(index, value) for index, value in enumerate(values)])
 
 
-def _foreign(framework: str, view: View, variable: Variable) -> list[int]:
-    """Return the values of a variable that a framework cannot express, unless that is all."""
-    found = [
-        value
-        for value, placement in enumerate(variable.domain)
-        if not view.expresses(framework, variable.owner, placement, is_state=variable.is_state)
-    ]
-    return found if len(found) < len(variable.domain) else []
+def _targets(name: str, instance: OperatorSharding) -> dict[Node, Layout]:
+    """Return the signature that a baseline prescribes for each operator, if it does."""
+    view = instance.view
+    if name == "propagate":
+        return {}
+
+    if name in frameworks.MEGATRON:
+        sequence_parallel = name == "megatron_sequence"
+        return {
+            node: frameworks.megatron_signature(
+                role_of(node.name), view.sizes, sequence_parallel=sequence_parallel
+            )
+            for node in view.nodes
+        }
+
+    if name == "per_dimension":
+        # If any dimension has no solution, its list is empty and there are no targets.
+        by_dimension = [_solve_dimension(instance, index) for index in range(len(view.sizes))]
+        signatures = map(layouts.in_order, zip(*by_dimension, strict=False))
+        return dict(zip(view.nodes, signatures, strict=False))
+
+    # Data parallelism and FSDP split the batch along every mesh dimension.
+    return {
+        node: layouts.in_order([letter] * len(view.sizes))
+        for node, letter in batch_letters(view).items()
+    }
 
 
-def _after(costs: Costs, number: int, fixed: dict[int, int], memo: Memo) -> FloatArray:
-    """Return the seconds of each signature with the moves from what is there before it."""
-    seconds = costs.variables[number].seconds.copy()
-    for term in (costs.terms[each] for each in costs.touching[number]):
+def _solve_dimension(instance: OperatorSharding, dimension: int) -> list[str]:
+    """Return each operator's best symbol on a mesh of only this dimension; empty if that fails."""
+    view = instance.view
+    mesh = instance.topology.model_copy(update={"dimensions": (view.mesh[dimension],)})
+    policy = Policy(to_partial=instance.policy.to_partial)
+    pins = {owner.name: layouts.symbols(pin)[dimension] for owner, pin in view.pins.items()}
+    costs = instance.changed(topology=mesh, pin=pins, policy=policy).costs
+
+    # Costing at most four readers of a tensor jointly keeps the tables small.
+    elimination = Elimination(costs.relaxed(max_readers=4))
+    values = elimination.solve(0.0, Region()) if elimination.is_narrow else None
+    if values is None:
+        return []
+
+    best_symbols = []
+    for variable, value in zip(costs.variables, values, strict=True):
+        if isinstance(variable.owner, Node):
+            (symbol,) = layouts.symbols(variable.domain[value])
+            best_symbols.append(symbol)
+    return best_symbols
+
+
+def _choose_signatures(costs: Costs, targets: dict[Node, Layout]) -> dict[int, int]:
+    """Return the value of each operator's variable, chosen in the order of the graph."""
+    memo = Memo()
+    chosen: dict[int, int] = {}
+    for index, variable in enumerate(costs.variables):
+        if not isinstance(variable.owner, Node):
+            continue
+        score = _seconds_given_earlier(costs, index, chosen, memo)
+        target = targets.get(variable.owner)
+        if target is not None:
+            # Infinite time means that the operands cannot be resharded for this signature.
+            distances = memo.once(
+                (id(variable.domain), target), _distances, variable.domain, target
+            )
+            score = np.where(np.isinf(score), np.inf, distances)
+        chosen[index] = int(score.argmin())
+    return chosen
+
+
+def _seconds_given_earlier(
+    costs: Costs, index: int, chosen: dict[int, int], memo: Memo
+) -> FloatArray:
+    """Return the seconds of each signature of an operator, with the resharding of its operands."""
+    seconds = costs.variables[index].seconds.copy()
+    for term_index in costs.incident_terms[index]:
+        # A term's table has a row per placement of the source, and a column per one of a reader.
+        term = costs.terms[term_index]
         source, rows = term.source
-        for variable, columns in term.readers:
-            if variable != number or term.is_memory:
+        for reader, columns in term.readers:
+            if reader != index or term.is_memory:
                 continue
-            if source == number:
+            if source == index:
+                # An input or a pinned tensor has a fixed row, which is listed under its reader.
                 seconds += term.table[rows, columns]
-            elif source in fixed:
-                seconds += term.table[rows[fixed[source]], columns]
+            elif source in chosen:
+                seconds += term.table[rows[chosen[source]], columns]
             else:
+                # The source is still undecided, as for a parameter, so assume its cheapest row.
                 seconds += memo.once(id(term.table), term.table.min, 0)[columns]
     return seconds
 
 
-def _distance(domain: tuple[Layout, ...], wish: Layout) -> FloatArray:
-    """Return how far each signature is from a wish; repeating is nearer than another split."""
-    return np.array(
-        [
-            sum((a != b) * (4 if a == "B" else 5) for (a, _), (b, _) in zip(x, wish, strict=True))
-            + 0.5 * (not layouts.is_in_order(x))
-            for x in domain
-        ]
-    )
+def _distances(signatures: tuple[Layout, ...], target: Layout) -> FloatArray:
+    distances = []
+    for signature in signatures:
+        distance = 0.0 if layouts.is_in_order(signature) else _OUT_OF_ORDER_DISTANCE
+        for (symbol, _), (target_symbol, _) in zip(signature, target, strict=True):
+            if symbol != target_symbol:
+                distance += _REPLICATED_DISTANCE if symbol == "B" else _OTHER_SYMBOL_DISTANCE
+        distances.append(distance)
+    return np.array(distances)
 
 
-def _wishes(name: str, instance: OperatorSharding) -> Iterator[Layout]:
-    """Yield the signature that a baseline wants for each operator; none where it is greedy."""
-    view = instance.view
-    if name.startswith("megatron"):
-        for node in view.nodes:
-            yield frameworks.megatron(role_of(node.name), view.sizes, sequence=name != "megatron")
-    elif name == "per_dimension":
-        alone = [_alone(instance, at) for at in range(len(view.sizes))]
-        yield from map(layouts.in_order, zip(*alone, strict=False))
-    elif name != "propagate":
-        for letter in batch_letters(view).values():
-            yield layouts.in_order([letter] * len(view.sizes))
+def _banned_placements(name: str, instance: OperatorSharding) -> frozenset[tuple[int, int]]:
+    """Return the pairs (variable, value) of parameters and states that a baseline does not use."""
+    memo = Memo()
+    banned: set[tuple[int, int]] = set()
+    for index, variable in enumerate(instance.costs.variables):
+        if isinstance(variable.owner, Node):
+            continue
+
+        values: list[int] = []
+        resident = variable.resident
+        if name in frameworks.MEGATRON:
+            key = (role_of(variable.owner.name), id(variable.domain))
+            values = memo.once(key, _inexpressible_values, name, instance.view, variable)
+        elif name == "fully_sharded" and not variable.is_state:
+            values = np.flatnonzero(resident != resident.min()).tolist()
+        elif name == "data_parallel" and not variable.is_state:
+            values = np.flatnonzero(resident != resident.max()).tolist()
+        banned.update((index, value) for value in values)
+    return frozenset(banned)
 
 
-def _alone(instance: OperatorSharding, at: int) -> list[str]:
-    """Return the best word of each operator on a mesh of one of the dimensions."""
-    mesh = instance.topology.model_copy(update={"dimensions": instance.view.mesh[at : at + 1]})
-    policy = Policy(to_partial=instance.policy.to_partial)
-    pins = {owner.name: pin[at][0] for owner, pin in instance.view.pins.items()}
-    costs = instance.changed(topology=mesh, pin=pins, policy=policy).costs
-    steps = Elimination(costs.relaxed(4))
-    values = steps.solve(0.0, Region()) if steps.is_narrow else None
-    pairs = zip(costs.variables, values or (), strict=False)
-    return [each.domain[value][0][0] for each, value in pairs if isinstance(each.owner, Node)]
+def _inexpressible_values(framework: str, view: View, variable: Variable) -> list[int]:
+    """Return the values that a framework cannot express, unless that would leave no value."""
+    values = [
+        value
+        for value, placement in enumerate(variable.domain)
+        if not view.expresses(framework, variable.owner, placement, is_state=variable.is_state)
+    ]
+    return values if len(values) < len(variable.domain) else []
 
 
 def opening(instance: OperatorSharding, run: Run) -> None:
-    """Report the fully sharded layout, if it fits."""
+    """Report the fully sharded layout as an initial solution, if it fits."""
     point = layout("fully_sharded", instance)
     if point and math.isfinite(point.seconds) and point.memory <= instance.view.capacity:
         plan = instance.costs.plan(point.values)
@@ -159,6 +230,10 @@ def _solve(name: str, instance: OperatorSharding, run: Run) -> Answer:
     return Answer(plan=instance.costs.plan(point.values), objective=point.seconds)
 
 
-fully_sharded, data_parallel, megatron, megatron_sequence, propagate, per_dimension = (
-    functools.partial(_solve, name) for name in NAMES
-)
+# The entry points of the methods.
+fully_sharded = functools.partial(_solve, "fully_sharded")
+data_parallel = functools.partial(_solve, "data_parallel")
+megatron = functools.partial(_solve, "megatron")
+megatron_sequence = functools.partial(_solve, "megatron_sequence")
+propagate = functools.partial(_solve, "propagate")
+per_dimension = functools.partial(_solve, "per_dimension")

@@ -1,14 +1,20 @@
-"""Variable elimination (Bertelè and Brioschi 1972): exact, in the time of its largest table.
+"""Variable elimination (Bertelè and Brioschi 1972): minimises a sum of tables exactly.
 
-A step that joins the same tables as an earlier one is not done again. The order takes the same
-step in all equal layers in a row, so that they cost little more than one, and stay free to differ.
+Each variable chooses the sharding of an operator or parameter. The cost is a sum of *factors*:
+tables with one axis for each variable in their *scope*. A step of the algorithm *joins* the tables
+that contain one variable, by adding them up, and replaces them by their minimum over that variable.
+Time and memory grow with the size of the largest join. A backward pass recovers the best values.
+
+Identical layers have the same table objects, so a step that repeats an earlier one reuses its
+result. The elimination order is chosen to make such repetitions common. Many layers then cost
+little more than one, and can still be sharded differently.
 """
 
 import heapq
 import math
 import weakref
-from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -18,8 +24,8 @@ from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import Layout, is_in_order
 from planner.models.operator_sharding.tables.costs import Costs, Memo
 from planner.models.operator_sharding.tables.factors import (
-    MOST_JOINED,
-    MOST_STORED,
+    MAX_JOINED_ENTRIES,
+    MAX_STORED_ENTRIES,
     Factors,
     Region,
     Scope,
@@ -27,80 +33,123 @@ from planner.models.operator_sharding.tables.factors import (
 from planner.models.operator_sharding.view import View
 
 TIE = 1 + 1e-13
-"""Values within this factor of the best are equal; the earliest of them is taken."""
-MOST_WORK = 2e10
-"""Entries of all joins of one elimination."""
-MOST_KEPT = 400_000_000
-"""Entries of all tables of one elimination."""
-_CACHED = 60_000
-_ANY = 1e300
-"""Seconds within which every possible plan is."""
-_Near = tuple[IntArray, FloatArray]
-"""Flat places in a table, and the seconds that the best plan through each adds to the fastest."""
+"""Costs within this factor of the best count as equal, and the earliest value wins."""
+OUT_OF_ORDER_PENALTY = 1 + 1e-11
+"""Breaks ties in favour of mesh dimensions that split from left to right, as DTensor's do."""
+MAX_WORK = 2e10
+"""The most entries in all joins of one elimination. A tuning value."""
+MAX_TOTAL_ENTRIES = 400_000_000
+"""The most entries in all tables that one elimination keeps. A tuning value."""
+_CHUNK_ENTRIES = 60_000
+"""A join is computed in chunks of about this size, which fit in the processor's cache."""
+_UNLIMITED = 1e300
+"""More seconds than any plan takes, but less than the infinite cost of an impossible plan."""
 
 
 class Bucket(NamedTuple):
-    """One step: tables are joined and a variable is minimised out."""
+    """One step: tables are joined, and a variable is minimised out."""
 
     variable: int
     rest: Scope
+    """The other variables of the join, which are the scope of the result."""
     tables: tuple[int, ...]
-    """Numbers of the factors; the results of the steps count on from them."""
+    """Indices into the list of all tables: first the factors, then the result of each step."""
     axes: tuple[Scope, ...]
-    """Where the axes of each table are among (variable, *rest)."""
+    """For each table, the position of each of its axes in (variable, *rest)."""
+
+
+class _NearOptimal(NamedTuple):
+    """The entries of a table that belong to a plan close to the optimum."""
+
+    entries: IntArray
+    """Indices into the flattened table."""
+    losses: FloatArray
+    """For each entry, the seconds by which the best plan that uses it exceeds the optimum."""
 
 
 class Elimination:
-    """The steps for one problem, to be run at any price and on any region."""
+    """The elimination order of a problem, which can be run for many prices and regions."""
 
     def __init__(self, costs: Costs) -> None:
-        self.costs, self.factors, self._nudges = costs, Factors(costs), Memo()
+        self.costs = costs
+        self.factors = Factors(costs)
+        self._tie_breakers = Memo()
+
         self.scopes = list(self.factors.scopes)
+        """The scope of each factor, followed by the scope of each step's result."""
         self.buckets: list[Bucket] = []
         self.work = 0
-        """Entries of the distinct joins."""
-        self.is_narrow = max(map(self.factors.entries, self.scopes)) <= MOST_STORED and self._plan()
-        """Whether the tables stay within the limits; if not, nothing can be run."""
+        """The number of entries in all distinct joins."""
+
+        factors_fit = max(map(self.factors.entries, self.scopes)) <= MAX_STORED_ENTRIES
+        self.is_narrow = factors_fit and self._plan_steps()
+        """Whether all tables stay within the size limits. If not, nothing may be run."""
 
     @property
     def order(self) -> list[int]:
-        """The variables as they are eliminated."""
+        """The variables in the order of their elimination."""
         return [bucket.variable for bucket in self.buckets]
 
-    def _plan(self) -> bool:
-        """Take the smallest join next; of equal ones that which has changed least often."""
-        entries, scopes = self.factors.entries, self.scopes
-        holding: list[set[int]] = [set() for _ in self.factors.sizes]
-        around: list[set[int]] = [set() for _ in holding]
-        for number, scope in enumerate(scopes):
-            for each in scope:
-                holding[each].add(number)
-                around[each].update(scope)
-        known: dict[object, int] = {}
-        kinds = [known.setdefault(key, len(known)) for key in self.factors.kinds]
-        kept = sum(map(entries, dict(zip(kinds, scopes, strict=True)).values()))
-        changes = [0] * len(holding)
-        queue = sorted((entries(near), 0, each) for each, near in enumerate(around) if near)
-        for size, changed, variable in _in_rounds(queue):
-            if changed != changes[variable]:
+    def _plan_steps(self) -> bool:
+        """Fill `buckets` greedily, smallest join first, and return whether the limits are met."""
+        entries = self.factors.entries
+        scopes = self.scopes
+
+        # For each variable: the tables that contain it, and all variables of those tables.
+        tables_of: list[set[int]] = [set() for _ in self.factors.sizes]
+        join_of: list[set[int]] = [set() for _ in self.factors.sizes]
+        for table, scope in enumerate(scopes):
+            for variable in scope:
+                tables_of[variable].add(table)
+                join_of[variable].update(scope)
+
+        # Tables with equal contents have the same class, and are computed and stored only once.
+        class_of_key: dict[object, int] = {}
+        classes = [
+            class_of_key.setdefault(table_key, len(class_of_key))
+            for table_key in self.factors.table_keys
+        ]
+        scope_of_class = dict(zip(classes, scopes, strict=True))
+        stored_entries = sum(map(entries, scope_of_class.values()))
+
+        # A variable is queued again whenever its join changes. Its version tells outdated entries
+        # apart, and gives ties to the variable whose join has changed least often.
+        versions = [0] * len(join_of)
+        queue = sorted(
+            (entries(join), 0, variable) for variable, join in enumerate(join_of) if join
+        )
+        for join_size, version, variable in _pop_in_rounds(queue):
+            if version != versions[variable]:
                 continue
-            rest = tuple(sorted(around[variable] - {variable}))
-            index = (variable, *rest).index
-            found = sorted((tuple(map(index, scopes[x])), kinds[x], x) for x in holding[variable])
-            axes, parts, tables = zip(*found, strict=True)
-            if (axes, parts) not in known:
-                self.work, kept = self.work + size, kept + entries(rest)
-            if size > MOST_JOINED or entries(rest) > MOST_STORED:
+
+            # Sort the tables, so that the same step of another layer gets the same key.
+            rest = tuple(sorted(join_of[variable] - {variable}))
+            position = (variable, *rest).index
+            inputs = sorted(
+                (tuple(map(position, scopes[table])), classes[table], table)
+                for table in tables_of[variable]
+            )
+            axes, input_classes, tables = zip(*inputs, strict=True)
+            key = (axes, input_classes)
+
+            if key not in class_of_key:
+                self.work += join_size
+                stored_entries += entries(rest)
+            if join_size > MAX_JOINED_ENTRIES or entries(rest) > MAX_STORED_ENTRIES:
                 return False
-            kinds.append(known.setdefault((axes, parts), len(known)))
-            self.buckets.append(Bucket(variable, rest, tables, axes))
-            for each in rest:
-                holding[each] = holding[each].difference(tables) | {len(scopes)}
-                around[each] = around[each].union(rest) - {variable}
-                changes[each] += 1
-                heapq.heappush(queue, (entries(around[each]), changes[each], each))
+
+            # The result replaces the joined tables.
+            result = len(scopes)
             scopes.append(rest)
-        return self.work <= MOST_WORK and kept <= MOST_KEPT
+            classes.append(class_of_key.setdefault(key, len(class_of_key)))
+            self.buckets.append(Bucket(variable, rest, tables, axes))
+            for other in rest:
+                tables_of[other] = tables_of[other].difference(tables) | {result}
+                join_of[other] = join_of[other].union(rest) - {variable}
+                versions[other] += 1
+                heapq.heappush(queue, (entries(join_of[other]), versions[other], other))
+
+        return self.work <= MAX_WORK and stored_entries <= MAX_TOTAL_ENTRIES
 
     def solve(
         self,
@@ -109,166 +158,245 @@ class Elimination:
         tick: Callable[[], None] = lambda: None,
         tolls: tuple[float, ...] = (),
     ) -> list[int] | None:
-        """Return the labelling of least priced cost; `None` where the region has none.
+        """Return the value of each variable in the cheapest plan; `None` if there is no plan.
 
-        `tick` is called every few milliseconds, and may raise to end the work.
+        Parameters
+        ----------
+        price
+            The cost is seconds + price x resident bytes, or the bytes alone if this is `None`.
+        region
+            The restrictions of a node of the branch-and-bound tree.
+        tick
+            Is called every few milliseconds, and may raise an exception to stop the work.
+        tolls
+            For each quota of the region, the extra cost of each variable that it counts.
+
         """
-        priced = self.factors.priced(price, region, tolls)
-        tables, memo = [table for _, table in priced], Memo()
-        for at, each in enumerate(self.costs.variables):
-            if price is not None and tables[at].ndim and isinstance(each.owner, Node):
-                nudge = self._nudges.once(id(each.domain), _nudge, each.domain)
-                tables[at] = memo.once(id(priced[at][1]), np.multiply, tables[at], nudge)
+        priced = [table for _, table in self.factors.priced(price, region, tolls)]
+        tables = list(priced) if price is None else self._with_ties_broken(priced)
         self._forward(tables, tick)
-        if math.isinf(self._least(tables)):
+        if math.isinf(_optimum(tables)):
             return None
-        values, memo = [0] * len(self.factors.sizes), Memo()
-        for variable, rest, numbers, axes in reversed(self.buckets):
-            given, joined = [values[each] for each in rest], [tables[each] for each in numbers]
-            key = (axes, *given, *map(id, joined))
-            values[variable] = memo.once(key, _best, joined, axes, given)
+
+        # In reverse order, the other variables of each step already have their values.
+        values = [0] * len(self.factors.sizes)
+        memo = Memo()
+        for variable, rest, indices, axes in reversed(self.buckets):
+            rest_values = [values[other] for other in rest]
+            joined = [tables[index] for index in indices]
+            key = (axes, *rest_values, *map(id, joined))
+            values[variable] = memo.once(key, _best_value, joined, axes, rest_values)
+
+        # Drop the auxiliary variables that `Factors` has added.
         return values[: len(self.costs.variables)]
 
-    def losses(self, wanted: Mapping[int, list[int]]) -> dict[int, FloatArray]:
-        """Return, by value of the wanted variables, what its best plan adds to the fastest.
+    def _with_ties_broken(self, priced: list[FloatArray]) -> list[FloatArray]:
+        """Return the tables with `OUT_OF_ORDER_PENALTY` applied to the operators' own costs."""
+        tables = list(priced)
+        memo = Memo()
+        # The table of a variable's own costs has the same index as the variable.
+        for index, variable in enumerate(self.costs.variables):
+            table = priced[index]
+            if table.ndim and isinstance(variable.owner, Node):
+                domain = variable.domain
+                penalties = self._tie_breakers.once(id(domain), _order_penalties, domain)
+                tables[index] = memo.once(id(table), np.multiply, table, penalties)
+        return tables
 
-        Few entries of a table belong to a plan near the optimum, so only those within a reach are
-        followed back; other values stay infinite. The reach of a variable grows until it has one
-        of the values that `wanted` lists.
+    def losses(self, wanted: Mapping[int, list[int]]) -> dict[int, FloatArray]:
+        """Return the min-marginals of the `wanted` variables, relative to the optimum.
+
+        The *loss* of a value is the time by which the best plan with that value exceeds the
+        optimum, ignoring memory. To save work, only losses up to a threshold are computed, and the
+        others are reported as infinite. The threshold grows until each variable has a finite loss
+        for one of the values that `wanted` lists for it.
         """
         tables = [table for _, table in self.factors.priced(0.0, Region())]
         self._forward(tables, lambda: None)
-        least, found = self._least(tables), dict[int, FloatArray]()
-        left = {each for each in wanted if self.factors.sizes[each] > 1}
-        reach = least / (16 * len(self.costs.variables))
-        while left and reach < _ANY:
-            reach = 3 * reach if reach < least else _ANY
-            found |= self._backward(tables, left, reach)
-            left = {each for each in left if np.isinf(found[each][wanted[each]]).all()}
-        return found
+        optimum = _optimum(tables)
 
-    def _backward(
-        self, tables: list[FloatArray], wanted: set[int], reach: float
+        # Start well below a variable's mean share of the time. 16 and 3 are tuning values.
+        threshold = optimum / (16 * len(self.costs.variables))
+        pending = {variable for variable in wanted if self.factors.sizes[variable] > 1}
+        losses: dict[int, FloatArray] = {}
+        while pending and threshold < _UNLIMITED:
+            threshold = 3 * threshold if threshold < optimum else _UNLIMITED
+            losses |= self._losses_up_to(tables, pending, threshold)
+            pending = {
+                variable
+                for variable in pending
+                if np.isinf(losses[variable][wanted[variable]]).all()
+            }
+        return losses
+
+    def _losses_up_to(
+        self, tables: list[FloatArray], variables: set[int], threshold: float
     ) -> dict[int, FloatArray]:
-        # The table of a variable's own costs has its number.
-        needed, steps = set(wanted), []
-        for result, bucket in enumerate(self.buckets, len(self.factors.scopes)):
-            if not needed.isdisjoint(bucket.tables):
-                needed.add(result)
-                steps.append((result, bucket))
-        near, memo = dict[int, _Near](), Memo()
-        for result, (_, _, numbers, axes) in reversed(steps):
-            given = near.pop(result, (np.zeros(1, np.int64), np.zeros(1)))
-            joined = [tables[each] for each in numbers]
-            slots = tuple(at for at, each in enumerate(numbers) if each in needed)
-            key = (axes, slots, *map(id, joined), *(each.tobytes() for each in given))
-            parts = memo.once(key, _follow, joined, axes, slots, given, reach)
-            near |= {numbers[at]: part for at, part in zip(slots, parts, strict=True)}
-        found = {each: np.full(self.factors.sizes[each], np.inf) for each in wanted}
-        for variable, (values, losses) in near.items():
-            found[variable][values] = losses
-        return found
+        """Trace near-optimal entries back from the last steps to the variables' own tables."""
+        # Find the steps that depend on these tables, which have the same indices as the variables.
+        relevant_tables = set(variables)
+        relevant_steps = []
+        for result, bucket in enumerate(self.buckets, start=len(self.factors.scopes)):
+            if not relevant_tables.isdisjoint(bucket.tables):
+                relevant_tables.add(result)
+                relevant_steps.append((result, bucket))
+
+        # A result that no later step uses is a scalar, and its only entry has no loss.
+        scalar = _NearOptimal(np.zeros(1, np.int64), np.zeros(1))
+        near_optimal: dict[int, _NearOptimal] = {}
+        memo = Memo()
+        for result, bucket in reversed(relevant_steps):
+            of_result = near_optimal.pop(result, scalar)
+            joined = [tables[index] for index in bucket.tables]
+            slots = tuple(
+                slot for slot, index in enumerate(bucket.tables) if index in relevant_tables
+            )
+            contents = (of_result.entries.tobytes(), of_result.losses.tobytes())
+            key = (bucket.axes, slots, *map(id, joined), *contents)
+            traced = memo.once(key, _trace_back, joined, bucket.axes, slots, of_result, threshold)
+            for slot, of_input in zip(slots, traced, strict=True):
+                near_optimal[bucket.tables[slot]] = of_input
+
+        # Only the variables' own tables are left.
+        losses = {variable: np.full(self.factors.sizes[variable], np.inf) for variable in variables}
+        for variable, of_variable in near_optimal.items():
+            losses[variable][of_variable.entries] = of_variable.losses
+        return losses
 
     def _forward(self, tables: list[FloatArray], tick: Callable[[], None]) -> None:
         """Append the result of every step to the tables."""
         memo = Memo()
-        for _, _, numbers, axes in self.buckets:
-            joined = [tables[each] for each in numbers]
-            tables.append(memo.once((axes, *map(id, joined)), _minimise, joined, axes, tick))
-
-    def _least(self, tables: list[FloatArray]) -> float:
-        return math.fsum(float(table) for table in tables if not table.ndim)
+        for bucket in self.buckets:
+            joined = [tables[index] for index in bucket.tables]
+            key = (bucket.axes, *map(id, joined))
+            tables.append(memo.once(key, _minimise, joined, bucket.axes, tick))
 
 
-def _in_rounds(queue: list[tuple[int, int, int]]) -> Iterator[tuple[int, int, int]]:
-    """Empty a growing heap, all joins of the least size before any that these make smaller.
+def _optimum(tables: list[FloatArray]) -> float:
+    """Return the minimum cost after the forward pass, which is the sum of the scalar tables."""
+    return math.fsum(float(table) for table in tables if not table.ndim)
 
-    Otherwise one end of the graph eats through the layers, and no two steps are alike.
+
+def _pop_in_rounds(queue: list[tuple[int, int, int]]) -> Iterator[tuple[int, int, int]]:
+    """Empty a heap that grows meanwhile, taking all joins of the smallest size at once.
+
+    A step often makes its neighbour's join smaller. Without rounds, elimination would therefore
+    advance from one end of the graph through the layers, and no two steps would be alike.
     """
     while queue:
-        batch = [heapq.heappop(queue)]
-        while queue and queue[0][0] == batch[0][0]:
+        smallest_size = queue[0][0]
+        batch = []
+        while queue and queue[0][0] == smallest_size:
             batch.append(heapq.heappop(queue))
         yield from batch
 
 
-def _nudge(domain: tuple[Layout, ...]) -> FloatArray:
-    """Return factors by which, of equal plans, that wins which cuts from left to right."""
-    return np.array([1.0 if is_in_order(each) else 1 + 1e-11 for each in domain])
+def _order_penalties(domain: tuple[Layout, ...]) -> FloatArray:
+    return np.array([1.0 if is_in_order(layout) else OUT_OF_ORDER_PENALTY for layout in domain])
 
 
 def _aligned(tables: list[FloatArray], axes: tuple[Scope, ...]) -> list[FloatArray]:
-    """Return the tables with the axes of their join."""
-    count = 1 + max(max(own, default=0) for own in axes)
-    found = []
-    for table, own in zip(tables, axes, strict=True):
-        lengths = dict(zip(own, table.shape, strict=True))
-        turned = table.transpose(sorted(range(len(own)), key=own.__getitem__))
-        found.append(turned.reshape([lengths.get(axis, 1) for axis in range(count)]))
-    return found
+    """Return the tables with the axes of their join; a missing axis gets the length 1."""
+    axis_count = 1 + max(max(table_axes, default=0) for table_axes in axes)
+    aligned = []
+    for table, table_axes in zip(tables, axes, strict=True):
+        lengths = dict(zip(table_axes, table.shape, strict=True))
+        in_join_order = table.transpose(sorted(range(table.ndim), key=table_axes.__getitem__))
+        aligned.append(in_join_order.reshape([lengths.get(axis, 1) for axis in range(axis_count)]))
+    return aligned
 
 
 def _merged(tables: list[FloatArray]) -> list[FloatArray]:
-    """Return fewer tables of the same sum: each is added to the smallest that has its axes."""
-    left, done = sorted(tables, key=lambda table: table.size), []
-    while left:
-        table = left.pop(0)
-        for place, other in enumerate(left):
-            if all(a <= b for a, b in zip(table.shape, other.shape, strict=True)):
-                left[place] = other + table
+    """Return fewer tables with the same sum: each is added to the smallest that has its axes."""
+    pending = sorted(tables, key=lambda table: table.size)
+    merged = []
+    while pending:
+        table = pending.pop(0)
+        for index, larger in enumerate(pending):
+            if all(a <= b for a, b in zip(table.shape, larger.shape, strict=True)):
+                pending[index] = larger + table
                 break
         else:
-            done.append(np.ascontiguousarray(table))
-    return done
+            merged.append(np.ascontiguousarray(table))
+    return merged
 
 
 def _minimise(
     tables: list[FloatArray], axes: tuple[Scope, ...], tick: Callable[[], None]
 ) -> FloatArray:
-    first, *others = parts = _merged(_aligned(tables, axes))
-    count, *shape = map(max, zip(*(part.shape for part in parts), strict=True))
-    least, stride = np.full(shape, np.inf), max(1, _CACHED // math.prod(shape))
-    for start in range(0, count, stride):
+    """Return the minimum of a join over its first axis, without storing the whole join."""
+    summands = _merged(_aligned(tables, axes))
+    value_count, *result_shape = map(max, zip(*(table.shape for table in summands), strict=True))
+    first, *others = summands
+
+    minimum = np.full(result_shape, np.inf)
+    chunk_size = max(1, _CHUNK_ENTRIES // math.prod(result_shape))
+    for start in range(0, value_count, chunk_size):
         tick()
-        rows = slice(start, start + stride)
-        total = sum((part[rows] for part in others), first[rows])
-        np.minimum(least, total[0] if stride == 1 else total.min(axis=0), out=least)
-    return least
+        chunk = slice(start, start + chunk_size)
+        total = sum((table[chunk] for table in others), first[chunk])
+        np.minimum(minimum, total[0] if chunk_size == 1 else total.min(axis=0), out=minimum)
+    return minimum
 
 
-def _follow(
-    tables: list[FloatArray], axes: tuple[Scope, ...], slots: Scope, given: _Near, reach: float
-) -> list[_Near]:
-    """Return the entries within reach of some tables of a step, from those of its result."""
-    shape = np.broadcast_shapes(*(part.shape for part in _aligned(tables, axes)))
-    least = [np.full(tables[slot].shape, np.inf) for slot in slots]
-    stride = max(1, _CACHED // shape[0])
-    for start in range(0, len(given[0]), stride):
-        entries, losses = given[0][start : start + stride], given[1][start : start + stride]
-        rest = np.unravel_index(entries, shape)[1:]
-        at = [np.arange(shape[0])[:, None], *rest]
-        first, *others = (x[tuple(at[a] for a in own)] for x, own in zip(tables, axes, strict=True))
-        total = sum(others, first)
-        total = total - total.min(axis=0) + losses
-        values, columns = np.nonzero(total <= reach)
-        kept = [values, *(each[columns] for each in rest)]
-        for slot, table in zip(slots, least, strict=True):
-            np.minimum.at(table, tuple(kept[a] for a in axes[slot]), total[values, columns])
-    return [(np.flatnonzero(table <= reach), table[table <= reach]) for table in least]
+def _join_at(tables: list[FloatArray], axes: tuple[Scope, ...], index: Sequence[Any]) -> FloatArray:
+    """Return the sum of the tables at `index`, which has a numpy index per axis of the join."""
+    first, *others = (
+        table[tuple(index[axis] for axis in table_axes)]
+        for table, table_axes in zip(tables, axes, strict=True)
+    )
+    total: FloatArray = sum(others, first)
+    return total
 
 
-def _best(tables: list[FloatArray], axes: tuple[Scope, ...], given: list[int]) -> int:
-    at: list[slice | int] = [slice(None), *given]
-    first, *others = (x[tuple(at[a] for a in own)] for x, own in zip(tables, axes, strict=True))
-    total = sum(others, first)
-    return int((total <= total.min() * TIE).argmax())
+def _best_value(tables: list[FloatArray], axes: tuple[Scope, ...], rest_values: list[int]) -> int:
+    """Return the first cheapest value of a step's variable, given the values of the others."""
+    costs = _join_at(tables, axes, [slice(None), *rest_values])
+    return int((costs <= costs.min() * TIE).argmax())
+
+
+def _trace_back(
+    tables: list[FloatArray],
+    axes: tuple[Scope, ...],
+    slots: tuple[int, ...],
+    of_result: _NearOptimal,
+    threshold: float,
+) -> list[_NearOptimal]:
+    """Return the near-optimal entries of `tables[slot]` for each slot, from those of the result.
+
+    An entry of the join has the loss of its result entry, plus its excess over that minimum. An
+    entry of an input table has the smallest loss of the join's entries that use it.
+    """
+    join_shape = np.broadcast_shapes(*(table.shape for table in _aligned(tables, axes)))
+    value_count = join_shape[0]
+    input_losses = [np.full(tables[slot].shape, np.inf) for slot in slots]
+
+    chunk_size = max(1, _CHUNK_ENTRIES // value_count)
+    for start in range(0, len(of_result.entries), chunk_size):
+        chunk = slice(start, start + chunk_size)
+        rest_index = np.unravel_index(of_result.entries[chunk], join_shape)[1:]
+
+        # Both arrays have the shape [value of the eliminated variable, result entry].
+        costs = _join_at(tables, axes, [np.arange(value_count)[:, None], *rest_index])
+        losses = costs - costs.min(axis=0) + of_result.losses[chunk]
+
+        values, entries = np.nonzero(losses <= threshold)
+        join_index = [values, *(coordinates[entries] for coordinates in rest_index)]
+        for slot, table in zip(slots, input_losses, strict=True):
+            table_index = tuple(join_index[axis] for axis in axes[slot])
+            np.minimum.at(table, table_index, losses[values, entries])
+
+    return [
+        _NearOptimal(np.flatnonzero(table <= threshold), table[table <= threshold])
+        for table in input_losses
+    ]
 
 
 _PLANNED: weakref.WeakKeyDictionary[View, Elimination] = weakref.WeakKeyDictionary()
 
 
 def elimination_of(instance: OperatorSharding) -> Elimination:
-    """Return the steps that minimise the costs of an instance, planned once per instance."""
+    """Return the elimination of an instance's exact costs, which is planned only once."""
     if instance.view not in _PLANNED:
         _PLANNED[instance.view] = Elimination(instance.costs)
     return _PLANNED[instance.view]

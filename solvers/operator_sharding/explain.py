@@ -1,13 +1,24 @@
-"""What binds a plan: memory, its costliest moves, and why weights and operators are as they are."""
+"""Explains a plan, for `planner explain`.
+
+The explanation has four parts: whether the memory limit is binding, the slowest reshardings, the
+reasons for the placements of the largest parameters, and the next best signatures of the slowest
+operators. Items that differ only in their layer are reported together.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
+from dataclasses import dataclass
+from typing import Generic, TypeVar
 
 from planner.models.base.evaluation import Reason
 from planner.models.base.quantities import DURATION, SIZE, Dimension
 from planner.models.base.readable import counted, readable
-from planner.models.operator_sharding.certificate import AnyCertificate, Eliminated, Leaf
+from planner.models.operator_sharding.certificate import (
+    AnyCertificate,
+    Eliminated,
+    Leaf,
+    MessageCertificate,
+)
 from planner.models.operator_sharding.evaluate import read_plan
 from planner.models.operator_sharding.input.named import role_of
 from planner.models.operator_sharding.instance import OperatorSharding
@@ -33,8 +44,9 @@ REASONS = {
 }
 
 T = TypeVar("T")
-SHOWN = 4
-_TERMS = {
+MAX_GROUPS = 4
+"""The number of groups that each part of the explanation shows."""
+_PLACEMENT_REASONS = {
     "gather": "this needs the least all-gather time",
     "update": "this needs the least time to distribute updated weights",
     "memory": "the memory limit requires it",
@@ -48,115 +60,183 @@ _TERMS = {
 def explain(
     instance: OperatorSharding, plan: SignaturePlan | StagePlan, certificate: AnyCertificate | None
 ) -> list[Reason]:
-    """Return the weightiest reasons, equal layers as one; the export `plan-json` has all."""
+    """Return the most important reasons. The export `plan-json` lists all alternatives."""
     if isinstance(plan, StagePlan):
-        return [
-            Reason(
-                code="next-signature",
-                constraint="model.gnn.pipeline",
-                where=f"{counted(stages, 'stage')} of {counted(each.parts, 'part')}",
-                message=f"An epoch would take {readable(each.seconds, DURATION)} and send "
-                f"{readable(each.volume, SIZE)}.",
-            )
-            for stages, each in (offers(instance) if instance.pipeline else {}).items()
-            if stages != len(plan.layers)
-        ]
+        return list(_other_stage_counts(instance, plan))
+
     sharding, violations = read_plan(instance.view, plan)
     if violations:
         return []
-    reasons = [*_memory(sharding, certificate), *_moves(sharding)]
-    if others := alternatives(instance, sharding):
-        reasons += [*_parameters(sharding, others), *_operators(sharding, others)]
+    reasons = [*_binding_memory(sharding, certificate), *_slowest_reshardings(sharding)]
+
+    analysis = alternatives(instance, sharding)
+    if analysis is not None:
+        reasons += _largest_parameters(sharding, analysis)
+        reasons += _slowest_operators(sharding, analysis)
     return reasons
 
 
-def _heaviest(
-    things: Iterable[T], key: Callable[[T], object], weight: Callable[[T], float]
-) -> Iterator[tuple[T, str, float]]:
-    """Yield of the heaviest groups the middle member, words for the rest, and the weight."""
-    groups = defaultdict(list)
-    for each in things:
-        groups[key(each)].append(each)
-    for group in sorted(groups.values(), key=lambda group: -sum(map(weight, group)))[:SHOWN]:
-        rest = f" and {len(group) - 1} similar" * (len(group) > 1)
-        yield group[len(group) // 2], rest, sum(map(weight, group))
+def _other_stage_counts(instance: OperatorSharding, plan: StagePlan) -> Iterator[Reason]:
+    if not instance.pipeline:
+        return
+    for stages, epoch in offers(instance).items():
+        if stages != len(plan.layers):
+            yield Reason(
+                code="next-signature",
+                constraint="model.gnn.pipeline",
+                where=f"{counted(stages, 'stage')} of {counted(epoch.parts, 'part')}",
+                message=f"An epoch would take {readable(epoch.seconds, DURATION)} and send "
+                f"{readable(epoch.volume, SIZE)}.",
+            )
 
 
-def _memory(sharding: Sharding, certificate: AnyCertificate | None) -> Iterator[Reason]:
-    cases = certificate.cases if isinstance(certificate, Eliminated) else ()
-    price = cases[0].price if cases and isinstance(cases[0], Leaf) else None
-    price, limit = getattr(certificate, "price", price), sharding.view.limit
-    if limit is not None and (price or len(cases) > 1):
-        memory = sharding.memory()
-        terms = ", ".join(f"{term} {readable(size, SIZE)}" for term, size in memory.items())
-        message = f"{readable(sum(memory.values()), SIZE)} of {readable(limit, SIZE)}: {terms}."
-        if price:
-            worth = readable(price * limit / 100, DURATION)
-            message += f" 1 % more memory lowers the bound by at most {worth}."
-        yield Reason(
-            code="memory-binds", constraint="limits.memory", where="every device", message=message
-        )
+@dataclass(frozen=True)
+class _Group(Generic[T]):
+    """Similar items of several layers."""
+
+    members: list[T]
+    weight: float
+
+    @property
+    def example(self) -> T:
+        """The middle member, since the first and last layers are the least typical."""
+        return self.members[len(self.members) // 2]
+
+    def label(self, example_name: str) -> str:
+        if len(self.members) == 1:
+            return example_name
+        return f"{example_name} and {len(self.members) - 1} similar"
 
 
-def _moves(sharding: Sharding) -> Iterator[Reason]:
+def _heaviest_groups(
+    items: Iterable[T], *, key: Callable[[T], object], weight: Callable[[T], float]
+) -> list[_Group[T]]:
+    """Group the items by key, and return the groups with the largest total weight."""
+    by_key = defaultdict(list)
+    for item in items:
+        by_key[key(item)].append(item)
+    groups = [_Group(members, sum(map(weight, members))) for members in by_key.values()]
+    return sorted(groups, key=lambda group: -group.weight)[:MAX_GROUPS]
+
+
+def _memory_price(certificate: AnyCertificate | None) -> float | None:
+    """Return the Lagrange multiplier of memory in seconds per byte, if the proof has just one."""
+    if isinstance(certificate, MessageCertificate):
+        return certificate.price
+    if isinstance(certificate, Eliminated) and certificate.cases:
+        root = certificate.cases[0]
+        if isinstance(root, Leaf):
+            return root.price
+    return None
+
+
+def _binding_memory(sharding: Sharding, certificate: AnyCertificate | None) -> Iterator[Reason]:
+    # The limit is binding if the proof had to put a price on memory, or to branch.
+    limit = sharding.view.limit
+    price = _memory_price(certificate)
+    has_branched = isinstance(certificate, Eliminated) and len(certificate.cases) > 1
+    if limit is None or not (price or has_branched):
+        return
+
+    memory = sharding.memory()
+    breakdown = ", ".join(f"{name} {readable(size, SIZE)}" for name, size in memory.items())
+    message = f"{readable(sum(memory.values()), SIZE)} of {readable(limit, SIZE)}: {breakdown}."
+    if price:
+        gain = readable(price * limit / 100, DURATION)
+        message += f" 1 % more memory lowers the bound by at most {gain}."
+    yield Reason(
+        code="memory-binds", constraint="limits.memory", where="every device", message=message
+    )
+
+
+def _slowest_reshardings(sharding: Sharding) -> Iterator[Reason]:
     view = sharding.view
-    for move, rest, seconds in _heaviest(
-        (each for each in sharding.moves(view.tensors.values()) if each.exposed),
-        lambda each: (role_of(each.tensor.name), each.phase, each.path),
-        lambda each: each.exposed,
-    ):
+    exposed_moves = [move for move in sharding.moves(view.tensors.values()) if move.exposed]
+    groups = _heaviest_groups(
+        exposed_moves,
+        key=lambda move: (role_of(move.tensor.name), move.phase, move.path),
+        weight=lambda move: move.exposed,
+    )
+    for group in groups:
+        move = group.example
+        summary = f"{move.phase.capitalize()} from `{text(move.source)}` to `{text(move.target)}`"
+        if move.times > 1:
+            summary += ", twice"
+
         steps = [step for step in move.path or () if step.seconds]
-        path = ", then ".join(
+        slowest = max(steps, key=lambda step: step.seconds)
+        collectives = ", then ".join(
             f"{step.collective} of {readable(step.sent, SIZE)} along "
             f"`{view.mesh[step.dimension].name}` ({readable(step.seconds, DURATION)})"
             for step in steps
         )
         yield Reason(
             code="dear-resharding",
-            constraint=f"topology.dimensions[{max(steps, key=lambda x: x.seconds).dimension}]",
-            where=move.tensor.name + rest,
-            message=f"{move.phase.capitalize()} from `{text(move.source)}` to "
-            f"`{text(move.target)}`{', twice' * (move.times > 1)}: {path}; "
-            f"{readable(seconds, DURATION)} in total.",
+            constraint=f"topology.dimensions[{slowest.dimension}]",
+            where=group.label(move.tensor.name),
+            message=f"{summary}: {collectives}; {readable(group.weight, DURATION)} in total.",
         )
 
 
-def _change(found: Alternative) -> str:
-    def signed(value: float, dimension: Dimension) -> str:
-        return f"{'saves' if value < 0 else 'adds'} {readable(abs(value), dimension)}"
-
-    memory = f" and {signed(found.memory, SIZE)}" if found.memory else ""
-    others = "re-optimised, ignoring memory" if found.memory is None else "unchanged"
-    return f"`{text(found.layout)}` {signed(found.seconds, DURATION)}{memory}, all else {others}."
-
-
-def _parameters(sharding: Sharding, others: Alternatives) -> Iterator[Reason]:
+def _largest_parameters(sharding: Sharding, analysis: Alternatives) -> Iterator[Reason]:
     view = sharding.view
-    for tensor, rest, _ in _heaviest(
-        view.parameters, lambda x: (role_of(x.name), x.shape, sharding.home(x)), lambda x: x.size
-    ):
-        (term, found), home = others.decision(tensor), sharding.home(tensor)
-        message = "Replicated" if home == view.everywhere else f"Stored as `{text(home)}`"
-        message += f"; {_TERMS[term]}" + (f": {_change(found)}" if found else ".")
-        if home == view.everywhere and view.limit is None and found:
-            message += " There is no `limits.memory` to favour a smaller shard."
-        field = {"memory": "limits.memory", "pin": "pin"}.get(term, "model")
+    groups = _heaviest_groups(
+        view.parameters,
+        key=lambda tensor: (role_of(tensor.name), tensor.shape, sharding.chosen[tensor]),
+        weight=lambda tensor: tensor.size,
+    )
+    for group in groups:
+        parameter = group.example
+        placement = sharding.chosen[parameter]
+        is_replicated = placement == view.everywhere
+        cause, alternative = analysis.decision(parameter)
+
+        message = "Replicated" if is_replicated else f"Stored as `{text(placement)}`"
+        message += f"; {_PLACEMENT_REASONS[cause]}"
+        if alternative is None:
+            message += "."
+        else:
+            message += f": {_effect(alternative)}"
+            if is_replicated and view.limit is None:
+                message += " There is no `limits.memory` to favour a smaller shard."
+
         yield Reason(
-            code="placement-decided", constraint=field, where=tensor.name + rest, message=message
+            code="placement-decided",
+            constraint={"memory": "limits.memory", "pin": "pin"}.get(cause, "model"),
+            where=group.label(parameter.name),
+            message=message,
         )
 
 
-def _operators(sharding: Sharding, others: Alternatives) -> Iterator[Reason]:
-    longest = _heaviest(
+def _slowest_operators(sharding: Sharding, analysis: Alternatives) -> Iterator[Reason]:
+    groups = _heaviest_groups(
         sharding.view.nodes,
-        lambda each: (role_of(each.name), each.form, sharding.chosen[each]),
-        lambda each: sharding.work(each).compute,
+        key=lambda node: (role_of(node.name), node.form, sharding.chosen[node]),
+        weight=lambda node: sharding.work(node).compute,
     )
-    rests = {node: rest for node, rest, _ in longest}
-    for (node, rest), (_, found) in zip(rests.items(), others.runners_up(list(rests)), strict=True):
-        if found:
-            own = text(sharding.chosen[node])
-            message = f"`{node.form.equation}` runs as `{own}`. In {node.name}, {_change(found)}"
-            yield Reason(
-                code="next-signature", constraint="model", where=node.name + rest, message=message
-            )
+    runners_up = analysis.runners_up([group.example for group in groups])
+    for group, runner_up in zip(groups, runners_up, strict=True):
+        if runner_up.other_split is None:
+            continue
+        node = group.example
+        yield Reason(
+            code="next-signature",
+            constraint="model",
+            where=group.label(node.name),
+            message=f"`{node.form.equation}` runs as `{text(sharding.chosen[node])}`. "
+            f"In {node.name}, {_effect(runner_up.other_split)}",
+        )
+
+
+def _effect(alternative: Alternative) -> str:
+    """Return a sentence such as "`S0` adds 2 ms and saves 1 GB, all else unchanged"."""
+    effect = _signed(alternative.seconds, DURATION)
+    if alternative.memory:
+        effect += f" and {_signed(alternative.memory, SIZE)}"
+    others = "re-optimised, ignoring memory" if alternative.memory is None else "unchanged"
+    return f"`{text(alternative.layout)}` {effect}, all else {others}."
+
+
+def _signed(value: float, dimension: Dimension) -> str:
+    verb = "saves" if value < 0 else "adds"
+    return f"{verb} {readable(abs(value), dimension)}"

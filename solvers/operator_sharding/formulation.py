@@ -7,30 +7,37 @@ from planner.models.operator_sharding.graph import Node
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import Builder, Formulation
-from planner.solvers.operator_sharding.milp import ShardingIlp, refuses
+from planner.solvers.operator_sharding.milp import ShardingIlp, refuses, time_unit
 
 
 def _build(instance: OperatorSharding) -> Formulation:
     costs = instance.costs
-    slowest = sum(float(each.seconds.max()) for each in costs.variables)
-    program = ShardingIlp(costs, instance.view.limit, (slowest or 1e-3) / 1e3)
-    program.make_whole()
+    program = ShardingIlp(costs, instance.view.limit, time_unit(costs))
+    program.make_binary()
+
+    # The binaries are indexed by the name of an operator or parameter, and by a layout.
     families: dict[str, dict[tuple[str, str], Any]] = {
         "signature": {},
         "placement": {},
         "state": {},
     }
-    for each, binaries in zip(costs.variables, program.x, strict=True):
-        of_parameter = "state" if each.is_state else "placement"
-        family = families["signature" if isinstance(each.owner, Node) else of_parameter]
-        for layout, binary in zip(each.domain, binaries, strict=True):
-            family[each.owner.name, layouts.text(layout)] = binary
-    resharding = {
-        (term.tensor.name, term.name, *pair): variable
-        for term, moves in zip(costs.terms, program.moves, strict=True)
-        for pair, variable in moves.items()
-    }
+    for variable, binaries in zip(costs.variables, program.x, strict=True):
+        if isinstance(variable.owner, Node):
+            family = families["signature"]
+        elif variable.is_state:
+            family = families["state"]
+        else:
+            family = families["placement"]
+        for layout, binary in zip(variable.domain, binaries, strict=True):
+            family[variable.owner.name, layouts.text(layout)] = binary
+
+    # The resharding variables get names in the model too, but are not returned to the user.
+    resharding = {}
+    for term, z in zip(costs.terms, program.z, strict=True):
+        for (row, column), z_variable in z.items():
+            resharding[term.tensor.name, term.name, row, column] = z_variable
     name_variables({"reshard": resharding})
+
     return Formulation(
         library="pulp",
         model=program.problem,

@@ -1,4 +1,4 @@
-"""The headline: the strategy of each mesh dimension, against data parallelism and FSDP."""
+"""The first sentence of an answer: the strategy of each mesh dimension, and its baselines."""
 
 import math
 from collections import Counter
@@ -18,11 +18,14 @@ from planner.models.operator_sharding.strategy import (
 )
 from planner.solvers.headline import Baseline, Headline, Outcome, joined
 
-MOST_OPERATORS = 1_500
-MOST_DIMENSIONS = 2
-"""Sizes up to which the cost tables that the baselines need are made."""
+# Baselines need the cost tables, which are built for a headline only up to these sizes.
+MAX_OPERATORS = 1_500
+MAX_DIMENSIONS = 2
+
 NOTABLE_SHARE = 0.1
-"""Share of the parameters from which a strategy is named."""
+"""A strategy is named if it applies to at least this share of the parameters."""
+UNIFORM_SHARE = 0.99
+"""Below this share, a single named strategy is qualified by "mostly"."""
 
 _NAMES = {
     DATA_PARALLEL: "DP",
@@ -44,49 +47,71 @@ def headline(
         return Headline(
             decision=f"Train with {stages} and {parts}", outcome="predicted {} per epoch"
         )
+
     view = instance.view
     sharding, _ = read_plan(view, plan)
-    mesh = {at: dimension for at, dimension in enumerate(view.mesh) if dimension.size > 1}
-    dimensions: dict[str, list[str]] = {}
-    for at, dimension in mesh.items():
-        dimensions.setdefault(_prevailing(sharding, at), []).append(f"`{dimension.name}`")
-    sizes = [dimension.size for dimension in mesh.values()]
-    if len(dimensions) > 1:
-        uses = [f"{words} along {joined(names)}" for words, names in dimensions.items()]
-        decision = f"On the {' x '.join(map(str, sizes))} mesh, use {joined(uses)}"
-    elif dimensions:
-        decision = f"Use {next(iter(dimensions))} on {math.prod(sizes):,} devices"
-    else:
-        decision = "Run on one device"
-    # The baselines keep pins, so with any they are not pure.
-    kind = "{} with the same pins" if view.pins else "pure {}"
-    baselines = []
-    if set(dimensions) - {_NAMES[DATA_PARALLEL], _NAMES[ZERO]}:
-        baselines.append(Baseline(name=kind.format("data parallelism"), method="data_parallel"))
-    if set(dimensions) != {FSDP}:
-        baselines.append(Baseline(name=kind.format("FSDP"), method="fully_sharded"))
-    is_small = len(view.nodes) <= MOST_OPERATORS and len(view.sizes) <= MOST_DIMENSIONS
+    dimensions_by_strategy: dict[str, list[str]] = {}
+    sizes = []
+    for index, dimension in enumerate(view.mesh):
+        if dimension.size > 1:
+            words = _prevailing_strategy(sharding, index)
+            dimensions_by_strategy.setdefault(words, []).append(f"`{dimension.name}`")
+            sizes.append(dimension.size)
+
+    baselines = _baselines(set(dimensions_by_strategy), has_pins=bool(view.pins))
+    is_small = len(view.nodes) <= MAX_OPERATORS and len(view.sizes) <= MAX_DIMENSIONS
     return Headline(
-        decision=decision,
+        decision=_decision(dimensions_by_strategy, sizes),
         outcome="predicted {} per step",
-        is_too_large=bool(dimensions and baselines) and not is_small,
-        baselines=baselines if dimensions and is_small else [],
+        is_too_large=bool(baselines) and not is_small,
+        baselines=baselines if is_small else [],
         failures={"memory-over-limit": "does not fit in memory"},
     )
 
 
-def _prevailing(sharding: Sharding, dimension: int) -> str:
-    """Return the strategies of most parameters along a mesh dimension, the most used first."""
+def _decision(dimensions_by_strategy: dict[str, list[str]], sizes: list[int]) -> str:
+    if not dimensions_by_strategy:
+        return "Run on one device"
+    if len(dimensions_by_strategy) == 1:
+        (words,) = dimensions_by_strategy
+        return f"Use {words} on {math.prod(sizes):,} devices"
+    uses = [f"{words} along {joined(names)}" for words, names in dimensions_by_strategy.items()]
+    return f"On the {' x '.join(map(str, sizes))} mesh, use {joined(uses)}"
+
+
+def _baselines(strategies: set[str], *, has_pins: bool) -> list[Baseline]:
+    """Return data parallelism and FSDP, except for the one that the plan itself uses throughout."""
+    if not strategies:
+        return []  # There is only one device.
+
+    # The baselines respect pins, and are then no longer pure.
+    template = "{} with the same pins" if has_pins else "pure {}"
+    baselines = []
+    if not strategies <= {_NAMES[DATA_PARALLEL], _NAMES[ZERO]}:
+        baselines.append(Baseline(name=template.format("data parallelism"), method="data_parallel"))
+    if strategies != {FSDP}:
+        baselines.append(Baseline(name=template.format("FSDP"), method="fully_sharded"))
+    return baselines
+
+
+def _prevailing_strategy(sharding: Sharding, dimension: int) -> str:
+    """Name the strategies of most parameters along a mesh dimension, the most used first."""
     view = sharding.view
-    sizes: Counter[str] = Counter()
-    for node, batch in batch_letters(view).items():
-        words = strategy(sharding, node, batch, dimension)
+    bytes_by_strategy: Counter[str] = Counter()
+    for node, batch_letter in batch_letters(view).items():
+        words = strategy(sharding, node, batch_letter, dimension)
         words = words.removesuffix(" (column)").removesuffix(" (row)")
-        weights = sum(each.size for each in node.operands if each.role == "parameter")
-        sizes[_NAMES.get(words, words)] += round(weights if view.parameters else node.output.size)
-    ranked = sizes.most_common()
-    notable = [words for words, size in ranked if size >= NOTABLE_SHARE * sizes.total()]
+
+        # In a graph without parameters, operators are weighted by their outputs instead.
+        size = node.output.size
+        if view.parameters:
+            size = sum(parameter.size for parameter in node.parameters)
+        bytes_by_strategy[_NAMES.get(words, words)] += round(size)
+
+    total = bytes_by_strategy.total()
+    ranked = bytes_by_strategy.most_common()
+    notable = [name for name, name_bytes in ranked if name_bytes >= NOTABLE_SHARE * total]
     if len(notable) > 1:
         return " + ".join(notable)
-    words, size = ranked[0]
-    return words if size >= 0.99 * sizes.total() else f"mostly {words}"
+    leader, leader_bytes = ranked[0]
+    return leader if leader_bytes >= UNIFORM_SHARE * total else f"mostly {leader}"

@@ -1,4 +1,4 @@
-"""The best number of pipeline stages of a GNN."""
+"""Finds the best number of pipeline stages of a GNN by trying every allowed number."""
 
 from planner.models.operator_sharding.certificate import StageCertificate
 from planner.models.operator_sharding.instance import OperatorSharding
@@ -8,9 +8,11 @@ from planner.solvers.contract import Answer, Run
 
 
 def solve(instance: OperatorSharding, run: Run) -> Answer:
-    """Return the fastest of the pipelines on offer, of equal ones the shortest."""
+    """Return the fastest pipeline. Ties go to fewer stages."""
     assert instance.model.gnn is not None
     seconds, stages = min((epoch.seconds, stages) for stages, epoch in offers(instance).items())
-    each, more = divmod(instance.model.gnn.layers, stages)
-    plan = StagePlan(layers=tuple(each + (stage < more) for stage in range(stages)))
+
+    per_stage, remainder = divmod(instance.model.gnn.layers, stages)
+    layers = (per_stage + 1,) * remainder + (per_stage,) * (stages - remainder)
+    plan = StagePlan(layers=layers)
     return Answer(plan=plan, objective=seconds, certificate=StageCertificate(value=seconds))

@@ -1,4 +1,9 @@
-"""The methods of operator sharding, in the order in which `auto` asks whether they fit."""
+"""The methods of operator sharding, in the order in which `auto` considers them.
+
+Variable elimination is exact if the graph is *narrow*, which means that its tables stay within
+their size limits. A *wide* graph needs the MILP, or elimination with relaxed costs. `refuses`
+returns why a method cannot run, and `fits` why `auto` should choose it; `None` means no reason.
+"""
 
 from planner.models.operator_sharding.certificate import Eliminated
 from planner.models.operator_sharding.instance import OperatorSharding
@@ -14,36 +19,43 @@ _WIDE = "the graph is too wide for exact elimination, unless you add pins or mer
 def verification_seconds(instance: OperatorSharding, answer: Answer) -> float:
     """Return about how long the verification of an answer takes."""
     seconds = 2e-4 * len(instance.view.nodes)
-    proof = answer.certificate
-    if isinstance(proof, Eliminated):
-        is_exact = proof.readers is None
-        one = pricing.pass_seconds(elimination_of(instance)) if is_exact else 1.0
-        seconds += one * (len(proof.cases) + 1) / 2
+    certificate = answer.certificate
+    if isinstance(certificate, Eliminated):
+        # Relaxed costs would first have to be built to estimate them, so assume one second.
+        is_exact = certificate.readers is None
+        leaf_seconds = pricing.pass_seconds(elimination_of(instance)) if is_exact else 1.0
+        # Each leaf takes one elimination, and a binary tree of n nodes has (n + 1) / 2 leaves.
+        seconds += leaf_seconds * (len(certificate.cases) + 1) / 2
     return seconds
 
 
-def _not_exact(instance: OperatorSharding, *, has_limit: bool) -> str | None:
+def _refuses_exact(instance: OperatorSharding, *, is_for_memory_limit: bool) -> str | None:
     if instance.pipeline:
         return _STAGES
     if not elimination_of(instance).is_narrow:
         return _WIDE
-    if instance.limits.memory is None:
-        return "there is no memory limit; use `elimination`" if has_limit else None
-    return None if has_limit else "there is a memory limit; use `memory_price`"
+
+    has_memory_limit = instance.limits.memory is not None
+    if is_for_memory_limit and not has_memory_limit:
+        return "there is no memory limit; use `elimination`"
+    if has_memory_limit and not is_for_memory_limit:
+        return "there is a memory limit; use `memory_price`"
+    return None
 
 
-def _not_relaxed(instance: OperatorSharding) -> str | None:
+def _refuses_relaxed(instance: OperatorSharding) -> str | None:
     if instance.pipeline:
         return _STAGES
     if elimination_of(instance).is_narrow:
         return "exact elimination is possible; use `elimination` or `memory_price`"
-    if pricing.tightest(instance) is None:
+    if pricing.tightest_relaxation(instance) is None:
         return "too many tensors are live at once; use `milp`, or pin some operators"
     return None
 
 
 def _milp_fits(instance: OperatorSharding) -> str | None:
-    if milp.columns(instance.costs) <= milp.QUICK_COLUMNS or _not_relaxed(instance):
+    """Choose the MILP if it is small, or if relaxed elimination cannot run either."""
+    if milp.columns(instance.costs) <= milp.MAX_QUICK_COLUMNS or _refuses_relaxed(instance):
         return "the graph is too wide for variable elimination"
     return None
 
@@ -54,7 +66,9 @@ def _baseline(name: str, summary: str) -> Method:
         proves="baseline",
         summary=summary,
         entry=f"{_PACKAGE}.baselines:{name}",
-        refuses=lambda x: _STAGES if x.pipeline else baselines.cannot_run(name, x),
+        refuses=lambda instance: (
+            _STAGES if instance.pipeline else baselines.cannot_run(name, instance)
+        ),
     )
 
 
@@ -64,7 +78,7 @@ METHODS = (
         proves="exact",
         summary="Variable elimination: exact; identical layers are computed once.",
         entry=f"{_PACKAGE}.pricing:solve",
-        refuses=lambda instance: _not_exact(instance, has_limit=False),
+        refuses=lambda instance: _refuses_exact(instance, is_for_memory_limit=False),
         fits=lambda instance: "exact, and no memory limit couples the operators",
         wins_on="llama3_8b",
     ),
@@ -74,7 +88,7 @@ METHODS = (
         summary="Variable elimination with Lagrangian relaxation: branch and bound for the memory "
         "limit.",
         entry=f"{_PACKAGE}.pricing:solve",
-        refuses=lambda instance: _not_exact(instance, has_limit=True),
+        refuses=lambda instance: _refuses_exact(instance, is_for_memory_limit=True),
         fits=lambda instance: "the memory limit can be handled by Lagrangian relaxation",
         wins_on="llama3_8b_tight",
     ),
@@ -95,7 +109,7 @@ METHODS = (
         entry=f"{_PACKAGE}.pricing:solve",
         is_quick=lambda instance: False,
         opening=f"{_PACKAGE}.baselines:opening",
-        refuses=_not_relaxed,
+        refuses=_refuses_relaxed,
         fits=lambda instance: (
             "the graph is too wide for exact elimination and too large for the MILP"
         ),

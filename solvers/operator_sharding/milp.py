@@ -1,11 +1,17 @@
-"""The integer program, after Alpa (arXiv 2201.12023), with moves that readers share.
+"""An ILP for operator sharding after Alpa (arXiv 2201.12023), in which readers share reshardings.
 
-    x[v, s]        variable v has value s                    sum over s = 1, binary
-    y[T, r, a, b]  term T goes from a to b for reader r      marginals are those of x
-    z[T, a, b]     some reader needs that move               z >= y
-    memory         resident + peak <= limit                  peak >= working set of each operator
+Each *variable* v chooses the sharding s of an operator or parameter. A *term* T is the cost of
+resharding or saving one tensor: a table with a row a for each placement at its source, and a column
+b for each placement that a reader r may need.
 
-The relaxation is solved first. Its duals are a proof, and its solution is mostly whole.
+    x[v, s]        v has the value s             binary; sum over s = 1
+    y[T, r, a, b]  T goes from a to b for r      its marginals equal the x of the source and of r
+    z[T, a, b]     some reader needs a to b      z >= y; only z has a cost
+    peak           the largest working set       peak >= the working set of each operator
+    memory         resident bytes + peak <= limit
+
+The LP relaxation is solved first. Its duals give a verifiable bound, and its solution is usually
+integral.
 """
 
 from dataclasses import replace
@@ -22,7 +28,13 @@ from planner.models.operator_sharding.tables.messages import message_bound
 from planner.solvers.contract import Answer, Run
 from planner.solvers.operator_sharding import baselines, pricing
 
-QUICK_COLUMNS, MOST_COLUMNS = 100_000, 600_000
+MAX_QUICK_COLUMNS = 100_000
+"""Up to this size, `auto` prefers the ILP to relaxed elimination. A tuning value."""
+MAX_COLUMNS = 600_000
+"""A larger program is not built. A tuning value."""
+
+_ROW, _COLUMN = 0, 1
+"""The axes of a term's table."""
 
 
 def columns(costs: Costs) -> int:
@@ -33,100 +45,140 @@ def columns(costs: Costs) -> int:
 def refuses(instance: OperatorSharding) -> str | None:
     """Say why the program is not built."""
     count = columns(instance.costs)
-    if count <= MOST_COLUMNS:
+    if count <= MAX_COLUMNS:
         return None
     return (
-        f"it would have {count:,} columns, more than {MOST_COLUMNS:,}; use `auto`, pin some "
+        f"it would have {count:,} columns, more than {MAX_COLUMNS:,}; use `auto`, pin some "
         "operators or merge mesh dimensions"
     )
 
 
+def time_unit(costs: Costs, known_seconds: float | None = None) -> float:
+    """Return the program's unit of time: a thousandth of a known or estimated step time."""
+    seconds = known_seconds or sum(float(variable.seconds.max()) for variable in costs.variables)
+    return (seconds or 1e-3) / 1e3
+
+
 class ShardingIlp:
-    """Times are in `unit` seconds and memory in shares of the limit, so that both are near 1."""
+    """The program in PuLP, initially as its LP relaxation.
+
+    To keep the coefficients near 1, times are multiples of `unit` seconds, and memory is a fraction
+    of `limit` bytes.
+    """
 
     def __init__(self, costs: Costs, limit: float | None, unit: float) -> None:
         import pulp
 
-        self.costs, self.limit, self.unit = costs, limit, unit
-        self.problem, self.sum = pulp.LpProblem("sharding"), pulp.LpAffineExpression
-        self.count = self.rows = 0
-        self.message_rows: list[int] = []
-        self.moves: list[dict[Any, Any]] = []
-        """Per term, z by (row, column) of its table."""
-        self.x = [[self._column() for _ in each.domain] for each in costs.variables]
+        self.costs = costs
+        self.limit = limit
+        self.unit = unit
+        self.problem = pulp.LpProblem("sharding")
+        self._weighted_sum = pulp.LpAffineExpression
+        self._column_count = 0
+        self._row_count = 0
+        self._reader_rows: list[int] = []
+        """The constraints that link y to the x of the readers, whose duals prove the bound."""
+
+        self.x = [[self._add_column() for _ in variable.domain] for variable in costs.variables]
+        self.z: list[dict[Any, Any]] = []
+        """For each term, its z by (row, column) of its table."""
+
+        # These are lists of (program variable, coefficient).
         seconds: list[tuple[Any, float]] = []
         resident: list[tuple[Any, float]] = []
-        for x, each in zip(self.x, costs.variables, strict=True):
-            self._row(pulp.lpSum(x) == 1)
-            seconds += zip(x, each.seconds, strict=True)
-            resident += zip(x, each.resident, strict=True)
+        for x, variable in zip(self.x, costs.variables, strict=True):
+            self._add_row(pulp.lpSum(x) == 1)
+            seconds += zip(x, variable.seconds, strict=True)
+            resident += zip(x, variable.resident, strict=True)
         for term in costs.terms:
-            (resident if term.is_memory else seconds).extend(self._moves(term))
-        self.problem += self.sum(seconds) / unit
+            if term.is_memory:
+                resident += self._add_term(term)
+            else:
+                seconds += self._add_term(term)
+
+        self.problem += self._weighted_sum(seconds) / unit
         if limit is not None:
-            peak = self._column()
-            for x, each in zip(self.x, costs.variables, strict=True):
-                self._row(self.sum(zip(x, each.working / limit, strict=True)) <= peak)
-            self._row(self.sum(resident) / limit + peak <= 1)
+            self._add_memory_limit(resident, limit)
 
-    def _column(self) -> Any:
-        self.count += 1
-        return self.problem.add_variable(f"c{self.count}", lowBound=0)
+    def _add_column(self) -> Any:
+        self._column_count += 1
+        return self.problem.add_variable(f"c{self._column_count}", lowBound=0)
 
-    def _row(self, row: Any) -> int:
-        self.problem += row
-        self.rows += 1
-        return self.rows - 1
+    def _add_row(self, constraint: Any) -> int:
+        """Add a constraint, and return its index."""
+        self.problem += constraint
+        self._row_count += 1
+        return self._row_count - 1
 
-    def _marginals(self, y: dict[Any, Any], end: End, axis: int, count: int) -> list[int]:
-        rows: list[list[tuple[Any, int]]] = [[] for _ in range(count)]
-        for pair, column in y.items():
-            rows[pair[axis]].append((column, 1))
-        for column, place in zip(self.x[end.variable], end.place.tolist(), strict=True):
-            rows[place].append((column, -1))
-        return [self._row(self.sum(row) == 0) for row in rows]
-
-    def _moves(self, term: Term) -> list[tuple[Any, float]]:
+    def _add_term(self, term: Term) -> list[tuple[Any, float]]:
+        """Add the y and z of a term with their constraints, and return each z with its cost."""
         pairs = [tuple(pair) for pair in np.argwhere(np.isfinite(term.table)).tolist()]
-        z = {pair: self._column() for pair in pairs}
-        self.moves.append(z)
+        z = {pair: self._add_column() for pair in pairs}
+        self.z.append(z)
+
+        # A single reader has nobody to share with, so its y is z itself.
+        is_shared = len(term.readers) > 1
         for reader in term.readers:
-            y = z if len(term.readers) == 1 else {pair: self._column() for pair in pairs}
-            self._marginals(y, term.source, 0, term.table.shape[0])
-            self.message_rows += self._marginals(y, reader, 1, term.table.shape[1])
-            for pair in pairs if y is not z else ():
-                self._row(z[pair] >= y[pair])
+            y = {pair: self._add_column() for pair in pairs} if is_shared else z
+            self._add_marginals(y, term, term.source, _ROW)
+            self._reader_rows += self._add_marginals(y, term, reader, _COLUMN)
+            if is_shared:
+                for pair in pairs:
+                    self._add_row(z[pair] >= y[pair])
         return [(z[pair], term.table.item(pair)) for pair in pairs]
 
+    def _add_marginals(self, y: dict[Any, Any], term: Term, end: End, axis: int) -> list[int]:
+        """For each placement along an axis of the table, require sum of y = sum of the end's x."""
+        balances: list[list[tuple[Any, int]]] = [[] for _ in range(term.table.shape[axis])]
+        for pair, y_column in y.items():
+            balances[pair[axis]].append((y_column, 1))
+        for x_column, position in zip(self.x[end.variable], end.positions.tolist(), strict=True):
+            balances[position].append((x_column, -1))
+        return [self._add_row(self._weighted_sum(balance) == 0) for balance in balances]
+
+    def _add_memory_limit(self, resident: list[tuple[Any, float]], limit: float) -> None:
+        peak = self._add_column()
+        for x, variable in zip(self.x, self.costs.variables, strict=True):
+            working = self._weighted_sum(zip(x, variable.working / limit, strict=True))
+            self._add_row(working <= peak)
+        self._add_row(self._weighted_sum(resident) / limit + peak <= 1)
+
     def rounded(self) -> Point:
-        """Return the value with the largest x of each variable."""
-        return self.costs.point([int(np.argmax([each.varValue for each in x])) for x in self.x])
+        """Return the plan that gives each variable the value with the largest x."""
+        values = [int(np.argmax([column.varValue for column in x])) for x in self.x]
+        return self.costs.point(values)
 
     def proof(self, duals: FloatArray, capacity: float) -> MessageCertificate:
         """Return the bound that the duals of the relaxation prove."""
-        messages = duals[self.message_rows] * self.unit
-        price = max(0.0, -duals[-1] * self.unit / self.limit) if self.limit else 0.0
+        messages = duals[self._reader_rows] * self.unit
+        price = 0.0
+        if self.limit:
+            # The memory limit is the last row. Its dual is converted to seconds per byte.
+            price = max(0.0, -duals[-1] * self.unit / self.limit)
         value = message_bound(self.costs, messages, price, capacity)
         return MessageCertificate(value=value, price=price, messages=messages)
 
-    def make_whole(self) -> None:
+    def make_binary(self) -> None:
         """Make x binary."""
         for x in self.x:
             for column in x:
-                column.cat, column.upBound = "Integer", 1
+                column.cat = "Integer"
+                column.upBound = 1
 
     def exclude(self, point: Point) -> None:
         """Forbid one plan."""
         chosen = [(x[value], 1) for x, value in zip(self.x, point.values, strict=True)]
-        self._row(self.sum(chosen) <= len(chosen) - 1)
+        self._add_row(self._weighted_sum(chosen) <= len(chosen) - 1)
 
 
 def solve(instance: OperatorSharding, run: Run) -> Answer:
-    """Return the optimum; where the relaxation has a gap, the last of it is HiGHS's word."""
+    """Return the optimal plan. Any bound above that of the LP is only reported by HiGHS."""
     from planner.solvers.engines.outcome import Status, is_closed
     from planner.solvers.engines.pulp_engine import solve_pulp
 
-    costs, view, answer = instance.costs, instance.view, Answer()
+    costs = instance.costs
+    view = instance.view
+    answer = Answer()
 
     def offer(point: Point | None) -> None:
         nonlocal answer
@@ -138,8 +190,9 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
     for name in baselines.NAMES:
         if baselines.refuses(name, instance) is None:
             offer(baselines.layout(name, instance))
-    unit = answer.objective or sum(float(each.seconds.max()) for each in costs.variables)
-    program = ShardingIlp(costs, view.limit, (unit or 1e-3) / 1e3)
+
+    # The LP relaxation gives the certificate, and often an optimal plan too.
+    program = ShardingIlp(costs, view.limit, time_unit(costs, answer.objective))
     outcome = solve_pulp(program.problem, run=run)
     if outcome.has_solution and outcome.duals is not None:
         proof = program.proof(outcome.duals, view.capacity)
@@ -147,12 +200,16 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
         offer(program.rounded())
         if answer.objective is not None and is_closed(answer.objective, proof.value):
             return answer
-    program.make_whole()
+
+    # A solution of the ILP may fit only within the solver's tolerance. Then exclude it and repeat.
+    program.make_binary()
     while (outcome := solve_pulp(program.problem, run=run)).has_solution:
-        offer(point := program.rounded())
+        point = program.rounded()
+        offer(point)
         if point.memory <= view.capacity or run.stopping():
             break
-        program.exclude(point)  # It fits only within the tolerance of the solver.
+        program.exclude(point)
+
     if outcome.status is Status.INFEASIBLE and answer.plan is None:
         return _no_plan(instance, run)
     bound = None if outcome.bound is None else outcome.bound * program.unit
@@ -160,11 +217,12 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
 
 
 def _no_plan(instance: OperatorSharding, run: Run) -> Answer:
-    """Return that there is no plan: proved by elimination where that can be done."""
-    if pricing.tightest(instance) is not None:
+    """Report infeasibility, with a certificate from variable elimination if that can run."""
+    if pricing.tightest_relaxation(instance) is not None:
         answer = pricing.solve(instance, run)
         if answer.infeasible or answer.plan is not None:
             return answer
+
     has_limit = instance.limits.memory is not None
     reason = Reason(
         code="memory-too-small" if has_limit else "pins-unreachable",

@@ -1,7 +1,11 @@
-"""The fastest mix of known plans that keeps memory and quotas on average, and its prices.
+"""The master problem of column generation (Dantzig and Wolfe 1960) for the memory limit.
 
-This is the master program of column generation (Dantzig and Wolfe 1960). No prices give a bound
-above its value; where elimination finds no cheaper plan at its own, they give that value.
+A *mix* is a convex combination of known plans. The master problem finds the fastest mix that meets
+the constraints on average. These are a limit on the resident bytes, and *quotas* from branching,
+each of which limits how many of certain variables may take certain values.
+
+The dual variables of the mix are the multipliers for the next Lagrangian relaxation. No multipliers
+give a bound above the time of the mix.
 """
 
 import itertools
@@ -14,64 +18,101 @@ from planner.models.operator_sharding.certificate import CountSplit
 from planner.models.operator_sharding.tables.costs import Point
 from planner.solvers.contract import Run
 
+_MIN_SHARE = 1e-9
+"""Smaller shares are numerical noise of the LP solver."""
+
+
+class WeightedPlan(NamedTuple):
+    """A plan with its share of a mix."""
+
+    share: float
+    point: Point
+
 
 class Mix(NamedTuple):
-    """Shares of plans, the smallest plan first."""
+    """A solution of the master problem."""
 
     seconds: float
     price: float
-    """Seconds per byte."""
+    """The dual variable of memory, in seconds per byte."""
     tolls: tuple[float, ...]
-    """Seconds per variable that a quota counts."""
-    parts: list[tuple[float, Point]]
+    """The dual variable of each quota, in seconds per counted variable."""
+    plans: list[WeightedPlan]
+    """In ascending order of resident bytes."""
 
 
 def excess(point: Point, quota: CountSplit) -> int:
-    """Return how many variables more than allowed have the values of a quota."""
-    values = set(quota.values)
-    return sum(point.values[each] in values for each in quota.variables) - quota.most
+    """Return by how many variables a plan exceeds a quota; negative if it stays below."""
+    counted_values = set(quota.values)
+    count = sum(point.values[variable] in counted_values for variable in quota.variables)
+    return count - quota.most
 
 
-def crossing(points: list[Point], memory_limit: float) -> Mix:
-    """Return the mix within the memory limit: a plan that fits, and at most one that does not."""
-    lights = [each for each in points if each.resident <= memory_limit]
-    first = min(lights, key=lambda each: each.seconds)
-    best = Mix(first.seconds, 0.0, (), [(1.0, first)])
-    for light, heavy in itertools.product(lights, points):
-        if heavy.resident > memory_limit and heavy.seconds < light.seconds:
-            price = (light.seconds - heavy.seconds) / (heavy.resident - light.resident)
-            value = light.seconds + price * (light.resident - memory_limit)
-            # A plan that fills the memory exactly is level: the last crossing with it counts.
-            if (value, -price) < (best.seconds, -best.price):
-                share = (memory_limit - light.resident) / (heavy.resident - light.resident)
-                best = Mix(value, price, (), [(1 - share, light), (share, heavy)])
+def mix_within_memory(points: list[Point], resident_limit: float) -> Mix:
+    """Solve the master problem without quotas. At least one plan must be within the limit.
+
+    With a single constraint, the optimum is a plan that fits, or its mix with one larger and faster
+    plan that reaches the limit exactly. All such pairs are tried.
+    """
+    fitting = [point for point in points if point.resident <= resident_limit]
+    fastest = min(fitting, key=lambda point: point.seconds)
+    best = Mix(fastest.seconds, price=0.0, tolls=(), plans=[WeightedPlan(1.0, fastest)])
+
+    for small, large in itertools.product(fitting, points):
+        if large.resident <= resident_limit or large.seconds >= small.seconds:
+            continue
+        price = (small.seconds - large.seconds) / (large.resident - small.resident)
+        seconds = small.seconds + price * (small.resident - resident_limit)
+
+        # If a plan fills the memory exactly, all its mixes tie. Only the highest of their prices
+        # makes none of the larger plans look cheaper.
+        if seconds < best.seconds or (seconds == best.seconds and price > best.price):
+            share = (resident_limit - small.resident) / (large.resident - small.resident)
+            plans = [WeightedPlan(1 - share, small), WeightedPlan(share, large)]
+            best = Mix(seconds, price, tolls=(), plans=plans)
     return best
 
 
-def within_quotas(
-    points: list[Point], memory_limit: float, quotas: Sequence[CountSplit], cutoff: float
+def mix_within_quotas(
+    points: list[Point], resident_limit: float, quotas: Sequence[CountSplit], cutoff: float
 ) -> Mix | None:
-    """Return the mix, which has no parts if it takes `cutoff` seconds; `None` if HiGHS fails."""
+    """Solve the master problem as an LP; `None` if HiGHS fails.
+
+    An artificial plan takes `cutoff` seconds and meets all constraints, so that the LP is always
+    feasible. It is left out of the mix, which therefore has no plans if nothing is faster.
+    """
     from scipy.sparse import csr_array
 
     from planner.solvers.engines.highs import solve_lp
 
-    unit, count = max(memory_limit, 1.0), len(points) + 1
-    rows = [[(each.resident - memory_limit) / unit for each in points]]
-    rows += [[excess(each, quota) for each in points] for quota in quotas]
-    # A last column keeps every row and takes `cutoff`, so that prices are finite.
+    # Times are divided by the cutoff and bytes by the limit, to keep the coefficients near 1.
+    byte_unit = max(resident_limit, 1.0)
+    objective = [point.seconds / cutoff for point in points]
+    limit_rows = [[(point.resident - resident_limit) / byte_unit for point in points]]
+    for quota in quotas:
+        limit_rows.append([excess(point, quota) for point in points])
+
+    # The limit rows must be at most 0, and the last row makes the shares add up to 1.
+    # The last column is the artificial plan.
+    column_count = len(points) + 1
+    matrix = [[*row, 0.0] for row in limit_rows]
+    matrix.append([1.0] * column_count)
+    row_lower = np.append(np.full(len(limit_rows), -np.inf), 1.0)
+    row_upper = np.append(np.zeros(len(limit_rows)), 1.0)
     outcome = solve_lp(
-        np.array([*(each.seconds / cutoff for each in points), 1.0]),
-        csr_array(np.array([*([*row, 0.0] for row in rows), [1.0] * count])),
-        np.append(np.full(len(rows), -np.inf), 1.0),
-        np.append(np.zeros(len(rows)), 1.0),
-        np.zeros(count),
-        np.full(count, np.inf),
+        np.array([*objective, 1.0]),
+        csr_array(np.array(matrix)),
+        row_lower,
+        row_upper,
+        np.zeros(column_count),
+        np.full(column_count, np.inf),
         run=Run(),
     )
     if outcome.objective is None or outcome.values is None or outcome.duals is None:
         return None
-    price, *tolls = (np.maximum(-outcome.duals[:-1], 0.0) * cutoff).tolist()
-    parts = [pair for pair in zip(outcome.values.tolist(), points, strict=False) if pair[0] > 1e-9]
-    parts.sort(key=lambda pair: pair[1].resident)
-    return Mix(outcome.objective * cutoff, price / unit, tuple(tolls), parts)
+
+    scaled_price, *tolls = (np.maximum(-outcome.duals[:-1], 0.0) * cutoff).tolist()
+    shares = zip(outcome.values.tolist(), points, strict=False)
+    plans = [WeightedPlan(share, point) for share, point in shares if share > _MIN_SHARE]
+    plans.sort(key=lambda plan: plan.point.resident)
+    return Mix(outcome.objective * cutoff, scaled_price / byte_unit, tuple(tolls), plans)

@@ -1,9 +1,21 @@
-"""Elimination, and under a memory limit Lagrangian relaxation with branching.
+"""Branch and bound with Lagrangian relaxation of the memory limit, on top of variable elimination.
 
-Each plan is a line `seconds + price x (resident - limit)`; elimination finds the lowest at a price,
-which is a bound. The best price is where a plan that is too large crosses one that is small enough
-(Handler and Zang 1980). What gap is left is split into cases: first by the largest working set,
-which no price can see, then by how many equal layers take the smaller choice (see `branching`).
+A plan's memory is its *resident* bytes (parameters, states and saved tensors) plus its largest
+*working set*. Variable elimination cannot enforce a limit on that, but for any *price* per byte it
+finds the minimum of
+
+    seconds + price x (resident - limit on resident bytes),
+
+which is a lower bound. Without a memory limit, one elimination at the price 0 is exact.
+
+The best price comes from column generation (Handler and Zang 1980): the fastest *mix*, a convex
+combination of the known plans that fits on average, gives a price, and elimination at that price
+gives a new plan. If a gap remains, the *region* of plans is split in one of three ways:
+
+- by the size of the largest working set, which the price does not account for;
+- by a *quota* on how many identical layers take a small sharding. A quota is relaxed like the
+  memory limit, and its multiplier is called a *toll*;
+- by the value of a single variable.
 """
 
 import contextlib
@@ -12,6 +24,7 @@ import itertools
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -30,30 +43,50 @@ from planner.models.operator_sharding.tables.factors import Region
 from planner.solvers.contract import Answer, Budget, Run, StopReason
 from planner.solvers.operator_sharding import baselines, branching
 from planner.solvers.operator_sharding.elimination import Elimination, elimination_of
-from planner.solvers.operator_sharding.mixing import Mix, crossing, excess, within_quotas
+from planner.solvers.operator_sharding.mixing import (
+    Mix,
+    WeightedPlan,
+    excess,
+    mix_within_memory,
+    mix_within_quotas,
+)
 from planner.solvers.operator_sharding.splicing import fill, rounded, splice
 
+# Work is counted in estimated seconds, not by the clock, so every machine returns the same plan.
+# These limits and estimates are tuning values.
 GOOD_GAP = 2e-3
-SHORT, LONG = 1.0, 25.0
-"""Work after which the search ends: within `GOOD_GAP` unless a gap is asked for, and at any gap
-unless there is a time limit. It counts `pass_seconds`, so that every machine gives one plan."""
-MIX = 5e-3
-"""Work of one mix within quotas."""
+WORK_WITH_GOOD_GAP = 1.0
+"""The search ends after this much work if it is within `GOOD_GAP` and no gap was requested."""
+WORK_WITHOUT_TIME_LIMIT = 25.0
+MASTER_LP_WORK = 5e-3
+
+EXACT_GAP = 1e-12
+"""A relative gap that is only rounding error."""
+CLOSED_GAP = 1e-6
+"""Up to this relative gap, the answer does not mention that the search stopped early."""
 
 
-def pass_seconds(steps: Elimination) -> float:
-    """Return about how long one elimination takes."""
-    return 2e-9 * steps.work + 5e-5 * len(steps.costs.variables)
+def pass_seconds(elimination: Elimination) -> float:
+    """Estimate the seconds of one elimination, from its table entries and its variables."""
+    return 2e-9 * elimination.work + 5e-5 * len(elimination.costs.variables)
 
 
-def tightest(instance: OperatorSharding) -> tuple[Elimination, int | None] | None:
-    """Return the steps of the tightest costs that can be eliminated, and their most readers."""
+class Relaxation(NamedTuple):
+    """Costs that are small enough to eliminate."""
+
+    elimination: Elimination
+    max_readers: int | None
+    """Only this many readers of a tensor are costed jointly; `None` if the costs are exact."""
+
+
+def tightest_relaxation(instance: OperatorSharding) -> Relaxation | None:
+    """Return the exact costs if possible, or else a relaxation; `None` if all are too large."""
     if elimination_of(instance).is_narrow:
-        return elimination_of(instance), None
-    for readers in (2, 1):
-        steps = Elimination(instance.costs.relaxed(readers))
-        if steps.is_narrow:
-            return steps, readers
+        return Relaxation(elimination_of(instance), None)
+    for max_readers in (2, 1):
+        elimination = Elimination(instance.costs.relaxed(max_readers))
+        if elimination.is_narrow:
+            return Relaxation(elimination, max_readers)
     return None
 
 
@@ -61,239 +94,334 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
     """Return the best plan found with its bound, or the proof that there is none."""
     search = _Search(instance, run)
     with contextlib.suppress(StoppedError):
-        proof = search.begin()
-        if proof is not None:
-            return Answer(infeasible=True, certificate=proof)
-        search.branch()
+        infeasibility = search.find_initial_plans()
+        if infeasibility is not None:
+            return Answer(infeasible=True, certificate=infeasibility)
+        search.branch_and_bound()
     return search.answer()
 
 
 @dataclass(eq=False)
-class _Case:
-    """A region with the best bound known of it, and the plans that the search has met there."""
+class _TreeNode:
+    """A node of the branch-and-bound tree."""
 
     region: Region
     bound: float
     leaf: Leaf
+    """The multipliers that prove `bound`."""
     points: list[Point]
+    """The known plans of the region, which are the columns of its mix."""
     split: Split | None = None
-    halves: list["_Case"] = field(default_factory=list)
+    children: list["_TreeNode"] = field(default_factory=list)
 
     def proof(self, bound: float) -> Iterator[Case]:
-        """Yield the fewest cases that show a bound, in preorder."""
-        waiting = [self]
-        while waiting:
-            case = waiting.pop()
-            if case.split is None or not case.halves or case.bound >= bound:
-                yield case.leaf
+        """Yield the smallest subtree that proves `bound`, in preorder."""
+        stack = [self]
+        while stack:
+            node = stack.pop()
+            if node.split is None or not node.children or node.bound >= bound:
+                yield node.leaf
             else:
-                yield case.split
-                waiting += reversed(case.halves)
+                yield node.split
+                stack += reversed(node.children)
 
 
 class _Search:
     def __init__(self, instance: OperatorSharding, run: Run) -> None:
-        found = tightest(instance)
-        assert found is not None
-        self.steps, self.readers = found
-        self.instance, self.run, self.capacity = instance, run, instance.view.capacity
-        self.costs = self.steps.costs
-        self.root = _Case(Region(), 0.0, Leaf(price=0.0), [])
+        self.instance = instance
+        self.run = run
+        self.capacity = instance.view.capacity
+
+        relaxation = tightest_relaxation(instance)
+        assert relaxation is not None
+        self.elimination = relaxation.elimination
+        self.max_readers = relaxation.max_readers
+        self.costs = self.elimination.costs
+
+        self.root = _TreeNode(Region(), bound=0.0, leaf=Leaf(price=0.0), points=[])
         self.leaves = {self.root}
         self.best: Point | None = None
         self.work = 0.0
         self.stopped_by: StopReason | None = None
 
-    def begin(self) -> NoPlanCertificate | None:
-        """Find the fastest plan and one that fits, or prove that none does."""
-        if pass_seconds(self.steps) > 0.5 or self.run.budget.time_limit is not None:
+    def find_initial_plans(self) -> NoPlanCertificate | None:
+        """Find the fastest plan and a plan that fits, or return a proof that none fits."""
+        # If the first elimination may be interrupted, have a plan beforehand.
+        if pass_seconds(self.elimination) > 0.5 or self.run.budget.time_limit is not None:
             self._offer(baselines.layout("fully_sharded", self.instance))
-        fastest = self._eliminate(self.root, 0.0)
+
+        fastest = self._eliminate(self.root, price=0.0)
         if fastest is None:
-            return self._no_plan([], None)
+            return self._infeasibility_proof(caps=[], smallest=None)
         self.root.bound = fastest.seconds
-        if self.best is None and (proof := self._least_memory()):
-            return proof
+
+        if self.best is None:
+            proof = self._minimise_memory()
+            if proof is not None:
+                return proof
+
         for name in baselines.NAMES:
-            if not self._is_within(fastest.seconds, 1e-12):
-                self._tick()
-                if baselines.refuses(name, self.instance) is None:
-                    self._offer(baselines.layout(name, self.instance))
+            if self._is_within(fastest.seconds, EXACT_GAP):
+                break
+            self._check_deadline()
+            if baselines.refuses(name, self.instance) is None:
+                self._offer(baselines.layout(name, self.instance))
         return None
 
-    def _least_memory(self) -> NoPlanCertificate | None:
-        """Lower the cap on the working set for as long as that can give a smaller plan."""
+    def _minimise_memory(self) -> NoPlanCertificate | None:
+        """Look for any plan that fits, and return a proof if there is none.
+
+        Elimination minimises only the resident bytes, so it is repeated with ever lower caps on
+        the working set.
+        """
+        working_sizes = self.costs.working_sizes
         caps: list[float] = []
-        smallest, levels, cap = None, self.costs.levels, math.inf
-        while point := self._eliminate(replace(self.root, region=Region(cap=cap)), None):
+        cap = math.inf
+        smallest: Point | None = None
+        while True:
+            # The copy shares the root's list of plans.
+            point = self._eliminate(replace(self.root, region=Region(cap=cap)), price=None)
+            if point is None:
+                break
             if point.memory <= self.capacity:
                 return None
-            smallest = min(smallest or point, point, key=lambda each: each.memory)
-            lower = levels[levels + point.resident < smallest.memory]
-            if not len(lower):
-                break
-            caps.append(cap := float(lower[-1]))
-        return self._no_plan(caps, smallest)
+            if smallest is None or point.memory < smallest.memory:
+                smallest = point
 
-    def _no_plan(self, caps: list[float], smallest: Point | None) -> NoPlanCertificate:
+            # A lower cap cannot reduce the resident bytes, so only these sizes may save memory.
+            promising = working_sizes[working_sizes + point.resident < smallest.memory]
+            if not len(promising):
+                break
+            cap = float(promising[-1])
+            caps.append(cap)
+        return self._infeasibility_proof(caps, smallest)
+
+    def _infeasibility_proof(self, caps: list[float], smallest: Point | None) -> NoPlanCertificate:
+        """Return the tree that splits at each of the descending caps, and has no feasible leaf."""
+        splits = [WorkingSplit(cap=cap) for cap in caps]
+        leaves = [Leaf(price=None)] * (len(caps) + 1)
         return NoPlanCertificate(
-            order=np.array(self.steps.order, np.int64),
-            readers=self.readers,
-            cases=(*(WorkingSplit(cap=x) for x in caps), *[Leaf(price=None)] * (len(caps) + 1)),
+            order=np.array(self.elimination.order, np.int64),
+            readers=self.max_readers,
+            cases=(*splits, *leaves),
             smallest=None if smallest is None else np.array(smallest.values),
         )
 
-    def branch(self) -> None:
-        """Work on the case with the lowest bound until the gap is closed or the work is spent."""
-        count = itertools.count(1)
+    def branch_and_bound(self) -> None:
+        """Work on the node with the lowest bound until the gap is closed or the work is spent."""
+        tie_breaker = itertools.count(1)
         queue = [(self.root.bound, 0, self.root)]
-        while queue and not self._is_done(queue[0][0]):
-            bound, _, case = heapq.heappop(queue)
-            self.run.report("pricing", objective=self.best and self.best.seconds, bound=bound)
-            if case.split is None:
-                case.split = self._price(case)
-                if case.split is not None:
-                    heapq.heappush(queue, (case.bound, next(count), case))
+        while queue:
+            bound, _, node = heapq.heappop(queue)
+            if self._is_done(bound):
+                return
+            objective = None if self.best is None else self.best.seconds
+            self.run.report("pricing", objective=objective, bound=bound)
+
+            # The first visit raises a node's bound. It is only split if it comes up again.
+            if node.split is None:
+                node.split = self._bound_node(node)
+                if node.split is not None:
+                    heapq.heappush(queue, (node.bound, next(tie_breaker), node))
                 continue
-            self.leaves.remove(case)
-            for region in case.region.halves(case.split, self.costs):
-                points = [each for each in case.points if _is_in(each, region)]
-                case.halves.append(half := _Case(region, case.bound, case.leaf, points))
-                self.leaves.add(half)
-                heapq.heappush(queue, (half.bound, next(count), half))
+
+            self.leaves.remove(node)
+            for region in node.region.halves(node.split, self.costs):
+                points = [point for point in node.points if _is_allowed(point, region)]
+                child = _TreeNode(region, node.bound, node.leaf, points)
+                node.children.append(child)
+                self.leaves.add(child)
+                heapq.heappush(queue, (child.bound, next(tie_breaker), child))
 
     def _is_within(self, bound: float, gap: float) -> bool:
+        """Return whether the best plan is within a relative `gap` of `bound`."""
         return self.best is not None and self.best.seconds <= bound * (1 + gap)
 
     def _is_done(self, bound: float) -> bool:
-        if self._is_within(bound, max(0.99 * self.run.budget.gap, 1e-12)):
-            self.stopped_by = None if self._is_within(bound, 1e-6) else "gap"
-            return True
+        # Aim slightly below the requested gap, because verification rounds the bound down.
         budget = self.run.budget
-        is_good = budget.gap == Budget().gap and self._is_within(bound, GOOD_GAP)
-        most = SHORT if is_good else LONG if budget.time_limit is None else math.inf
-        return self.root.split is not None and self.work > most
+        if self._is_within(bound, max(0.99 * budget.gap, EXACT_GAP)):
+            self.stopped_by = None if self._is_within(bound, CLOSED_GAP) else "gap"
+            return True
 
-    def _price(self, case: _Case) -> Split | None:
-        """Raise the bound of a case as far as a price can; return how to split what is left."""
-        floor = case.region.floor(self.costs)
-        memory_limit = self.capacity - floor
-        if not any(each.resident <= memory_limit for each in case.points):
-            smallest = self._eliminate(case, None) if math.isfinite(floor) else None
-            if smallest is None or smallest.resident > memory_limit:
-                case.bound, case.leaf = math.inf, Leaf(price=None)
+        # The root is always bounded, whatever that costs.
+        if self.root.split is None:
+            return False
+        has_default_gap = budget.gap == Budget().gap
+        if has_default_gap and self._is_within(bound, GOOD_GAP):
+            return self.work > WORK_WITH_GOOD_GAP
+        return budget.time_limit is None and self.work > WORK_WITHOUT_TIME_LIMIT
+
+    def _bound_node(self, node: _TreeNode) -> Split | None:
+        """Raise a node's bound by column generation, and return a split if it needs one."""
+        min_working = node.region.min_working(self.costs)
+        resident_limit = self.capacity - min_working
+
+        # A mix needs at least one plan within the limit. If there is none, the node is infeasible.
+        if not any(point.resident <= resident_limit for point in node.points):
+            smallest = self._eliminate(node, price=None) if math.isfinite(min_working) else None
+            if smallest is None or smallest.resident > resident_limit:
+                node.bound = math.inf
+                node.leaf = Leaf(price=None)
                 return None
-        mix = self._generate(case, memory_limit)
-        if mix is None or not mix.parts:
-            return None
-        self._combine(case, mix)
-        working = max(point.working for _, point in mix.parts)
-        split = branching.split(self.costs, mix, may_count=self.best is not None)
-        if working > floor and (mix.price or any(x.memory > self.capacity for _, x in mix.parts)):
-            # A split that can close less than a fifth of the gap would only double the tree.
-            gain = mix.price * (working - floor)
-            if not (split and gain) or self._is_within(case.bound + 5 * gain, 0.0):
-                return WorkingSplit(cap=float(self.costs.levels[self.costs.levels < working][-1]))
-        return split
 
-    def _generate(self, case: _Case, memory_limit: float) -> Mix | None:
-        """Add plans until none improves the mix; `None` where the case is done with."""
-        quotas = case.region.quotas
+        mix = self._generate_columns(node, resident_limit)
+        if mix is None or not mix.plans:
+            return None
+        self._round_mix(node, mix)
+        return self._choose_split(node, mix, min_working)
+
+    def _choose_split(self, node: _TreeNode, mix: Mix, min_working: float) -> Split | None:
+        """Return a split on the working set if that is promising, or else one on variables."""
+        # Quotas need a known plan, whose time is the cutoff of their master LP.
+        variable_split = branching.split(self.costs, mix, allow_quotas=self.best is not None)
+
+        # The bound assumed `min_working`. That is too optimistic if the mix has a larger working
+        # set, and if memory is binding.
+        working = max(plan.point.working for plan in mix.plans)
+        is_binding = mix.price or any(plan.point.memory > self.capacity for plan in mix.plans)
+        if working <= min_working or not is_binding:
+            return variable_split
+
+        # A split that can close less than a fifth of the gap would only double the tree.
+        expected_gain = mix.price * (working - min_working)
+        if variable_split and expected_gain:
+            if not self._is_within(node.bound + 5 * expected_gain, 0.0):
+                return variable_split
+        sizes = self.costs.working_sizes
+        return WorkingSplit(cap=float(sizes[sizes < working][-1]))
+
+    def _generate_columns(self, node: _TreeNode, resident_limit: float) -> Mix | None:
+        """Add plans until none improves the mix; `None` if the node needs no further work."""
+        quotas = node.region.quotas
         # The last digits of the price are not worth a long elimination.
-        precision = 1e-4 if pass_seconds(self.steps) > 0.2 else 1e-10
+        precision = 1e-4 if pass_seconds(self.elimination) > 0.2 else 1e-10
+
         while True:
             if quotas and self.best:
-                self.work += MIX
-                mix = within_quotas(case.points, memory_limit, quotas, 1.01 * self.best.seconds)
+                self.work += MASTER_LP_WORK
+                cutoff = 1.01 * self.best.seconds
+                mix = mix_within_quotas(node.points, resident_limit, quotas, cutoff)
             else:
-                mix = crossing(case.points, memory_limit)
-            if mix is None or mix.seconds <= case.bound * (1 + precision):
+                mix = mix_within_memory(node.points, resident_limit)
+
+            # No multipliers can give a bound above the time of the mix.
+            if mix is None or mix.seconds <= node.bound * (1 + precision):
                 return mix
-            # Where the mix leaves most of the gap open, the case has to be split anyway.
-            reach = case.bound + 4 * (mix.seconds - case.bound)
-            if quotas and len(mix.parts) > 1 and not self._is_within(reach, 0.0):
-                return mix
-            point = self._eliminate(case, mix.price, mix.tolls)
-            assert point is not None
-            value = point.seconds + (
-                mix.price * (point.resident - memory_limit) if mix.price else 0.0
-            )
-            value += sum(toll * excess(point, x) for toll, x in zip(mix.tolls, quotas, strict=True))
-            if value > case.bound:
-                case.bound, case.leaf = value, Leaf(price=mix.price, tolls=mix.tolls)
-            if self._is_within(case.bound, 1e-12):
-                return None
-            if point in case.points[:-1]:
+            # If even that would close less than a quarter of the gap, a split is needed anyway.
+            is_promising = self._is_within(node.bound + 4 * (mix.seconds - node.bound), 0.0)
+            if quotas and len(mix.plans) > 1 and not is_promising:
                 return mix
 
-    def _combine(self, case: _Case, mix: Mix) -> None:
-        """Splice the plans of a mix, and fill what memory is left from faster plans."""
-        costs, before = self.instance.costs, self.best
-        parts = [(share, self._true(point)) for share, point in mix.parts]
-        light, heavy = parts[0][1], parts[-1][1]
-        for head, tail in ((light, heavy), (heavy, light)):
-            self._tick()
+            point = self._eliminate(node, mix.price, mix.tolls)
+            assert point is not None
+            bound = point.seconds
+            if mix.price:
+                bound += mix.price * (point.resident - resident_limit)
+            tolled_quotas = zip(mix.tolls, quotas, strict=True)
+            bound += sum(toll * excess(point, quota) for toll, quota in tolled_quotas)
+            if bound > node.bound:
+                node.bound = bound
+                node.leaf = Leaf(price=mix.price, tolls=mix.tolls)
+
+            if self._is_within(node.bound, EXACT_GAP):
+                return None
+            # The new plan is the last of the list. If it was known before, the mix is optimal.
+            if point in node.points[:-1]:
+                return mix
+
+    def _round_mix(self, node: _TreeNode, mix: Mix) -> None:
+        """Look for a good plan that fits, by combining the plans of a mix."""
+        costs = self.instance.costs
+        previous_best = self.best
+        plans = [WeightedPlan(share, self._exact(point)) for share, point in mix.plans]
+        smallest = plans[0].point
+        largest = plans[-1].point
+
+        # Take the first layers from one plan, and the remaining layers from the other.
+        for head, tail in ((smallest, largest), (largest, smallest)):
+            self._check_deadline()
             self._offer(splice(costs, head, tail, self.capacity))
-        for plan in (light, rounded(costs, parts)):
-            self._tick()
-            if plan.memory <= self.capacity:
-                self._offer(fill(costs, plan, heavy, self.capacity))
-        for other in sorted(case.points, key=lambda each: each.resident):
-            if self.best and self.best is not before and other.seconds < self.best.seconds:
-                self._tick()
+
+        # Spend free memory on the faster choices of the largest plan.
+        for start in (smallest, rounded(costs, plans)):
+            self._check_deadline()
+            if start.memory <= self.capacity:
+                self._offer(fill(costs, start, largest, self.capacity))
+
+        # If that has improved the best plan, do the same with every faster plan that is known.
+        for other in sorted(node.points, key=lambda point: point.resident):
+            if self.best and self.best is not previous_best and other.seconds < self.best.seconds:
+                self._check_deadline()
                 self._offer(fill(costs, self.best, other, self.capacity))
 
     def _eliminate(
-        self, case: _Case, price: float | None, tolls: tuple[float, ...] = ()
+        self, node: _TreeNode, price: float | None, tolls: tuple[float, ...] = ()
     ) -> Point | None:
-        values = self.steps.solve(price, case.region, self._tick, tolls)
-        self.work += pass_seconds(self.steps)
+        """Find and record the node's cheapest plan; the price `None` minimises resident bytes."""
+        values = self.elimination.solve(price, node.region, self._check_deadline, tolls)
+        self.work += pass_seconds(self.elimination)
         if values is None:
             return None
-        case.points.append(point := self.costs.point(values))
-        self._offer(self._true(point))
+
+        point = self.costs.point(values)
+        node.points.append(point)
+        self._offer(self._exact(point))
         return point
 
-    def _true(self, point: Point) -> Point:
-        return point if self.readers is None else self.instance.costs.point(point.values)
+    def _exact(self, point: Point) -> Point:
+        """Return a plan with its exact costs, in case the search uses relaxed ones."""
+        return point if self.max_readers is None else self.instance.costs.point(point.values)
 
     def _offer(self, point: Point | None) -> None:
-        fits = point is not None and point.memory <= self.capacity
-        if point and fits and (self.best is None or point[1:3] < self.best[1:3]):
+        """Keep a plan if it fits and is the fastest so far. Ties go to fewer resident bytes."""
+        if point is None or point.memory > self.capacity:
+            return
+        best = self.best
+        if best is None or (point.seconds, point.resident) < (best.seconds, best.resident):
             self.best = point
 
-    def _tick(self) -> None:
-        """Stop where asked, and while there is still time to replay every leaf."""
-        left, reason = self.run.remaining(), self.run.stopping()
-        due = 1.5 * len(self.leaves) * pass_seconds(self.steps) if self.root.points else 0.0
-        if reason or (left is not None and left < due):
+    def _check_deadline(self) -> None:
+        """Raise `StoppedError` on request, or if the remaining time is needed for verification."""
+        remaining = self.run.remaining()
+        reason = self.run.stopping()
+
+        # Verification repeats one elimination per leaf, once there is a bound to verify.
+        reserve = 0.0
+        if self.root.points:
+            reserve = 1.5 * len(self.leaves) * pass_seconds(self.elimination)
+        if reason or (remaining is not None and remaining < reserve):
             self.stopped_by = reason or "time"
             raise StoppedError
 
     def answer(self) -> Answer:
-        bound, best, proof = min(case.bound for case in self.leaves), self.best, None
+        bound = min(node.bound for node in self.leaves)
+        certificate = None
         if self.root.points:
-            proof = EliminationCertificate(
+            certificate = EliminationCertificate(
                 value=bound,
-                order=np.array(self.steps.order, np.int64),
-                readers=self.readers,
+                order=np.array(self.elimination.order, np.int64),
+                readers=self.max_readers,
                 cases=tuple(self.root.proof(bound)),
             )
-        is_open = self.stopped_by is None and not self._is_within(bound, 1e-6)
-        more = (
-            "`milp` is exact."
-            if self.readers
-            else "To continue, use `--gap 1e-7` with a time limit."
-        )
+
+        notes: tuple[str, ...] = ()
+        if self.stopped_by is None and not self._is_within(bound, CLOSED_GAP):
+            if self.max_readers:
+                advice = "`milp` is exact."
+            else:
+                advice = "To continue, use `--gap 1e-7` with a time limit."
+            notes = (f"The search ended before the gap was closed. {advice}",)
+
         return Answer(
-            plan=None if best is None else self.costs.plan(best.values),
-            objective=None if best is None else best.seconds,
-            certificate=proof,
+            plan=None if self.best is None else self.costs.plan(self.best.values),
+            objective=None if self.best is None else self.best.seconds,
+            certificate=certificate,
             stopped_by=self.stopped_by,
-            notes=(f"The search ended before the gap was closed. {more}",) * is_open,
+            notes=notes,
         )
 
 
-def _is_in(point: Point, region: Region) -> bool:
-    """Return whether an elimination on a region can find a plan."""
+def _is_allowed(point: Point, region: Region) -> bool:
+    """Return whether a plan meets the restrictions of a region that elimination enforces."""
     return point.working <= region.cap and region.banned.isdisjoint(enumerate(point.values))

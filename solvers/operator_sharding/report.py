@@ -1,4 +1,7 @@
-"""A plan with the next best choice of each operator and tensor, for `plan-json`."""
+"""The details of a plan for the export `plan-json`, with the next best choices.
+
+A *move* is the resharding of a tensor between two placements, by a path of collectives.
+"""
 
 import math
 from typing import Any
@@ -11,69 +14,82 @@ from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
 from planner.models.operator_sharding.stages import offers
 from planner.models.operator_sharding.step import Move, Sharding
 from planner.models.operator_sharding.view import View
-from planner.solvers.operator_sharding.alternatives import Alternative, Alternatives, alternatives
+from planner.solvers.operator_sharding.alternatives import (
+    Alternative,
+    Alternatives,
+    RunnersUp,
+    alternatives,
+)
 
 
 def report(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> dict[str, Any]:
     """Return operators, tensors, moves and memory of a plan, in seconds and bytes per device."""
     if isinstance(plan, StagePlan):
         epochs = offers(instance) if instance.pipeline else {}
-        return {"offers": [{"stages": count, **each._asdict()} for count, each in epochs.items()]}
+        offered = [{"stages": stages, **epoch._asdict()} for stages, epoch in epochs.items()]
+        return {"offers": offered}
+
     view = instance.view
     sharding, violations = read_plan(view, plan)
     if violations:
         return {}
-    others = alternatives(instance, sharding)
-    nexts = others.runners_up(view.nodes) if others else [(None, None)] * len(view.nodes)
+
+    # A plan that breaks a pin or the policy is reported without alternatives.
+    analysis = alternatives(instance, sharding)
+    if analysis is None:
+        runners_up = [RunnersUp(None, None)] * len(view.nodes)
+    else:
+        runners_up = analysis.runners_up(view.nodes)
+
     return {
-        "mesh": {each.name: each.size for each in view.mesh},
+        "mesh": {dimension.name: dimension.size for dimension in view.mesh},
         "memory": sharding.memory(),
         "operators": [
-            _operator(sharding, node, *x) for node, x in zip(view.nodes, nexts, strict=True)
+            _operator(sharding, node, runner_up)
+            for node, runner_up in zip(view.nodes, runners_up, strict=True)
         ],
-        "tensors": [_tensor(sharding, each, others) for each in view.tensors.values()],
+        "tensors": [_tensor(sharding, tensor, analysis) for tensor in view.tensors.values()],
         "moves": [_move(view, move) for move in sharding.moves(view.tensors.values())],
     }
 
 
-def _alternative(name: str, found: Alternative | None) -> dict[str, Any] | None:
-    if found is None:
+def _alternative(layout_key: str, alternative: Alternative | None) -> dict[str, Any] | None:
+    if alternative is None:
         return None
     return {
-        name: text(found.layout),
-        "more_seconds": found.seconds,
-        "more_bytes": found.memory,
-        "others": "free" if found.memory is None else "fixed",
+        layout_key: text(alternative.layout),
+        "more_seconds": alternative.seconds,
+        "more_bytes": alternative.memory,
+        # The memory is unknown if all other choices were re-optimised.
+        "others": "free" if alternative.memory is None else "fixed",
     }
 
 
-def _operator(
-    sharding: Sharding, node: Node, runner_up: Alternative | None, other_split: Alternative | None
-) -> dict[str, Any]:
+def _operator(sharding: Sharding, node: Node, runners_up: RunnersUp) -> dict[str, Any]:
     work = sharding.work(node)
     return {
         "name": node.name,
         "equation": node.form.equation,
         "signature": text(sharding.chosen[node]),
-        "operands": [text(sharding.at(node, slot)) for slot in range(len(node.operands))],
+        "operands": [text(sharding.placement(node, slot)) for slot in range(len(node.operands))],
         "compute_seconds": work.compute,
         "collective_seconds": work.inside,
         "working_bytes": work.working,
-        "runner_up": _alternative("signature", runner_up),
-        "other_split": _alternative("signature", other_split),
+        "runner_up": _alternative("signature", runners_up.overall),
+        "other_split": _alternative("signature", runners_up.other_split),
     }
 
 
-def _tensor(sharding: Sharding, tensor: Tensor, others: Alternatives | None) -> dict[str, Any]:
-    term, found = others.decision(tensor) if others else (None, None)
+def _tensor(sharding: Sharding, tensor: Tensor, analysis: Alternatives | None) -> dict[str, Any]:
+    cause, alternative = analysis.decision(tensor) if analysis else (None, None)
     return {
         "name": tensor.name,
         "role": tensor.role,
         "axes": dict(zip(tensor.letters, tensor.shape, strict=True)),
         "placement": text(sharding.home(tensor)),
         "resident_bytes": sum(sharding.resident(tensor)),
-        "decided_by": term,
-        "alternative": _alternative("placement", found),
+        "decided_by": cause,
+        "alternative": _alternative("placement", alternative),
     }
 
 

@@ -1,102 +1,175 @@
-"""Plans between two plans: what a price cannot reach, because equal layers all turn at once."""
+"""Primal heuristics that combine a small, slow plan with a large, fast one to fill the memory.
+
+At a given price of memory, all identical layers prefer the same sharding. Lagrangian relaxation
+therefore misses the plans in which only some layers take the larger one. These functions build such
+plans.
+
+A plan (`Point`) has a value for each variable, and the variables are in the order of the graph. A
+*term* is a cost that depends on several variables, such as the resharding between two operators.
+"""
 
 import itertools
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-
-import numpy as np
+from typing import NamedTuple
 
 from planner.models.operator_sharding.tables.costs import Costs, Point
+from planner.solvers.operator_sharding.mixing import WeightedPlan
+
+_INTEGRALITY_TOLERANCE = 1e-6
+
+
+class _Change(NamedTuple):
+    """The increase in step time and in resident bytes."""
+
+    seconds: float
+    resident: float
 
 
 def splice(costs: Costs, head: Point, tail: Point, capacity: float) -> Point | None:
-    """Return the fastest plan that fits and takes its first variables from `head`, the rest not."""
-    values, seconds, resident = list(tail.values), tail.seconds, tail.resident
-    first, last = (
-        [each.working.item(value) for each, value in zip(costs.variables, x.values, strict=True)]
-        for x in (head, tail)
-    )
-    before = list(itertools.accumulate(first, max))
-    after = list(itertools.accumulate(reversed(last), max, initial=0.0))[::-1]
-    best, waiting = (np.inf, 0), []
+    """Return the fastest plan that fits and follows `head` up to some variable, and then `tail`."""
+    # The largest working set of the head up to each variable, and of the tail from each variable.
+    head_peak = list(itertools.accumulate(_working_sets(costs, head), max))
+    tail_peak = list(itertools.accumulate(reversed(_working_sets(costs, tail)), max, initial=0.0))
+    tail_peak.reverse()
+
+    # Start with the tail, and move the boundary forward.
+    values = list(tail.values)
+    seconds = tail.seconds
+    resident = tail.resident
+    best_seconds = math.inf
+    best_boundary = 0
+    pending = []
     for variable in _differing(head, tail):
-        waiting.append(variable)
-        slower, larger = _change(costs, values, waiting, head)
-        if slower == np.inf:
-            continue  # The seam would want a partial sum that is not made.
-        for each in waiting:
-            values[each] = head.values[each]
-        seconds, resident, waiting = seconds + slower, resident + larger, []
-        if resident + max(before[variable], after[variable + 1]) <= capacity:
-            best = min(best, (seconds, variable + 1))
-    return costs.point(head.values[: best[1]] + tail.values[best[1] :]) if best[1] else None
+        pending.append(variable)
+        change = _change(costs, values, pending, head)
+        if change.seconds == math.inf:
+            continue  # At this boundary, an operator would need a partial sum that is not produced.
+
+        for changed in pending:
+            values[changed] = head.values[changed]
+        pending = []
+        seconds += change.seconds
+        resident += change.resident
+
+        boundary = variable + 1
+        fits = resident + max(head_peak[variable], tail_peak[boundary]) <= capacity
+        if fits and seconds < best_seconds:
+            best_seconds = seconds
+            best_boundary = boundary
+
+    if not best_boundary:
+        return None
+    return costs.point(head.values[:best_boundary] + tail.values[best_boundary:])
 
 
-def fill(costs: Costs, plan: Point, other: Point, capacity: float) -> Point:
-    """Return `plan` with those pieces of a faster one that save most per byte and still fit.
+def fill(costs: Costs, plan: Point, faster: Point, capacity: float) -> Point:
+    """Improve `plan` with choices of a `faster` plan, by a greedy knapsack on the free memory.
 
-    Pieces share no term, so that their changes add up: a knapsack, filled greedily.
+    The items are the connected components of the variables in which the plans differ. Components
+    share no term, so their changes of time and memory add up.
     """
-    values, resident, working = list(plan.values), plan.resident, plan.working
-    differing = _differing(plan, other)
-    pieces = [(*_change(costs, values, x, other), x) for x in _pieces(costs, differing)]
-    gains = [(larger / -slower, larger, piece) for slower, larger, piece in pieces if slower < 0]
-    for _, larger, piece in sorted(gains):
-        peak = max(working, *(costs.variables[x].working.item(other.values[x]) for x in piece))
-        if resident + larger + peak <= capacity:
-            resident, working = resident + larger, peak
-            for each in piece:
-                values[each] = other.values[each]
+    values = list(plan.values)
+    items = []
+    for component in _components(costs, _differing(plan, faster)):
+        change = _change(costs, values, component, faster)
+        if change.seconds < 0:
+            bytes_per_second_saved = change.resident / -change.seconds
+            items.append((bytes_per_second_saved, change.resident, component))
+
+    resident = plan.resident
+    working = plan.working
+    for _, extra_resident, component in sorted(items):
+        new_working = working
+        for index in component:
+            new_working = max(
+                new_working, costs.variables[index].working.item(faster.values[index])
+            )
+        if resident + extra_resident + new_working <= capacity:
+            resident += extra_resident
+            working = new_working
+            for index in component:
+                values[index] = faster.values[index]
+
     return plan if tuple(values) == plan.values else costs.point(values)
 
 
-def rounded(costs: Costs, parts: list[tuple[float, Point]]) -> Point:
-    """Return a plan close to a mix: equal pieces go to its plans by their shares, rounded down."""
-    first = parts[0][1]
-    values, alike = list(first.values), defaultdict(list)
-    for piece in _pieces(costs, (x for _, other in parts for x in _differing(first, other))):
-        alike[tuple(id(costs.variables[each].resident) for each in sorted(piece))].append(piece)
-    for group in alike.values():
-        left = 1.0
-        # From the smallest to the largest, each plan overwrites all but the shares before it.
-        for _, share, point in sorted(
-            (_change(costs, values, group[0], x)[1], s, x) for s, x in parts
-        ):
-            for each in itertools.chain(*group[: math.floor(left * len(group) + 1e-6)]):
-                values[each] = point.values[each]
-            left -= share
+def rounded(costs: Costs, mix: list[WeightedPlan]) -> Point:
+    """Round a convex combination of plans to a single plan, in favour of less memory.
+
+    Where the plans differ, identical components are divided among the plans by their shares.
+    """
+    first = mix[0].point
+    values = list(first.values)
+    undecided = [index for plan in mix for index in _differing(first, plan.point)]
+
+    # Identical variables share their cost arrays.
+    groups = defaultdict(list)
+    for component in _components(costs, undecided):
+        key = tuple(id(costs.variables[index].resident) for index in sorted(component))
+        groups[key].append(component)
+
+    for components in groups.values():
+        smallest_first = sorted(
+            (_change(costs, values, components[0], point).resident, share, point)
+            for share, point in mix
+        )
+
+        # The smallest plan gets all components. Each larger plan then takes over as many as its
+        # own share and those of the still larger plans allow.
+        remaining_share = 1.0
+        for _, share, point in smallest_first:
+            count = math.floor(remaining_share * len(components) + _INTEGRALITY_TOLERANCE)
+            for index in itertools.chain(*components[:count]):
+                values[index] = point.values[index]
+            remaining_share -= share
     return costs.point(values)
 
 
+def _working_sets(costs: Costs, point: Point) -> list[float]:
+    labelled = zip(costs.variables, point.values, strict=True)
+    return [variable.working.item(value) for variable, value in labelled]
+
+
 def _differing(one: Point, other: Point) -> list[int]:
-    return [at for at, (a, b) in enumerate(zip(one.values, other.values, strict=True)) if a != b]
+    pairs = zip(one.values, other.values, strict=True)
+    return [index for index, (a, b) in enumerate(pairs) if a != b]
 
 
-def _pieces(costs: Costs, variables: Iterable[int]) -> Iterator[list[int]]:
-    """Yield the connected sets among some variables."""
-    left = set(variables)
-    while left:
-        piece = [left.pop()]
-        for variable in piece:
-            for term in (costs.terms[each] for each in costs.touching[variable]):
-                near = left.intersection(end.variable for end in (term.source, *term.readers))
-                left -= near
-                piece += near
-        yield piece
+def _components(costs: Costs, variables: Iterable[int]) -> Iterator[list[int]]:
+    """Yield the connected components of these variables, where terms are the connections."""
+    unvisited = set(variables)
+    while unvisited:
+        # Breadth-first search: the list grows while it is traversed.
+        component = [unvisited.pop()]
+        for variable in component:
+            for term_index in costs.incident_terms[variable]:
+                ends = costs.terms[term_index].ends
+                neighbours = unvisited.intersection(end.variable for end in ends)
+                unvisited -= neighbours
+                component += neighbours
+        yield component
 
 
-def _change(
-    costs: Costs, values: list[int], piece: Sequence[int], other: Point
-) -> tuple[float, float]:
-    """Return the seconds and bytes that a piece of another plan adds; `values` end unchanged."""
-    terms = [costs.terms[x] for x in {x for variable in piece for x in costs.touching[variable]}]
-    change, old = [0.0, 0.0], [values[each] for each in piece]
-    for sign, chosen in ((1, [other.values[each] for each in piece]), (-1, old)):
-        for variable, value in zip(piece, chosen, strict=True):
+def _change(costs: Costs, values: list[int], variables: Sequence[int], other: Point) -> _Change:
+    """Return the effect of giving `variables` the values that they have in the `other` plan."""
+    term_indices = {index for variable in variables for index in costs.incident_terms[variable]}
+    terms = [costs.terms[index] for index in term_indices]
+    new_values = [other.values[variable] for variable in variables]
+    old_values = [values[variable] for variable in variables]
+
+    # Add the new costs and subtract the old ones. The second pass also restores `values`.
+    seconds = 0.0
+    resident = 0.0
+    for sign, chosen in ((1, new_values), (-1, old_values)):
+        for variable, value in zip(variables, chosen, strict=True):
             values[variable] = value
-            change[0] += sign * costs.variables[variable].seconds.item(value)
-            change[1] += sign * costs.variables[variable].resident.item(value)
+            seconds += sign * costs.variables[variable].seconds.item(value)
+            resident += sign * costs.variables[variable].resident.item(value)
         for term in terms:
-            change[term.is_memory] += sign * term.cost(values)
-    return change[0], change[1]
+            if term.is_memory:
+                resident += sign * term.cost(values)
+            else:
+                seconds += sign * term.cost(values)
+    return _Change(seconds, resident)
