@@ -1,4 +1,15 @@
-"""The plan as PyTorch DTensor placements, with functions that apply them."""
+"""Writes a plan as a Python file of PyTorch DTensor placements, with functions that apply them."""
+
+# The file has tables such as these, with one placement per mesh dimension:
+#
+#     PARAMETERS = {
+#         'w1': [Replicate(), Shard(1)],
+#     }
+#     OPERANDS = {
+#         'up': [[Shard(0), Replicate()], [Replicate(), Shard(1)]],
+#     }
+#
+# In the plan, these placements are written with the symbols `B`, `S<axis>` and `P` (partial sum).
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,6 +22,7 @@ if TYPE_CHECKING:
     from planner.models.operator_sharding.graph import Node
     from planner.models.operator_sharding.instance import OperatorSharding
     from planner.models.operator_sharding.layouts import Layout
+    from planner.models.operator_sharding.step import Sharding
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -99,52 +111,75 @@ def write(
     result: "Result", instance: "OperatorSharding", path: Path, options: Options
 ) -> list[Path]:
     """Write placements; cuts that are not from left to right are listed as `SHARD_ORDER`."""
-    from planner.models.operator_sharding.layouts import cutters, is_in_order, is_split
-
-    sharding, view = script.sharding_of(result, instance), instance.view
-    gradients = {
-        node.name: [_spell(sharding.gradient(node, slot)) for slot in range(len(node.operands))]
-        for node in view.nodes
-        if not _across(node) & {word for word, _ in sharding.chosen[node]}
-    }
-    orders = {
-        f"{'state of ' * is_state}{owner.name}": {
-            word: [view.mesh[at].name for at in cutters(layout, word)]
-            for word, _ in layout
-            if is_split(word)
-        }
-        for owner, layout, is_state in sharding.choices()
-        if not is_in_order(layout)
-    }
-    about = (
+    sharding = script.sharding_of(result, instance)
+    gradient_table = script.table(
+        "GRADIENTS",
+        "Gradient placements of operands, where an operator needs no other shard.",
+        _operand_gradients(sharding),
+    )
+    order_table = script.table(
+        "SHARD_ORDER",
         "Shard orders that differ from DTensor's, major first. They run left to right here, "
         "with\n# the same results but different traffic; `policy.frameworks: [dtensor]` avoids "
-        "them."
+        "them.",
+        _unusual_shard_orders(sharding),
     )
-    more = [
-        script.table(
-            "GRADIENTS",
-            "Gradient placements of operands, where an operator needs no other shard.",
-            gradients,
-        ),
-        script.table("SHARD_ORDER", about, orders),
-    ]
+
     script.warn_of_state(sharding)
-    return script.write_script(path, [_HEAD, *script.tables(sharding, _spell), *more, _FUNCTIONS])
+    tables = [*script.tables(sharding, _placements_code), gradient_table, order_table]
+    return script.write_script(path, [_HEAD, *tables, _FUNCTIONS])
 
 
-def spell_word(word: str) -> script.Code:
-    """Return the placement along one mesh dimension."""
-    return script.Code({"B": "Replicate()", "P": "Partial()"}.get(word, f"Shard({word[1:]})"))
+def placement_code(symbol: str) -> script.Code:
+    """Return DTensor's expression for the placement along one mesh dimension."""
+    if symbol == "B":
+        return script.Code("Replicate()")
+    if symbol == "P":
+        return script.Code("Partial()")
+    return script.Code(f"Shard({symbol.removeprefix('S')})")
 
 
-def _spell(layout: "Layout") -> list[script.Code]:
-    return [spell_word(word) for word, _ in layout]
+def _placements_code(placement: "Layout") -> list[script.Code]:
+    return [placement_code(symbol) for symbol, _ in placement]
 
 
-def _across(node: "Node") -> set[str]:
-    """Return the letters along which an operator needs other blocks, or the place of its own."""
+def _operand_gradients(sharding: "Sharding") -> dict[str, list[list[script.Code]]]:
+    """Return the operands' gradient placements for each operator that can run on local shards."""
+    gradients = {}
+    for node in sharding.view.nodes:
+        signature_symbols = {symbol for symbol, _ in sharding.chosen[node]}
+        if signature_symbols.isdisjoint(_non_local_axes(node)):
+            slots = range(len(node.operands))
+            gradients[node.name] = [
+                _placements_code(sharding.gradient(node, slot)) for slot in slots
+            ]
+    return gradients
+
+
+def _non_local_axes(node: "Node") -> set[str]:
+    """Return the axis letters along which a shard alone is not enough to run an operator."""
     form = node.form
     if form.kind in ("embedding", "dispatch", "combine"):
-        return set("".join(form.letters[:-1])) ^ set(form.letters[-1])
+        # These index into the axes that they add or remove, so they need their shard's offset.
+        *operand_letters, output_letters = form.letters
+        return set("".join(operand_letters)) ^ set(output_letters)
+    # A norm, for example, needs the other shards of the axis that it works along.
     return {form.axis}
+
+
+def _unusual_shard_orders(sharding: "Sharding") -> dict[str, dict[str, list[str]]]:
+    """For layouts that do not split from left to right, list the mesh dimensions of each split."""
+    from planner.models.operator_sharding import layouts
+
+    mesh = sharding.view.mesh
+    orders = {}
+    for owner, layout, is_state in sharding.choices():
+        if layouts.is_in_order(layout):
+            continue
+        name = f"state of {owner.name}" if is_state else owner.name
+        orders[name] = {
+            symbol: [mesh[dimension].name for dimension in layouts.dimensions_with(layout, symbol)]
+            for symbol in layouts.symbols(layout)
+            if layouts.is_split(symbol)
+        }
+    return orders

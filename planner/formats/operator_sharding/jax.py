@@ -1,4 +1,11 @@
-"""The plan as JAX partition specs, with functions that apply them."""
+"""Writes a plan as a Python file of JAX partition specs, with functions that apply them."""
+
+# The file has tables such as this one. A spec names the mesh dimensions that split each axis:
+#
+#     PARAMETERS = {
+#         'w1': PartitionSpec(None, 'gpu'),
+#         'w2': PartitionSpec(('node', 'gpu')),
+#     }
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -67,14 +74,25 @@ def write(
     result: "Result", instance: "OperatorSharding", path: Path, options: Options
 ) -> list[Path]:
     """Write the specs, with the mesh dimensions of an axis major first."""
-    from planner.models.operator_sharding.layouts import cutters, is_split
-
-    def spell(layout: "Layout") -> script.Code:
-        count = max((int(word[1]) + 1 for word, _ in layout if is_split(word)), default=0)
-        axes = [tuple(names[at] for at in cutters(layout, f"S{axis}")) for axis in range(count)]
-        entries = ", ".join(repr(each[0] if len(each) == 1 else each or None) for each in axes)
-        return script.Code(f"PartitionSpec({entries})")
-
-    sharding, names = script.sharding_of(result, instance), [x.name for x in instance.view.mesh]
+    sharding = script.sharding_of(result, instance)
+    mesh_names = [dimension.name for dimension in instance.view.mesh]
     script.warn_of_state(sharding)
-    return script.write_script(path, [_HEAD, *script.tables(sharding, spell), _FUNCTIONS])
+    tables = script.tables(sharding, lambda placement: _partition_spec(placement, mesh_names))
+    return script.write_script(path, [_HEAD, *tables, _FUNCTIONS])
+
+
+def _partition_spec(placement: "Layout", mesh_names: list[str]) -> script.Code:
+    """Return the spec of a placement, with an entry for each axis up to the last that is split."""
+    from planner.models.operator_sharding.layouts import dimensions_with, is_split, split_axis
+
+    split_axes = [split_axis(symbol) for symbol, _ in placement if is_split(symbol)]
+    entries = []
+    for axis in range(max(split_axes, default=-1) + 1):
+        names = [mesh_names[dimension] for dimension in dimensions_with(placement, f"S{axis}")]
+        if not names:
+            entries.append("None")
+        elif len(names) == 1:
+            entries.append(repr(names[0]))
+        else:
+            entries.append(repr(tuple(names)))
+    return script.Code(f"PartitionSpec({', '.join(entries)})")

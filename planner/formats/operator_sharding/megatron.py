@@ -1,4 +1,10 @@
-"""The flags of Megatron-LM that give a transformer the layout of a plan."""
+"""Writes the Megatron-LM flags that give a transformer the sharding of a plan, one per line."""
+
+# For example:
+#
+#     --tensor-model-parallel-size 8
+#     --pipeline-model-parallel-size 1
+#     --sequence-parallel
 
 import logging
 from pathlib import Path
@@ -47,24 +53,29 @@ def write(
     sharding = script.sharding_of(result, instance)
     layout = megatron.settings_of(instance, sharding)
     if layout is None:
-        why = script.obstacle(megatron.closest_variant(sharding), instance, sharding)
-        assert why is not None
-        raise script.refusal("Megatron-LM", why, "megatron_sequence")
+        obstacle = script.obstacle(megatron.closest_variant(sharding), instance, sharding)
+        assert obstacle is not None
+        raise script.refusal("Megatron-LM", obstacle, "megatron_sequence")
+
+    # Megatron-LM does not shard gradients, so it may need more memory than the plan does.
     needed = megatron.peak_memory(sharding, layout)
     if needed > instance.view.capacity:
         raise CapabilityError(megatron_overflow(instance.view, needed).message)
+
     flags = megatron_settings(layout, sequence=instance.model.sequence, with_precision=True)
     _warn_of_precision(instance, layout)
     log.warning("These flags hold only layout, batch and precision. Add those of your model.")
-    # The degrees lead the file.
-    degrees = dict.fromkeys(("tensor_model_parallel_size", "pipeline_model_parallel_size"))
-    return write_file(path, "".join(arguments({name: x}) for name, x in (degrees | flags).items()))
+
+    # Merging the flags into these keys puts the parallel degrees first in the file.
+    first_keys = dict.fromkeys(("tensor_model_parallel_size", "pipeline_model_parallel_size"))
+    lines = [arguments({name: value}) for name, value in (first_keys | flags).items()]
+    return write_file(path, "".join(lines))
 
 
 def _warn_of_precision(instance: "OperatorSharding", layout: "Layout") -> None:
-    """Say where the flags use other number formats than the plan, or than Megatron-LM's usual."""
+    """Warn if the flags' number formats differ from the plan's, or from Megatron-LM's defaults."""
     view = instance.view
-    narrowest = min(each.width for each in view.tensors.values())
+    narrowest = min(tensor.width for tensor in view.tensors.values())
     if narrowest < layout.recipe.parameter_bytes:
         log.warning(
             "The plan has %g-byte tensors, but these flags run with %d bytes, which takes more "
@@ -72,9 +83,11 @@ def _warn_of_precision(instance: "OperatorSharding", layout: "Layout") -> None:
             narrowest,
             layout.recipe.parameter_bytes,
         )
+
     if view.training is None:
         return
-    if any(view.sent_width(x, "gradient") < layout.recipe.gradient_bytes for x in view.parameters):
+    planned_widths = [view.sent_width(parameter, "gradient") for parameter in view.parameters]
+    if any(width < layout.recipe.gradient_bytes for width in planned_widths):
         log.warning(
             "Megatron-LM sends %d-byte gradients, more than the step time counts. Solve again "
             "with that `training.gradient_bytes` and `training.reduce_at_gradient_bytes: true`.",

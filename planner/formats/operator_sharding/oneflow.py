@@ -1,4 +1,11 @@
-"""A plan as placement and SBP signatures of OneFlow's global tensors."""
+"""Writes a plan as a Python file of SBP signatures for OneFlow's global tensors."""
+
+# SBP stands for split, broadcast and partial sum. The file has tables such as this one, with one
+# entry per mesh dimension:
+#
+#     PARAMETERS = {
+#         'w1': [sbp.broadcast, sbp.split(1)],
+#     }
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -43,15 +50,24 @@ def write(
     result: "Result", instance: "OperatorSharding", path: Path, options: Options
 ) -> list[Path]:
     """Write the signatures without mesh dimensions of size 1."""
-
-    def spell(layout: "Layout") -> list[script.Code]:
-        pairs = zip(layout, instance.view.sizes, strict=True)
-        words = [word for (word, _), size in pairs if size > 1] or ["B"]
-        plain = {"B": "sbp.broadcast", "P": "sbp.partial_sum"}
-        return [script.Code(plain.get(word, f"sbp.split({word[1:]})")) for word in words]
-
     sharding = script.sharding_of(result, instance)
-    if why := script.obstacle("oneflow", instance, sharding):
-        raise script.refusal("OneFlow", why, "oneflow")
+    obstacle = script.obstacle("oneflow", instance, sharding)
+    if obstacle:
+        raise script.refusal("OneFlow", obstacle, "oneflow")
+
     script.warn_of_state(sharding)
-    return script.write_script(path, [_HEAD, *script.tables(sharding, spell), _FUNCTIONS])
+    tables = script.tables(sharding, lambda placement: _sbp(placement, instance.view.sizes))
+    return script.write_script(path, [_HEAD, *tables, _FUNCTIONS])
+
+
+def _sbp(placement: "Layout", mesh_sizes: tuple[int, ...]) -> list[script.Code]:
+    pairs = zip(placement, mesh_sizes, strict=True)
+    symbols = [symbol for (symbol, _), size in pairs if size > 1]
+    if not symbols:
+        symbols = ["B"]  # A single device still needs one entry.
+
+    unsplit = {"B": "sbp.broadcast", "P": "sbp.partial_sum"}
+    return [
+        script.Code(unsplit.get(symbol, f"sbp.split({symbol.removeprefix('S')})"))
+        for symbol in symbols
+    ]

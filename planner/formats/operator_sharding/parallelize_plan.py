@@ -1,21 +1,32 @@
-"""The last mesh dimension of a plan as styles for PyTorch's `parallelize_module`.
+"""Writes the last mesh dimension of a plan as styles for PyTorch's `parallelize_module`.
 
 Linear layers, embeddings and norms are modules, which can reshard their input and output. Other
 operators work on the local shards that they receive.
 """
+
+# The file lists the styles of each module:
+#
+#     PLAN = {
+#         'up_0': [ColwiseParallel(input_layouts=Replicate(), output_layouts=Shard(2), ...)],
+#     }
+#
+# Along the last mesh dimension, a tensor's placement is one symbol: `S<axis>` (sharded), `B`
+# (replicated) or `P` (partial sum). An operator's signature is the letter of the axis that it
+# splits, or `B`, or starts with `P` if it takes partial sums.
 
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
 from planner.formats.operator_sharding import script
-from planner.formats.operator_sharding.dtensor import spell_word
+from planner.formats.operator_sharding.dtensor import placement_code
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
     from planner.models.operator_sharding.graph import Node, Tensor
     from planner.models.operator_sharding.instance import OperatorSharding
+    from planner.models.operator_sharding.layouts import Layout
     from planner.models.operator_sharding.step import Sharding
     from planner.results.result import Result
 
@@ -76,16 +87,20 @@ def write(
     result: "Result", instance: "OperatorSharding", path: Path, options: Options
 ) -> list[Path]:
     """Write the styles; raises `CapabilityError` for the first operator that has none."""
-    sharding, view = script.sharding_of(result, instance), instance.view
+    sharding = script.sharding_of(result, instance)
+    view = instance.view
     for node in view.nodes:
-        outer = zip(sharding.at(node, 0)[:-1], view.sizes, strict=False)
-        if any(word != "S0" and size > 1 for (word, _), size in outer):
+        if not _is_data_parallel_outside(sharding, node):
             raise _refusal(node, "does not split the batch on all mesh dimensions but the last")
-        if node.form.kind not in _MODULES and not _is_plain(sharding, node):
+        if not _is_module(node) and not _runs_locally(sharding, node):
             raise _refusal(node, "is not a module, but needs resharding or a collective")
-    plan = {x.name: _styles(sharding, x) for x in view.nodes if x.form.kind in _MODULES}
-    given = [each for each in view.tensors.values() if each.role == "input"]
-    inputs = {each.name: spell_word(_passed(sharding, each)) for each in given}
+
+    plan = {node.name: _styles(sharding, node) for node in view.nodes if _is_module(node)}
+    inputs = {
+        tensor.name: placement_code(_passed_as(sharding, tensor))
+        for tensor in view.tensors.values()
+        if tensor.role == "input"
+    }
     tables = [
         f"SIZE = {view.sizes[-1]}\n",
         script.table("INPUTS", "The shard of each input that a device receives.", inputs),
@@ -93,6 +108,7 @@ def write(
             "PLAN", "The styles of each module, in the order in which they are applied.", plan
         ),
     ]
+
     script.warn_of_state(sharding, places_parameters=False)
     return script.write_script(path, [_HEAD, *tables, _FUNCTIONS])
 
@@ -104,74 +120,146 @@ def _refusal(node: "Node", why: str) -> CapabilityError:
     )
 
 
-def _passed(sharding: "Sharding", tensor: "Tensor") -> str:
-    """Return the placement in which a tensor is handed from one operator to the next."""
-    view, home = sharding.view, sharding.home(tensor)
+def _is_module(node: "Node") -> bool:
+    return node.form.kind in _MODULES
+
+
+def _last_symbol(layout: "Layout") -> str:
+    symbol, _ = layout[-1]
+    return symbol
+
+
+def _is_data_parallel_outside(sharding: "Sharding", node: "Node") -> bool:
+    """Return whether the other mesh dimensions split the first operand's first axis, the batch."""
+    outer = zip(sharding.placement(node, 0)[:-1], sharding.view.sizes[:-1], strict=True)
+    return all(symbol == "S0" or size == 1 for (symbol, _), size in outer)
+
+
+def _passed_as(sharding: "Sharding", tensor: "Tensor") -> str:
+    """Return the placement in which a tensor is passed from one operator to the next."""
+    view = sharding.view
+    source = sharding.home(tensor)
+
+    # A module can reshard its output, and the caller can supply an unpinned input in any placement.
     if tensor.producer is None:
-        is_fixed = tensor in view.pins
+        can_reshard = tensor not in view.pins
     else:
-        is_fixed = view.nodes[tensor.producer].form.kind not in _MODULES
-    if is_fixed:
-        return home[-1][0]
-    readers = sorted(sharding.readers(tensor), key=lambda each: each[0].form.kind in _MODULES)
-    word = (sharding.at(*readers[0]) if readers else view.pins.get(tensor, home))[-1][0]
-    return "B" if word == "P" else word
+        can_reshard = _is_module(view.nodes[tensor.producer])
+    if not can_reshard:
+        return _last_symbol(source)
+
+    # Prefer the placement of a reader that is not a module, as it cannot reshard its input.
+    readers = sharding.readers(tensor)
+    if readers:
+        plain_readers = [(node, slot) for node, slot in readers if not _is_module(node)]
+        reader, slot = (plain_readers or readers)[0]
+        symbol = _last_symbol(sharding.placement(reader, slot))
+    else:
+        symbol = _last_symbol(view.pins.get(tensor, source))
+
+    # The styles reduce a partial sum before they pass it on.
+    return "B" if symbol == "P" else symbol
 
 
-def _is_plain(sharding: "Sharding", node: "Node") -> bool:
-    """Return whether an operator finds its operands, and leaves their gradients, in place."""
-    made = sharding.at(node, -1)
-    return (
-        node.form.kind not in ("dispatch", "combine", "aggregate")
-        and sharding.view.pins.get(node.output, made) == made
-        and all(
-            tensor.role != "parameter"
-            and _passed(sharding, tensor) == sharding.at(node, slot)[-1][0]
-            and (tensor.role == "input" or sharding.gradient(node, slot)[-1][0] != "P")
-            for slot, tensor in enumerate(node.operands)
-        )
+def _runs_locally(sharding: "Sharding", node: "Node") -> bool:
+    """Return whether an operator needs no communication, in the forward or the backward pass."""
+    from planner.models.operator_sharding.layouts import OUTPUT
+
+    if node.form.kind in ("dispatch", "combine", "aggregate"):
+        return False
+    produced = sharding.placement(node, OUTPUT)
+    if sharding.view.pins.get(node.output, produced) != produced:
+        return False
+
+    for slot, operand in enumerate(node.operands):
+        if operand.role == "parameter":
+            return False
+        if _passed_as(sharding, operand) != _last_symbol(sharding.placement(node, slot)):
+            return False
+        # A partial gradient would need an all-reduce, but inputs have no gradient.
+        if operand.role != "input" and _last_symbol(sharding.gradient(node, slot)) == "P":
+            return False
+    return True
+
+
+def _token_axes(node: "Node") -> str:
+    """Return the letters of the leading axes that a module passes through, such as the batch."""
+    form = node.form
+    activation, *weights = node.operands
+    has_own_weights = all(
+        weight.role == "parameter" and len(weight.readers) == 1 for weight in weights
     )
-
-
-def _tokens(node: "Node") -> str:
-    """Return the leading letters that a module passes through."""
-    form, (source, *weights) = node.form, node.operands
-    if source.role == "parameter" or any(x.role != "parameter" or x.readers[1:] for x in weights):
+    if activation.role == "parameter" or not has_own_weights:
         raise _refusal(node, "is not an activation with weights of its own")
+
+    # The feature axes are the one that a norm works along, or else those of the weight.
+    input_letters = form.letters[0]
+    output_letters = form.letters[-1]
     features = form.axis or form.letters[1]
-    tokens = "".join(each for each in form.letters[0] if each not in features)
-    is_batched = form.kind != "norm" and set(form.letters[0]) & set(form.letters[-1]) != set(tokens)
-    if is_batched or not all(form.letters[slot].startswith(tokens) for slot in (0, -1)):
+    tokens = "".join(letter for letter in input_letters if letter not in features)
+
+    # A weight axis in both input and output makes a batched product, which nn.Linear cannot do.
+    is_batched = form.kind != "norm" and set(input_letters) & set(output_letters) != set(tokens)
+    are_leading = input_letters.startswith(tokens) and output_letters.startswith(tokens)
+    if is_batched or not are_leading:
         raise _refusal(node, "is not a module that works on the last axes")
     return tokens
 
 
 def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
-    tokens, word = _tokens(node), sharding.chosen[node][-1][0]
-    words = [
-        *(_passed(sharding, node.operands[0]), sharding.at(node, 0)[-1][0]),
-        *(sharding.at(node, -1)[-1][0], _passed(sharding, node.output)),
-    ]
-    is_inner = any(each[0] == "S" and int(each[1]) > len(tokens) for each in words)
-    if is_inner or "P" in (word[0], words[0]) or word == node.form.axis:
-        raise _refusal(
-            node, f"runs as `{word}` from `{words[0]}` to `{words[-1]}`, which no style supports"
-        )
-    given, wanted, made, passed = map(spell_word, words)
-    local = not any(
-        reader.form.kind == "cross_entropy" and sharding.chosen[reader][-1][0] == reader.form.axis
+    """Return the styles of a module, or raise `CapabilityError` if none supports its signature."""
+    from planner.models.operator_sharding.layouts import OUTPUT, is_split, split_axis
+
+    tokens = _token_axes(node)
+    signature = _last_symbol(sharding.chosen[node])
+
+    # The input is resharded from `received` to `needed`, the output from `produced` to `passed`.
+    received = _passed_as(sharding, node.operands[0])
+    needed = _last_symbol(sharding.placement(node, 0))
+    produced = _last_symbol(sharding.placement(node, OUTPUT))
+    passed = _passed_as(sharding, node.output)
+
+    # The feature axes are flattened into one, so only the first of them can be sharded.
+    splits_inner_feature = any(
+        is_split(symbol) and split_axis(symbol) > len(tokens)
+        for symbol in (received, needed, produced, passed)
+    )
+    takes_partial_sum = signature.startswith("P") or received == "P"
+    splits_normalised_axis = signature == node.form.axis
+    if splits_inner_feature or takes_partial_sum or splits_normalised_axis:
+        why = f"runs as `{signature}` from `{received}` to `{passed}`, which no style supports"
+        raise _refusal(node, why)
+
+    # Logits that are split by class stay a DTensor, for `loss_parallel()`.
+    feeds_parallel_loss = any(
+        reader.form.kind == "cross_entropy"
+        and _last_symbol(sharding.chosen[reader]) == reader.form.axis
         for reader, _ in sharding.readers(node.output)
     )
-    end = f"output_layouts={passed}, use_local_output={local})"
-    if word != "B" and word not in tokens:
-        style = "ColwiseParallel" if word in node.output.letters else "RowwiseParallel"
-        return [script.Code(f"{style}(input_layouts={given}, {end}")]
+    output_option = f"use_local_output={not feeds_parallel_loss}"
+
+    # A split feature axis is tensor parallelism, whose styles reshard input and output themselves.
+    if signature != "B" and signature not in tokens:
+        style = "ColwiseParallel" if signature in node.output.letters else "RowwiseParallel"
+        return [
+            script.Code(
+                f"{style}(input_layouts={placement_code(received)}, "
+                f"output_layouts={placement_code(passed)}, {output_option})"
+            )
+        ]
+
     styles = []
-    if given != wanted:
-        layouts = f"input_layouts={given}, desired_input_layouts={wanted}"
-        styles.append(f"PrepareModuleInput({layouts}, use_local_output=True)")
-    if word != "B":
-        styles.append(f"SequenceParallel(sequence_dim={tokens.index(word)}, use_local_output=True)")
-    if made != passed:
-        styles.append(f"PrepareModuleOutput(output_layouts={made}, desired_{end}")
-    return list(map(script.Code, styles))
+    if received != needed:
+        styles.append(
+            f"PrepareModuleInput(input_layouts={placement_code(received)}, "
+            f"desired_input_layouts={placement_code(needed)}, use_local_output=True)"
+        )
+    if signature != "B":
+        sequence_axis = tokens.index(signature)
+        styles.append(f"SequenceParallel(sequence_dim={sequence_axis}, use_local_output=True)")
+    if produced != passed:
+        styles.append(
+            f"PrepareModuleOutput(output_layouts={placement_code(produced)}, "
+            f"desired_output_layouts={placement_code(passed)}, {output_option})"
+        )
+    return [script.Code(style) for style in styles]

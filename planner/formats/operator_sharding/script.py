@@ -1,4 +1,15 @@
-"""What the exports share: the plan of a result, and Python files of tables."""
+"""Shared parts of the exports: checks that a framework can run a plan, and generated tables.
+
+A table is a dictionary in the exported Python file:
+
+    # Slowest dimension first.
+    MESH = {
+        'node': 4,
+        'gpu': 8,
+    }
+
+A parameter's *state* is its gradient and optimizer state, which may be sharded differently from it.
+"""
 
 import logging
 from collections.abc import Callable, Iterable, Mapping
@@ -18,7 +29,7 @@ log = logging.getLogger(__name__)
 
 
 class Code(str):
-    """An expression of ours. Everything else, the user's names too, is written as a literal."""
+    """Python source that is written without quotes. Other strings are written as literals."""
 
     __slots__ = ()
 
@@ -40,23 +51,26 @@ def sharding_of(result: "Result", instance: "OperatorSharding") -> "Sharding":
 
 
 def obstacle(framework: str, instance: "OperatorSharding", sharding: "Sharding") -> str | None:
-    """Return the first thing in a plan that a framework cannot express."""
-    from planner.models.operator_sharding.frameworks import MEGATRON, RULES, is_for
+    """Say why a framework cannot express a plan; `None` if it can."""
+    from planner.models.operator_sharding.frameworks import MEGATRON, RULES, supports_instance
     from planner.models.operator_sharding.graph import Tensor
     from planner.models.operator_sharding.layouts import text
 
-    if not is_for(framework, instance):
+    if not supports_instance(framework, instance):
         return f"it requires {RULES[framework]}"
+
     for owner, layout, is_state in sharding.choices():
-        if not instance.view.expresses(framework, owner, layout, is_state=is_state):
-            name = f"{'the state of ' * is_state}`{owner.name}`"
-            if framework in MEGATRON and isinstance(owner, Tensor):
-                return (
-                    f"{name} is stored as `{text(layout)}`, but Megatron-LM keeps a weight where "
-                    "its operator uses it, and shards only optimizer state over data-parallel "
-                    "ranks"
-                )
-            return f"{name} is `{text(layout)}`, and its rule is: {RULES[framework]}"
+        if instance.view.expresses(framework, owner, layout, is_state=is_state):
+            continue
+        name = f"the state of `{owner.name}`" if is_state else f"`{owner.name}`"
+        if framework in MEGATRON and isinstance(owner, Tensor):
+            return (
+                f"{name} is stored as `{text(layout)}`, but Megatron-LM keeps a weight where "
+                "its operator uses it, and shards only optimizer state over data-parallel "
+                "ranks"
+            )
+        return f"{name} is `{text(layout)}`, and its rule is: {RULES[framework]}"
+
     for move in sharding.moves(sharding.view.tensors.values()):
         if any(step.collective == "to_partial" for step in move.path or ()):
             return f"`{move.tensor.name}` is made partial, which needs `policy.to_partial`"
@@ -64,7 +78,7 @@ def obstacle(framework: str, instance: "OperatorSharding", sharding: "Sharding")
 
 
 def refusal(target: str, why: str, framework: str) -> CapabilityError:
-    """Return the error of a plan that cannot be exported, with the way to one that can."""
+    """Return the error for a plan that `target` cannot run, with a suggested fix."""
     return CapabilityError(
         f"{target} cannot run this plan: {why}. If model and mesh allow, `--set "
         f"'policy={{frameworks: [{framework}]}}'` solves for one that it can run."
@@ -74,50 +88,75 @@ def refusal(target: str, why: str, framework: str) -> CapabilityError:
 def warn_of_state(sharding: "Sharding", *, places_parameters: bool = True) -> None:
     """Warn if a plan fits only with sharding that the exported file leaves to the user.
 
-    A stock optimizer keeps gradients and state where the parameter is. That is its resting
-    placement if the file `places_parameters`, and otherwise where its operator uses it.
+    A standard optimizer keeps the state in the same placement as the parameter. If the file
+    `places_parameters`, that is the placement in the plan. Otherwise it is the placement in which
+    the parameter's first operator reads it.
     """
     from planner.models.base.quantities import SIZE
     from planner.models.base.readable import readable
     from planner.models.operator_sharding.step import Sharding
 
     view = sharding.view
-    applied = Sharding(view, dict(sharding.chosen))
+    as_exported = Sharding(view, dict(sharding.chosen))
     for parameter in view.parameters:
         if parameter.readers and not places_parameters:
-            applied.chosen[parameter] = sharding.at(*sharding.readers(parameter)[0])
-        applied.states[parameter] = applied.chosen[parameter]
-    needed = sum(applied.memory().values())
-    if needed > view.capacity:
-        log.warning(
-            "With this file alone a device needs %s of %s. To reach the plan's %s, %s.",
-            readable(needed, SIZE),
-            readable(view.capacity, SIZE),
-            readable(sum(sharding.memory().values()), SIZE),
-            "place gradients and optimizer state as its table STATES says"
-            if places_parameters
-            else "also shard parameters and optimizer state, for example with fully_shard",
-        )
+            first_reader, slot = sharding.readers(parameter)[0]
+            as_exported.chosen[parameter] = sharding.placement(first_reader, slot)
+        as_exported.states[parameter] = as_exported.chosen[parameter]
+
+    needed = sum(as_exported.memory().values())
+    if needed <= view.capacity:
+        return
+    if places_parameters:
+        advice = "place gradients and optimizer state as its table STATES says"
+    else:
+        advice = "also shard parameters and optimizer state, for example with fully_shard"
+    log.warning(
+        "With this file alone a device needs %s of %s. To reach the plan's %s, %s.",
+        readable(needed, SIZE),
+        readable(view.capacity, SIZE),
+        readable(sum(sharding.memory().values()), SIZE),
+        advice,
+    )
 
 
-def tables(sharding: "Sharding", spell: "Callable[[Layout], object]") -> list[str]:
-    """Return the tables of inputs, parameters, states and operators in a framework's words."""
+def tables(sharding: "Sharding", translate: "Callable[[Layout], object]") -> list[str]:
+    """Return the source of the common tables; `translate` writes a placement for the framework."""
+    from planner.models.operator_sharding.layouts import OUTPUT
+
     view = sharding.view
-    inputs = {x.name: spell(sharding.home(x)) for x in view.tensors.values() if x.role == "input"}
-    weights = {each.name: spell(sharding.home(each)) for each in view.parameters}
-    states = {each.name: spell(sharding.states[each]) for each in view.parameters if view.training}
-    axes = {each.name: each.letters for each in view.tensors.values() if each.producer is None}
-    operands = {
-        node.name: [spell(sharding.at(node, slot)) for slot in range(len(node.operands))]
-        for node in view.nodes
-    }
-    outputs = {node.name: spell(sharding.at(node, -1)) for node in view.nodes}
-    pins = {x.name: spell(view.pins[x.output]) for x in view.nodes if x.output in view.pins}
+    mesh = {dimension.name: dimension.size for dimension in view.mesh}
+
+    axes = {}
+    inputs = {}
+    parameters = {}
+    states = {}
+    for name, tensor in view.tensors.items():
+        if tensor.role == "activation":
+            continue
+        axes[name] = tensor.letters
+        if tensor.role == "input":
+            inputs[name] = translate(sharding.home(tensor))
+        else:
+            parameters[name] = translate(sharding.chosen[tensor])
+            if view.training:
+                states[name] = translate(sharding.states[tensor])
+
+    operands = {}
+    outputs = {}
+    pins = {}
+    for node in view.nodes:
+        slots = range(len(node.operands))
+        operands[node.name] = [translate(sharding.placement(node, slot)) for slot in slots]
+        outputs[node.name] = translate(sharding.placement(node, OUTPUT))
+        if node.output in view.pins:
+            pins[node.name] = translate(view.pins[node.output])
+
     return [
-        table("MESH", "Slowest dimension first.", {each.name: each.size for each in view.mesh}),
+        table("MESH", "Slowest dimension first.", mesh),
         table("AXES", "Placements count the axes of a tensor in this order.", axes),
         table("INPUTS", "Placements of the inputs.", inputs),
-        table("PARAMETERS", "Placements in which parameters are stored.", weights),
+        table("PARAMETERS", "Placements in which parameters are stored.", parameters),
         table("STATES", "Placements of their gradients and optimizer state.", states),
         table("OPERANDS", "Placements in which each operator needs its operands.", operands),
         table("OUTPUTS", "Placement of each operator's output.", outputs),

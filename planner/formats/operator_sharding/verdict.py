@@ -1,4 +1,9 @@
-"""Which frameworks can run a plan, and the extra cost of the best plan for each of the others."""
+"""Writes which frameworks can run a plan, and the best plan of each framework that cannot."""
+
+# The JSON file has an entry such as this for each framework, with times in seconds:
+#
+#     {"framework": "oneflow", "expressible": false, "reason": "...", "lost_time": 0.012,
+#      "nearest": {"status": "optimal", "step_time": 0.513, "plan": {...}, ...}}
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -10,6 +15,7 @@ from planner.formats.options import Options
 
 if TYPE_CHECKING:
     from planner.models.operator_sharding.instance import OperatorSharding
+    from planner.models.operator_sharding.step import Sharding
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -25,49 +31,77 @@ def write(
     result: "Result", instance: "OperatorSharding", path: Path, options: Options
 ) -> list[Path]:
     """Write a verdict per framework; for each that cannot run the plan, solve again."""
+    from planner.models.operator_sharding.frameworks import RULES
+
+    sharding = script.sharding_of(result, instance)
+    planned = {"step_time": result.value, "memory": sum(sharding.memory().values())}
+    document = {
+        "format": "planner-framework-verdict/1",
+        "instance": {"name": result.instance.name, "sha256": result.instance.sha256},
+        **planned,
+        "frameworks": [_verdict(framework, instance, sharding, planned) for framework in RULES],
+    }
+    return script.write_script(path, [json_text(document), ""])
+
+
+def _verdict(
+    framework: str, instance: "OperatorSharding", sharding: "Sharding", planned: dict[str, Any]
+) -> dict[str, Any]:
+    """Return the entry of one framework; `planned` has the plan's step time and memory."""
     from planner.models.operator_sharding import megatron
-    from planner.models.operator_sharding.frameworks import MEGATRON, RULES
+    from planner.models.operator_sharding.frameworks import MEGATRON
     from planner.models.operator_sharding.warnings import megatron_overflow
 
-    sharding, rows = script.sharding_of(result, instance), []
-    own = {"step_time": result.value, "memory": sum(sharding.memory().values())}
-    for name in RULES:
-        why = script.obstacle(name, instance, sharding)
-        as_run = own
-        if not why and name in MEGATRON and (settings := megatron.settings_of(instance, sharding)):
+    obstacle = script.obstacle(framework, instance, sharding)
+    nearest = planned
+
+    # Megatron-LM does not shard gradients, so a plan that it can express may still not fit.
+    if not obstacle and framework in MEGATRON:
+        settings = megatron.settings_of(instance, sharding)
+        if settings:
             needed = megatron.peak_memory(sharding, settings)
-            as_run = own | {"memory": needed}
+            nearest = planned | {"memory": needed}
             if needed > instance.view.capacity:
-                why = megatron_overflow(instance.view, needed).message
-        nearest = _nearest(instance, name) if why else as_run
-        seconds = nearest.get("step_time")
-        lost = None if seconds is None or result.value is None else seconds - result.value
-        verdict = {"framework": name, "expressible": not why, "reason": why, "lost_time": lost}
-        rows.append(verdict | {"nearest": nearest})
-    about = {"name": result.instance.name, "sha256": result.instance.sha256}
-    document = {"format": "planner-framework-verdict/1", "instance": about, **own}
-    return script.write_script(path, [json_text(document | {"frameworks": rows}), ""])
+                obstacle = megatron_overflow(instance.view, needed).message
+
+    if obstacle:
+        nearest = _best_plan_of(framework, instance)
+
+    lost_time = None
+    if nearest.get("step_time") is not None and planned["step_time"] is not None:
+        lost_time = nearest["step_time"] - planned["step_time"]
+    return {
+        "framework": framework,
+        "expressible": not obstacle,
+        "reason": obstacle,
+        "lost_time": lost_time,
+        "nearest": nearest,
+    }
 
 
-def _nearest(instance: "OperatorSharding", framework: str) -> dict[str, Any]:
-    """Return the best plan of a framework, evaluated and with its verified bound."""
+def _best_plan_of(framework: str, instance: "OperatorSharding") -> dict[str, Any]:
+    """Solve again for one framework, and return its evaluated plan and verified bound."""
     from planner.models.operator_sharding.input.fields import Policy
     from planner.results.judge import Circumstances, judge
     from planner.solvers.contract import Budget, Run
     from planner.solvers.operator_sharding import pricing
 
-    narrow = instance.changed(policy=Policy.model_validate({"frameworks": [framework]})).corrected()
-    if issue := next(narrow.cross_check(), None):
+    # `corrected` applies the defaults that depend on the new policy.
+    policy = Policy.model_validate({"frameworks": [framework]})
+    restricted = instance.changed(policy=policy).corrected()
+    issue = next(restricted.cross_check(), None)
+    if issue:
         return {"status": "infeasible", "why": issue.message}
-    if pricing.tightest(narrow) is None:
+    if pricing.tightest_relaxation(restricted) is None:
         return {"status": "unknown", "why": "the graph is too wide; solve with `policy.frameworks`"}
-    answer = pricing.solve(narrow, Run(Budget(gap=pricing.GOOD_GAP)))
-    found = judge(narrow, answer, Circumstances(method="elimination"))
+
+    answer = pricing.solve(restricted, Run(Budget(gap=pricing.GOOD_GAP)))
+    verified = judge(restricted, answer, Circumstances(method="elimination"))
     return {
-        "status": found.status,
-        "why": " ".join(reason.message for reason in found.why) or None,
-        "step_time": found.value,
-        "bound": found.bound,
-        "memory": found.metrics.get("memory"),
-        "plan": None if found.plan is None else found.plan.model_dump(mode="json"),
+        "status": verified.status,
+        "why": " ".join(reason.message for reason in verified.why) or None,
+        "step_time": verified.value,
+        "bound": verified.bound,
+        "memory": verified.metrics.get("memory"),
+        "plan": None if verified.plan is None else verified.plan.model_dump(mode="json"),
     }
