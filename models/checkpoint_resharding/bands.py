@@ -1,91 +1,122 @@
-"""A numbering of the parameters in which strided ranges are few consecutive ranges.
+"""Column-major renumbering of parameters, which turns strided ranges into few plain ranges.
 
-A band is a run of rows of one tensor that all given ranges treat alike. Within a band the
-parameters are numbered column by column, so that columns `a` to `b` of all its `h` rows are the
-one range from `a h` to `b h`. Everywhere else the numbering is that of storage. Renumbering changes
-no overlap, so plain ranges serve for all counting, and their number does not depend on the rows.
+Tensors are stored row by row. A rank that holds some columns of a matrix thus has a *strided*
+range, which repeats in every row. Numbering the matrix column by column makes it one *plain* range,
+which does not repeat. Below, the left two columns are [0, 2) and [4, 6) in storage, and become
+[0, 4):
+
+    storage order    0 1 2 3        band order    0 2 4 6
+                     4 5 6 7                      1 3 5 7
+
+A *band* is a run of consecutive rows of which every given range covers the same columns. Each band
+in which a range repeats is renumbered separately: columns a to b of its h rows become the offsets
+a h to b h from its start. All other parameters keep their numbers.
+
+Renumbering does not change the size of any overlap. So all counting can use plain ranges, whose
+number does not grow with the number of rows.
 """
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.checkpoint_resharding.fields import State
-from planner.models.checkpoint_resharding.ranges import Ranges, distinct, expand
+from planner.models.checkpoint_resharding.ranges import Ranges, distinct, enumerate_ranges
 from planner.models.checkpoint_resharding.strided import Strided, rows_at
 
 
 class Bands:
-    """The bands of some families of ranges; only ranges of these families can be renumbered."""
+    """The bands of some groups of ranges; only ranges of these groups can be renumbered."""
 
-    def __init__(self, state: State, *families: Strided) -> None:
+    def __init__(self, state: State, *groups: Strided) -> None:
         self._state = state
-        every = Strided.together(families)
-        once = every.take(every.repeats == 1)
-        repeated = every.take(every.repeats > 1)
-        top, bottom = self._extent(repeated)
-        # A row in which a plain range starts or stops is a band of its own.
-        ends = distinct(np.concatenate([once.start, once.start + once.length]))
-        rows = rows_at(state, ends)
-        cut_rows_end = (rows.start + rows.length)[rows.start < ends]
-        outer = [0, round(state.count())]
-        self._edges = distinct(np.concatenate([outer, top, bottom, rows.start, cut_rows_end]))
+        all_ranges = Strided.concatenate(groups)
+        plain = all_ranges.take(all_ranges.repeats == 1)
+        repeated = all_ranges.take(all_ranges.repeats > 1)
+
+        # A row inside which a plain range starts or stops must be a band of its own.
+        plain_ends = distinct(np.concatenate([plain.start, plain.start + plain.length]))
+        end_rows = rows_at(state, plain_ends)
+        is_inside_row = end_rows.start < plain_ends
+        split_row_stops = (end_rows.start + end_rows.length)[is_inside_row]
+
+        # Bands also end above and below each repeated range.
+        top, bottom = self._row_span(repeated)
+        state_ends = [0, round(state.count())]
+        edges = np.concatenate([state_ends, top, bottom, end_rows.start, split_row_stops])
+        self._edges = distinct(edges)
         """Band k runs from `_edges[k]` to `_edges[k + 1]`; a last, empty one follows the state."""
-        opened = np.searchsorted(np.sort(top), self._edges, side="right")
-        closed = np.searchsorted(np.sort(bottom), self._edges, side="right")
-        size = np.diff(self._edges, append=self._edges[-1])
-        self._height = np.where(opened > closed, size // rows_at(state, self._edges).length, 1)
-        """Rows of each band; 1 where no range repeats, which keeps the order of storage."""
 
-    def count(self, family: Strided) -> int:
+        # A repeated range crosses a band if more of them have begun than ended at its start.
+        begun = np.searchsorted(np.sort(top), self._edges, side="right")
+        ended = np.searchsorted(np.sort(bottom), self._edges, side="right")
+        band_size = np.diff(self._edges, append=self._edges[-1])
+        row_count = band_size // rows_at(state, self._edges).length
+        self._height = np.where(begun > ended, row_count, 1)
+        """The rows h of each band; 1 where no range repeats, which keeps the storage order."""
+
+    def count(self, ranges: Strided) -> int:
         """Return how many ranges `renumber` gives, without building them."""
-        repeated = family.take(family.repeats > 1)
-        first, stop = np.searchsorted(self._edges, self._extent(repeated))
-        return len(family) - len(repeated) + int((stop - first).sum())
+        repeated = ranges.take(ranges.repeats > 1)
+        plain_count = len(ranges) - len(repeated)
+        first_band, stop_band = np.searchsorted(self._edges, self._row_span(repeated))
+        return plain_count + int((stop_band - first_band).sum())
 
-    def renumber(self, family: Strided) -> Ranges:
-        """Return the ranges in the numbering of the bands."""
-        # Plain ranges cover whole bands, or parts of bands of one row, and so keep their ends.
-        once = family.take(family.repeats == 1)
-        repeated = family.take(family.repeats > 1)
-        top, bottom = self._extent(repeated)
-        entry, band = expand(*np.searchsorted(self._edges, (top, bottom)))
-        column = (repeated.start - top)[entry]
-        start = self._edges[band] + column * self._height[band]
+    def renumber(self, ranges: Strided) -> Ranges:
+        """Convert ranges from storage order to band order."""
+        # Plain ranges cover whole bands, or parts of bands of height 1, and so keep their ends.
+        plain = ranges.take(ranges.repeats == 1)
+
+        # A repeated range becomes one range in each band that it crosses.
+        repeated = ranges.take(ranges.repeats > 1)
+        top, bottom = self._row_span(repeated)
+        first_band, stop_band = np.searchsorted(self._edges, (top, bottom))
+        entry, band = enumerate_ranges(first_band, stop_band)
+        first_column = (repeated.start - top)[entry]
+        start = self._edges[band] + first_column * self._height[band]
         stop = start + repeated.length[entry] * self._height[band]
+
         return Ranges(
-            owner=np.concatenate([once.owner, repeated.owner[entry]]),
-            start=np.concatenate([once.start, start]),
-            stop=np.concatenate([once.start + once.length, stop]),
+            owner=np.concatenate([plain.owner, repeated.owner[entry]]),
+            start=np.concatenate([plain.start, start]),
+            stop=np.concatenate([plain.start + plain.length, stop]),
         )
 
     def in_storage(self, ranges: Ranges) -> Strided:
-        """Return renumbered ranges in the order of storage; their ends are ends of `renumber`."""
-        first = np.searchsorted(self._edges, ranges.start, side="right") - 1
-        last = np.searchsorted(self._edges, ranges.stop, side="right") - 1
-        # Only a band of several rows that is covered in part needs a stride.
-        has_head = (self._height[first] > 1) & (ranges.start > self._edges[first])
-        head_stop = np.minimum(self._edges[first + has_head], ranges.stop)
-        middle_start = np.where(has_head, head_stop, ranges.start)
-        tail_start = np.maximum(self._edges[last], middle_start)
-        middle_stop = np.where(self._height[last] > 1, tail_start, ranges.stop)
-        head = self._columns(Ranges(ranges.owner, ranges.start, middle_start), first)
-        middle = Strided.plain(Ranges(ranges.owner, middle_start, middle_stop))
-        tail = self._columns(Ranges(ranges.owner, middle_stop, ranges.stop), last)
-        return Strided.together([head, middle, tail])
+        """Convert ranges from band order to storage order; they must consist of whole columns.
 
-    def _columns(self, ranges: Ranges, band: IntArray) -> Strided:
-        """Return renumbered ranges, each within `band`, as columns of its rows."""
-        top = self._edges[band]
+        A range needs a stride only where it covers some columns of a band of several rows. That can
+        happen in its first band (the *head*) and in its last band (the *tail*). The *middle* is the
+        same in both orders. Any of the three may be empty.
+        """
+        first_band = np.searchsorted(self._edges, ranges.start, side="right") - 1
+        last_band = np.searchsorted(self._edges, ranges.stop, side="right") - 1
+
+        has_head = (self._height[first_band] > 1) & (ranges.start > self._edges[first_band])
+        band_after_head = np.where(has_head, first_band + 1, first_band)
+        head_stop = np.minimum(self._edges[band_after_head], ranges.stop)
+        middle_start = np.where(has_head, head_stop, ranges.start)
+
+        tail_start = np.maximum(self._edges[last_band], middle_start)
+        middle_stop = np.where(self._height[last_band] > 1, tail_start, ranges.stop)
+
+        head = self._as_columns(Ranges(ranges.owner, ranges.start, middle_start), first_band)
+        middle = Strided.plain(Ranges(ranges.owner, middle_start, middle_stop))
+        tail = self._as_columns(Ranges(ranges.owner, middle_stop, ranges.stop), last_band)
+        return Strided.concatenate([head, middle, tail])
+
+    def _as_columns(self, ranges: Ranges, band: IntArray) -> Strided:
+        """Convert ranges that each lie within one `band` to columns of that band's rows."""
+        band_start = self._edges[band]
         height = self._height[band]
         return Strided(
             owner=ranges.owner,
-            start=top + (ranges.start - top) // height,
+            start=band_start + (ranges.start - band_start) // height,
             length=ranges.length // height,
             repeats=height,
-            stride=rows_at(self._state, top).length,
+            stride=rows_at(self._state, band_start).length,
         )
 
-    def _extent(self, repeated: Strided) -> tuple[IntArray, IntArray]:
-        """Return where the first row of each repeated range starts and where its last one stops."""
+    def _row_span(self, repeated: Strided) -> tuple[IntArray, IntArray]:
+        """Return where the first row of each repeated range starts and where its last row stops."""
         top = rows_at(self._state, repeated.start).start
         return top, top + repeated.repeats * repeated.stride

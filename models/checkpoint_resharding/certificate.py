@@ -1,4 +1,14 @@
-"""What proves a bound (prices of shards and devices, or a count of both), and how it is checked."""
+"""Certificates of checkpoint resharding: LP duality for the assignment problem.
+
+Each new shard s needs a device d of its own. It *keeps* the overlap[s, d] parameters that d already
+holds, and the rest must move. A certificate gives dual variables, called prices in its fields,
+
+    u[s] >= 0 and v[d] >= 0 with u[s] + v[d] >= overlap[s, d] for all pairs.
+
+A placement uses every shard and device at most once, so it keeps at most sum(u) + sum(v). This
+bounds the bytes moved, and from them the transfer time. A second kind of certificate proves that
+there is no plan, because there are more shards than devices.
+"""
 
 from typing import Literal
 
@@ -19,8 +29,8 @@ REASONS = {
     "devices-too-few": ("There are more shards to place than new devices.", "6 shards, 4 devices"),
 }
 
-ROUNDED = 3
-"""Rounded operations between parameter counts and a bound in bytes or seconds."""
+ROUNDED_OPERATIONS = 3
+"""The roundings that a bound allows for when it converts a parameter count to bytes."""
 
 
 class PricesCertificate(Certificate):
@@ -53,7 +63,7 @@ CERTIFICATES = (PricesCertificate, ShortageCertificate)
 def check_certificate(
     instance: CheckpointResharding, certificate: ReshardingCertificate
 ) -> CheckedBound:
-    """Return what a certificate proves, by whole-number arithmetic.
+    """Return the bounds or the infeasibility that a certificate proves, using exact integers.
 
     Bounds are given on `moved_bytes` and `resharding_time`; both hold for every plan of transfers.
     Violations have the codes `certificate-kind` (a proof that does not suit the instance),
@@ -61,32 +71,22 @@ def check_certificate(
     `certificate-value`.
     """
     view = instance.view
-    slots, devices = view.slots, len(view.new)
+    shards, devices = view.shard_count, len(view.new_devices)
     if isinstance(certificate, ShortageCertificate):
-        return _check_shortage(instance, certificate, slots, devices)
-    if slots > devices:
-        return refused("certificate-kind", f"{slots} shards cannot be placed on {devices} devices")
-    for name, column, length in (
-        ("shard_price", certificate.shard_price, slots),
-        ("device_price", certificate.device_price, devices),
-    ):
-        if len(column) != length:
-            return refused("certificate-shape", f"{name}: {len(column)} entries, not {length}")
-        if _is_outside(column, view.parameters):
-            where = f"{name}: a dual variable is negative or above {view.parameters}"
-            return refused("certificate-price", where)
-    overlaps = instance.overlaps
-    pair = unpaid(overlaps, certificate.shard_price, certificate.device_price)
-    if pair is not None:
-        slot, place = int(overlaps.slot[pair]), int(overlaps.place[pair])
-        name = view.names[view.new[place]]
-        where = f"shard {slot} on {name}: overlap {int(overlaps.amount[pair])}"
-        return refused("certificate-price", where)
-    moved = least_moved(view, certificate.shard_price, certificate.device_price)
-    bounds = {"moved_bytes": in_bytes(view, moved)}
-    time = least_time(view, instance.rates, overlaps, moved)
-    if time is not None:
-        bounds["resharding_time"] = time
+        return _check_shortage(instance, certificate, shards, devices)
+    if shards > devices:
+        return refused("certificate-kind", f"{shards} shards cannot be placed on {devices} devices")
+
+    refusal = _refuse_infeasible_duals(instance, certificate)
+    if refusal is not None:
+        return refusal
+
+    min_moved = moved_bound(view, certificate.shard_price, certificate.device_price)
+    bounds = {"moved_bytes": in_bytes(view, min_moved)}
+    min_time = time_bound(view, instance.rates, instance.overlaps, min_moved)
+    if min_time is not None:
+        bounds["resharding_time"] = min_time
+
     violations: tuple[Violation, ...] = ()
     if not agrees(certificate.value, bounds["moved_bytes"]):
         where = f"claimed {certificate.value!r}, recomputed {bounds['moved_bytes']!r}"
@@ -94,66 +94,85 @@ def check_certificate(
     return CheckedBound(bounds=bounds, violations=violations)
 
 
-def _is_outside(column: IntArray, parameters: int) -> bool:
-    """Return whether a price is negative, or so large that sums might not be exact."""
-    return bool(((column < 0) | (column > parameters)).any())
+def _refuse_infeasible_duals(
+    instance: CheckpointResharding, certificate: PricesCertificate
+) -> CheckedBound | None:
+    """Return a refusal for the first error in the dual variables; `None` if they are feasible."""
+    view = instance.view
+    shard_duals, device_duals = certificate.shard_price, certificate.device_price
+    for name, duals, length in (
+        ("shard_price", shard_duals, view.shard_count),
+        ("device_price", device_duals, len(view.new_devices)),
+    ):
+        if len(duals) != length:
+            return refused("certificate-shape", f"{name}: {len(duals)} entries, not {length}")
+
+        # No overlap exceeds the state, and larger duals could make the sums overflow.
+        if ((duals < 0) | (duals > view.parameters)).any():
+            where = f"{name}: a dual variable is negative or above {view.parameters}"
+            return refused("certificate-price", where)
+
+    # `overlaps` lists only the pairs with a positive overlap; the others are covered anyway.
+    overlaps = instance.overlaps
+    dual_sums = shard_duals[overlaps.shard] + device_duals[overlaps.position]
+    violated_pairs = np.flatnonzero(dual_sums < overlaps.amount)
+    if not len(violated_pairs):
+        return None
+
+    pair = violated_pairs[0]
+    device_name = view.names[view.new_devices[overlaps.position[pair]]]
+    shard = int(overlaps.shard[pair])
+    where = f"shard {shard} on {device_name}: overlap {int(overlaps.amount[pair])}"
+    return refused("certificate-price", where)
 
 
 def _check_shortage(
-    instance: CheckpointResharding, certificate: ShortageCertificate, slots: int, devices: int
+    instance: CheckpointResharding, certificate: ShortageCertificate, shards: int, devices: int
 ) -> CheckedBound:
-    if slots <= devices:
-        return refused("certificate-kind", f"{slots} shards fit on {devices} devices")
-    if (certificate.shards, certificate.devices) != (slots, devices):
+    if shards <= devices:
+        return refused("certificate-kind", f"{shards} shards fit on {devices} devices")
+    if (certificate.shards, certificate.devices) != (shards, devices):
         claimed = f"{certificate.shards} shards and {certificate.devices} devices"
-        return refused("certificate-value", f"claimed {claimed}, there are {slots} and {devices}")
-    return CheckedBound(
-        bounds={}, infeasible=True, reasons=explain_shortage(instance.layout.new, slots, devices)
-    )
+        return refused("certificate-value", f"claimed {claimed}, there are {shards} and {devices}")
+
+    reasons = explain_shortage(instance.layout.new, shards, devices)
+    return CheckedBound(bounds={}, infeasible=True, reasons=reasons)
 
 
-def unpaid(overlaps: Overlaps, shard_price: IntArray, device_price: IntArray) -> int | None:
-    """Return the first pair whose overlap exceeds its two prices, or `None` if there is none.
-
-    Prices lie between 0 and the number of parameters, so that sums stay exact.
-    """
-    paid = shard_price[overlaps.slot] + device_price[overlaps.place]
-    short = np.flatnonzero(paid < overlaps.amount)
-    return int(short[0]) if len(short) else None
-
-
-def least_moved(view: View, shard_price: IntArray, device_price: IntArray) -> int:
-    """Return the parameters that have to move at least, by weak duality.
-
-    A placement gives each shard s a device d of its own and keeps the sum of overlap[s, d], which
-    is at most the sum of u[s] + v[d] over its pairs, and so at most the sum of all prices.
-    """
-    kept = int(shard_price.sum()) + int(device_price.sum())
-    return max(0, view.total - kept)
+def moved_bound(view: View, shard_duals: IntArray, device_duals: IntArray) -> int:
+    """Return the lower bound on the number of moved parameters that feasible duals prove."""
+    max_kept = int(shard_duals.sum()) + int(device_duals.sum())
+    return max(0, view.total - max_kept)
 
 
 def in_bytes(view: View, parameters: int) -> float:
-    """Return a number of parameters in bytes, rounded down."""
-    return lower(parameters * view.weight, ROUNDED)
+    """Convert a number of parameters to bytes, rounding down."""
+    return lower(parameters * view.weight, ROUNDED_OPERATIONS)
 
 
-def least_time(view: View, rates: Rates, overlaps: Overlaps, moved: int) -> float | None:
-    """Return the seconds that direct transfers take at least; `None` without a rate of devices.
+def time_bound(view: View, rates: Rates, overlaps: Overlaps, min_moved: int) -> float | None:
+    """Return a lower bound on the seconds of direct transfers; `None` without a device bandwidth.
 
-    The devices that hold something send, and those that get a shard receive, all that moves, at
-    their rates together; and a device receives what even the best one for its shard lacks.
+    The time is at least that of the busiest device, whose load is bounded in two ways.
     """
     if rates.device_bandwidth is None:
         return None
-    most = np.zeros(view.slots, dtype=np.int64)
-    np.maximum.at(most, overlaps.slot, overlaps.amount)
-    lacking = int((view.size - most).max(initial=0))
+
+    # A shard's device receives at least what the shard would lack on its best device.
+    best_overlap = np.zeros(view.shard_count, dtype=np.int64)
+    np.maximum.at(best_overlap, overlaps.shard, overlaps.amount)
+    largest_shortfall = int((view.size - best_overlap).max(initial=0))
+
+    # Only devices that hold data can send, and there is one receiver per shard. Some device in the
+    # smaller of these two groups carries at least the mean load.
     senders = len(distinct(view.held.owner))
-    busiest = max(lacking, moved / min(senders, view.slots))
-    return lower(busiest * view.weight / rates.device_bandwidth, ROUNDED + 1)
+    mean_load = min_moved / min(senders, view.shard_count)
+
+    busiest_load = max(largest_shortfall, mean_load)
+    return lower(busiest_load * view.weight / rates.device_bandwidth, ROUNDED_OPERATIONS + 1)
 
 
-def explain_shortage(layout: Layout, slots: int, devices: int) -> tuple[Reason, ...]:
+def explain_shortage(layout: Layout, shards: int, devices: int) -> tuple[Reason, ...]:
     """Return why more shards than new devices cannot be placed, and the smallest change."""
     if isinstance(layout, FlatLayout):
         field = "`layout.new.shards` x `layout.new.replicas`"
@@ -161,9 +180,10 @@ def explain_shortage(layout: Layout, slots: int, devices: int) -> tuple[Reason, 
         field = "`layout.new.tensor` x `pipeline` x `data`"
     else:
         field = "`layout.new` with its replicas"
+
     message = (
-        f"{field} has {slots:,} shards, each of which needs a device, but `devices.new` has "
-        f"{devices:,} devices. Add {slots - devices:,} new devices, or split the state into at "
+        f"{field} has {shards:,} shards, each of which needs a device, but `devices.new` has "
+        f"{devices:,} devices. Add {shards - devices:,} new devices, or split the state into at "
         f"most {devices:,} shards."
     )
     return (

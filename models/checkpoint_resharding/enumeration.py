@@ -1,4 +1,8 @@
-"""Tries every placement of small instances; shares no code with the overlaps of the check."""
+"""Brute-force optimum of small instances, for tests.
+
+It tries every placement of the shards on distinct devices. Overlaps are computed range by range,
+so that the result does not depend on `overlaps.py`.
+"""
 
 import itertools
 import math
@@ -7,34 +11,39 @@ import numpy as np
 
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
 
-MOST_PLACEMENTS = 50_000
+MAX_PLACEMENTS = 50_000
 
 
 def optimum(instance: CheckpointResharding) -> float | None:
     """Return the fewest bytes that any placement moves.
 
-    `None` where there are too many placements, or none because devices are too few.
+    Returns `None` if there are too many placements, or fewer devices than shards.
     """
     view = instance.view
-    shards, devices = view.slots, view.new.tolist()
-    if shards > len(devices) or math.perm(len(devices), shards) > MOST_PLACEMENTS:
+    shards = view.shard_count
+    devices = view.new_devices.tolist()
+    if shards > len(devices) or math.perm(len(devices), shards) > MAX_PLACEMENTS:
         return None
-    kept = np.array(
-        [[_shared(instance, shard, each) for each in devices] for shard in range(shards)]
-    )
-    places = np.array(list(itertools.permutations(range(len(devices)), shards)), dtype=np.int64)
-    best = kept[np.arange(shards), places].sum(axis=1).max()
-    return (view.total - int(best)) * view.weight
+
+    overlap = np.zeros((shards, len(devices)), dtype=np.int64)
+    for shard in range(shards):
+        overlap[shard] = [_overlap(instance, shard, device) for device in devices]
+
+    # Each row of `placements` gives every shard a column of `overlap`.
+    placements = np.array(list(itertools.permutations(range(len(devices)), shards)), dtype=np.int64)
+    max_kept = overlap[np.arange(shards), placements].sum(axis=1).max()
+    return (view.total - int(max_kept)) * view.weight
 
 
-def _shared(instance: CheckpointResharding, shard: int, device: int) -> int:
-    """Return the parameters of a shard that a device holds, range by range."""
-    view = instance.view
-    wanted = np.flatnonzero(view.wanted.owner == shard).tolist()
-    held = np.flatnonzero(view.held.owner == device).tolist()
+def _overlap(instance: CheckpointResharding, shard: int, device: int) -> int:
+    """Return how many parameters of a shard a device already holds."""
+    wanted, held = instance.view.wanted, instance.view.held
+    shard_ranges = np.flatnonzero(wanted.owner == shard).tolist()
+    device_ranges = np.flatnonzero(held.owner == device).tolist()
+
     total = 0
-    for row, other in itertools.product(wanted, held):
-        start = max(int(view.wanted.start[row]), int(view.held.start[other]))
-        stop = min(int(view.wanted.stop[row]), int(view.held.stop[other]))
+    for shard_range, device_range in itertools.product(shard_ranges, device_ranges):
+        start = max(int(wanted.start[shard_range]), int(held.start[device_range]))
+        stop = min(int(wanted.stop[shard_range]), int(held.stop[device_range]))
         total += max(0, stop - start)
     return total

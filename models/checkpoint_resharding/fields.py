@@ -1,4 +1,8 @@
-"""What a user writes: the state, how it is cut, the devices that hold it, and their rates."""
+"""Input fields of checkpoint resharding: the training state, its layouts, devices and bandwidths.
+
+The state is a sequence of parameters, numbered from 0. A *layout* divides it into *shards*, one per
+device. The instance gives the old layout and the new one, and the devices of each.
+"""
 
 import math
 from typing import Annotated, Literal
@@ -14,10 +18,10 @@ from planner.models.base.record import Count, Index, Name, Record
 from planner.models.base.sidecar import Sidecar
 from planner.models.topologies.naming import Naming, Nodes
 
-MOST_PARAMETERS = 10**14
-"""Sums over all shards then stay below what 64-bit integers and floats hold exactly."""
+MAX_PARAMETERS = 10**14
+"""A limit that keeps counts exact as floats, and their sums over all shards within 64 bits."""
 
-Parameters = Annotated[float, Field(ge=1, le=MOST_PARAMETERS), COUNT]
+Parameters = Annotated[float, Field(ge=1, le=MAX_PARAMETERS), COUNT]
 """A number of parameters, which may be written as `1e9`."""
 
 
@@ -81,6 +85,7 @@ class State(Record):
 
 
 COLUMNS = ("shard", "start", "stop")
+"""The columns of a table of ranges."""
 
 
 class FlatLayout(Record):
@@ -122,7 +127,7 @@ class RangesLayout(Record):
     def columns(self) -> IntArray:
         """Return one row (shard, start, stop) per range; the table must have been checked."""
         if self.table is None:
-            rows = [(each.shard, each.start, each.stop) for each in self.ranges]
+            rows = [(entry.shard, entry.start, entry.stop) for entry in self.ranges]
             return np.array(rows, dtype=np.int64).reshape(-1, 3)
         arrays = self.table.content.arrays
         return np.stack([arrays[name].astype(np.int64) for name in COLUMNS], axis=1)
@@ -165,6 +170,7 @@ class Layouts(Record):
 
 
 PREFIX = "device"
+"""The start of the generated names if devices are given as a count."""
 
 
 class Devices(Record):

@@ -1,4 +1,4 @@
-"""The instance of checkpoint re-sharding: its fields, with what is computed from them."""
+"""The instance of checkpoint resharding: its fields, and the arrays that derive from them."""
 
 import functools
 from collections.abc import Iterator
@@ -35,10 +35,15 @@ class CheckpointResharding(Fields):
         size = readable(view.total * view.weight, SIZE)
         return (
             f"{view.parameters:.4g} parameters, {size} to place as "
-            f"{view.slots:,} shards; {len(view.old):,} old and {len(view.new):,} new devices"
+            f"{view.shard_count:,} shards; {len(view.old_devices):,} old and "
+            f"{len(view.new_devices):,} new devices"
         )
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield errors that concern several entities, then those of the compiled ranges."""
         issues = list(check_fields(self))
-        yield from issues or check_ranges(self.view)
+        if issues:
+            # The view can be compiled only from valid fields.
+            yield from issues
+        else:
+            yield from check_ranges(self.view)

@@ -1,4 +1,10 @@
-"""The tensors of a shared `model` as a `state`, whose layers must all be equal."""
+"""Converts a transformer's tensors to the field `state`, by finding its repeating block of layers.
+
+A `state` consists of tensors at three places: `first` occurs once, `layer` repeats `layers` times,
+and `last` occurs once. A real model may have unequal layers, for example three dense ones before
+its expert layers. So the block of layers that repeats most often becomes the state's `layer`. The
+layers before it join the embedding in `first`, and those after it join the output in `last`.
+"""
 
 import math
 from collections.abc import Sequence
@@ -9,14 +15,14 @@ from planner.models.descriptions.expansion import ExpansionError
 from planner.models.descriptions.tensors import Tensor
 from planner.models.descriptions.transformer import Transformer
 
-MOST_TENSORS = 1_000
-"""Entries of `state.tensors`."""
-LONGEST_PATTERN = 16
-"""Layers of a repeating block, and layers before the first block, that are searched for."""
+MAX_TENSORS = 1_000
+"""The maximum length of `state.tensors`."""
+MAX_PATTERN_LAYERS = 16
+"""A limit on the layers in a block, before the first block and after the last. A tuning value."""
 
 
 class _Pattern(NamedTuple):
-    """`leading` layers, then `repeats` blocks of `period` layers, then whatever is left."""
+    """`leading` layers, then `repeats` equal blocks of `period` layers, then any other layers."""
 
     leading: int
     period: int
@@ -31,74 +37,91 @@ class _Pattern(NamedTuple):
 def state_of(
     model: Transformer, layouts: Sequence[ParallelLayout]
 ) -> tuple[dict[str, Any], list[str]]:
-    """Return `tensors` and `layers` with every parameter of the model once, and notes.
+    """Return the fields `tensors` and `layers` of a state, and notes on what they leave out.
 
-    A repeating block of unequal layers becomes one layer of the state. Layers before and after the
-    blocks go with the embedding and the output.
+    `layouts` are those of the old and the new layout that are of the kind `parallel`.
     """
     tensors = model.tensors()
     by_layer: list[list[Tensor]] = [[] for _ in range(model.layers)]
     for tensor in tensors:
         for layer in tensor.layers:
             by_layer[layer].append(tensor)
-    pattern = _pattern([tuple(tensor.name for tensor in layer) for layer in by_layer])
-    places = {
+
+    # Two layers are equal if their tensors have the same names.
+    pattern = _find_pattern([tuple(tensor.name for tensor in layer) for layer in by_layer])
+    layers_by_place = {
         "first": range(pattern.leading),
         "layer": range(pattern.leading, pattern.leading + pattern.period),
         "last": range(pattern.end, model.layers),
     }
+
     is_uniform = pattern.repeats == model.layers
-    entries = [_entry(each, "first") for each in tensors if each.kind == "embedding"]
-    for place, layers in places.items():
+    entries = [_entry(tensor, "first") for tensor in tensors if tensor.kind == "embedding"]
+    for place, layers in layers_by_place.items():
         for layer in layers:
+            # If several layers are listed, a prefix tells their tensors apart.
             prefix = "" if is_uniform else f"layer{layer}."
-            entries += [_entry(each, place, prefix) for each in by_layer[layer]]
-    entries += [_entry(each, "last") for each in tensors if each.kind == "output"]
-    if len(entries) > MOST_TENSORS:
-        message = f"the unequal layers have {len(entries):,} tensors, more than {MOST_TENSORS:,}"
+            entries += [_entry(tensor, place, prefix) for tensor in by_layer[layer]]
+    entries += [_entry(tensor, "last") for tensor in tensors if tensor.kind == "output"]
+
+    if len(entries) > MAX_TENSORS:
+        message = f"the unequal layers have {len(entries):,} tensors, more than {MAX_TENSORS:,}"
         raise ExpansionError("model", message, "Give `state.tensors`, or fewer `layers`.")
     return {"tensors": entries, "layers": pattern.repeats}, _notes(model, pattern, layouts)
 
 
-def _pattern(layers: list[tuple[str, ...]]) -> _Pattern:
+def _find_pattern(layers: list[tuple[str, ...]]) -> _Pattern:
     """Return the pattern with the most repeats; all layers are one block if none repeats."""
     best = _Pattern(leading=0, period=len(layers), repeats=1)
-    for leading in range(min(LONGEST_PATTERN, len(layers))):
-        for period in range(1, LONGEST_PATTERN + 1):
+    for leading in range(min(MAX_PATTERN_LAYERS, len(layers))):
+        for period in range(1, MAX_PATTERN_LAYERS + 1):
             end = leading + period
             while end < len(layers) and layers[end] == layers[end - period]:
                 end += 1
-            found = _Pattern(leading, period, (end - leading) // period)
-            if found.repeats > best.repeats and len(layers) - found.end < LONGEST_PATTERN:
-                best = found
+
+            candidate = _Pattern(leading, period, repeats=(end - leading) // period)
+            trailing = len(layers) - candidate.end
+            if candidate.repeats > best.repeats and trailing < MAX_PATTERN_LAYERS:
+                best = candidate
     return best
 
 
 def _entry(tensor: Tensor, place: str, prefix: str = "") -> dict[str, Any]:
-    """Return an entry of `state.tensors`; stacked experts lie one below the other."""
+    """Return the entry of `state.tensors` for a tensor of the model."""
     shape = list(tensor.shape)
-    cut = tensor.cut
+    split_axis = tensor.cut  # `None` if tensor parallelism replicates the tensor
     experts = 1
     if tensor.kind == "experts":
+        # A state's tensors have at most two axes, so the experts' matrices lie one below the other.
         experts = shape[0]
         shape = [math.prod(shape[:2]), *shape[2:]]
-        cut = None if cut is None else cut - 1
+        if split_axis is not None:
+            split_axis -= 1
+
     entry = {"name": prefix + tensor.name, "shape": shape, "place": place}
-    if cut is None:
+    if split_axis is None:
         return entry
+
+    # Only the embedding and the output belong to no layer.
     if not tensor.layers:
         return entry | {"split": "vocabulary"}
-    # Megatron's column-parallel layers cut the outputs, which are the rows as they are stored.
-    return entry | ({"split": "column", "parts": experts} if cut == 0 else {"split": "row"})
+
+    # Megatron's column-parallel layers split the outputs, which are the first axis in storage.
+    # Each expert is split separately.
+    if split_axis == 0:
+        return entry | {"split": "column", "parts": experts}
+    return entry | {"split": "row"}
 
 
 def _notes(model: Transformer, pattern: _Pattern, layouts: Sequence[ParallelLayout]) -> list[str]:
-    notes = []
+    """Return notes on approximations; raises an error if there are more stages than blocks."""
     stages = max((layout.pipeline for layout in layouts), default=1)
     if stages > pattern.repeats:
         message = f"{stages} pipeline stages need at least as many identical blocks of layers"
         fix = f"The model has {pattern.repeats}. Use fewer stages, or give `state.tensors`."
         raise ExpansionError("model", message, fix)
+
+    notes = []
     if stages > 1 and pattern.repeats < model.layers:
         notes.append(
             f"The layers differ, so pipeline stages share {pattern.repeats} blocks of "

@@ -1,11 +1,17 @@
-"""How much of each new shard lies on each device already, without a dense table."""
+"""Sparse table of overlaps: how many parameters of each new shard each new device already holds.
+
+The shards want ranges of parameters (`view.wanted`), and the devices hold ranges (`view.held`).
+Cutting the parameters at every end of a range gives elementary intervals, or *pieces*, each of
+which lies wholly inside or wholly outside any range. The overlap of a shard and a device is the
+total length of the pieces that both own.
+"""
 
 from dataclasses import dataclass
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.checkpoint_resharding.ranges import Ranges, distinct, expand
+from planner.models.checkpoint_resharding.ranges import Ranges, distinct, enumerate_ranges
 from planner.models.checkpoint_resharding.view import View
 
 
@@ -13,80 +19,95 @@ from planner.models.checkpoint_resharding.view import View
 class Overlaps:
     """The pairs of shard and new device that share parameters, sorted by shard, then device."""
 
-    slot: IntArray
-    place: IntArray
-    """Position of the device in the list of new devices."""
+    shard: IntArray
+    position: IntArray
+    """The position of the device in the list of new devices."""
     amount: IntArray
-    """Parameters of the shard that the device holds, at least 1."""
+    """The number of the shard's parameters that the device holds, at least 1."""
 
 
 @dataclass(frozen=True, eq=False, slots=True)
-class Atoms:
-    """Ranges cut at all ends of both families: every piece lies in a range or outside of it.
-
-    Rows are sorted by piece, then owner.
-    """
+class OwnedPieces:
+    """Pairs of a piece and a shard or device that owns it."""
 
     piece: IntArray
+    """Piece k is the range from `cuts[k]` to `cuts[k + 1]`."""
     owner: IntArray
 
 
-def cut_points(*families: Ranges) -> IntArray:
-    """Return every start and stop once, in order."""
-    return distinct(np.concatenate([end for each in families for end in (each.start, each.stop)]))
+def cut_points(wanted: Ranges, held: Ranges) -> IntArray:
+    """Return the `cuts` between pieces: every start and stop of a range once, in order."""
+    return distinct(np.concatenate([wanted.start, wanted.stop, held.start, held.stop]))
 
 
-def count_atoms(ranges: Ranges, cuts: IntArray) -> int:
-    """Return how many rows `atoms` gives, without building them."""
-    first, stop = np.searchsorted(cuts, ranges.start), np.searchsorted(cuts, ranges.stop)
-    return int((stop - first).sum())
+def split_into_pieces(ranges: Ranges, cuts: IntArray) -> OwnedPieces:
+    """Return the pieces of the ranges, sorted by piece and then in the order of the ranges."""
+    first_piece = np.searchsorted(cuts, ranges.start)
+    stop_piece = np.searchsorted(cuts, ranges.stop)
+    range_index, piece = enumerate_ranges(first_piece, stop_piece)
 
-
-def atoms(ranges: Ranges, cuts: IntArray) -> Atoms:
-    """Return the pieces between neighbouring cuts that make up the ranges, which are tidy."""
-    row, piece = expand(np.searchsorted(cuts, ranges.start), np.searchsorted(cuts, ranges.stop))
     order = np.argsort(piece, kind="stable")
-    return Atoms(piece[order], ranges.owner[row[order]])
+    return OwnedPieces(piece[order], ranges.owner[range_index[order]])
+
+
+def count_owned_pieces(ranges: Ranges, cuts: IntArray) -> int:
+    """Return how many entries `split_into_pieces` gives, without building them."""
+    first_piece = np.searchsorted(cuts, ranges.start)
+    stop_piece = np.searchsorted(cuts, ranges.stop)
+    return int((stop_piece - first_piece).sum())
 
 
 def count_pairs(wanted: Ranges, held: Ranges, cuts: IntArray) -> int:
-    """Return how many pairs of overlapping atoms there are, without building any."""
-    return int((_depth(wanted, cuts) * _depth(held, cuts)).sum())
+    """Return the pairs of a wanted and a held range that cover a piece, summed over the pieces."""
+    return int((_cover_counts(wanted, cuts) * _cover_counts(held, cuts)).sum())
 
 
-def _depth(ranges: Ranges, cuts: IntArray) -> IntArray:
+def _cover_counts(ranges: Ranges, cuts: IntArray) -> IntArray:
     """Return how many ranges cover each piece."""
-    steps = np.zeros(len(cuts), dtype=np.int64)
-    np.add.at(steps, np.searchsorted(cuts, ranges.start), 1)
-    np.add.at(steps, np.searchsorted(cuts, ranges.stop), -1)
-    return np.cumsum(steps)
+    change = np.zeros(len(cuts), dtype=np.int64)
+    np.add.at(change, np.searchsorted(cuts, ranges.start), 1)
+    np.add.at(change, np.searchsorted(cuts, ranges.stop), -1)
+    return np.cumsum(change)
 
 
 def on_new_devices(view: View) -> tuple[Ranges, IntArray]:
-    """Return what new devices hold now, and place[device] in the list of new devices (or -1)."""
-    place = np.full(len(view.names), -1, dtype=np.int64)
-    place[view.new] = np.arange(len(view.new))
-    kept = place[view.held.owner] >= 0
-    held = Ranges(view.held.owner[kept], view.held.start[kept], view.held.stop[kept])
-    return held, place
+    """Return the ranges that new devices hold now, and each device's position among the new ones.
+
+    The position is -1 for a device that is only old.
+    """
+    position = np.full(len(view.names), -1, dtype=np.int64)
+    position[view.new_devices] = np.arange(len(view.new_devices))
+
+    is_new = position[view.held.owner] >= 0
+    held = Ranges(view.held.owner[is_new], view.held.start[is_new], view.held.stop[is_new])
+    return held, position
 
 
 def count_overlaps(view: View) -> Overlaps:
     """Return the overlaps of all new shards and new devices.
 
-    Work and memory follow the number of overlapping pieces, never shards times devices.
+    Work and memory grow with the number of shared pieces, not with shards times devices.
     """
-    held, place = on_new_devices(view)
+    held, position_of_device = on_new_devices(view)
     cuts = cut_points(view.wanted, held)
-    shards, holders = atoms(view.wanted, cuts), atoms(held, cuts)
-    first = np.searchsorted(holders.piece, shards.piece, side="left")
-    stop = np.searchsorted(holders.piece, shards.piece, side="right")
-    row, holder = expand(first, stop)
-    width = np.diff(cuts)[shards.piece[row]] if len(row) else np.zeros(0, dtype=np.int64)
-    key = shards.owner[row] * len(view.new) + place[holders.owner[holder]]
-    order = np.argsort(key, kind="stable")
-    key, width = key[order], width[order]
-    begins = np.flatnonzero(np.diff(key, prepend=-1))
-    amount = np.add.reduceat(width, begins) if len(begins) else width
-    slot, at = np.divmod(key[begins], len(view.new))
-    return Overlaps(slot, at, amount)
+    wanted_pieces = split_into_pieces(view.wanted, cuts)
+    held_pieces = split_into_pieces(held, cuts)
+
+    # Join the two sorted lists on the piece, which pairs each wanted piece with all its holders.
+    first_holder = np.searchsorted(held_pieces.piece, wanted_pieces.piece, side="left")
+    stop_holder = np.searchsorted(held_pieces.piece, wanted_pieces.piece, side="right")
+    wanted_index, held_index = enumerate_ranges(first_holder, stop_holder)
+    piece_length = np.diff(cuts)[wanted_pieces.piece[wanted_index]]
+
+    # Sort the matches by a key that encodes the pair of shard and device.
+    devices = len(view.new_devices)
+    holder_position = position_of_device[held_pieces.owner[held_index]]
+    pair_key = wanted_pieces.owner[wanted_index] * devices + holder_position
+    order = np.argsort(pair_key, kind="stable")
+    pair_key, piece_length = pair_key[order], piece_length[order]
+
+    # Add up the lengths within each run of equal keys.
+    run_starts = np.flatnonzero(np.diff(pair_key, prepend=-1))
+    amount = np.add.reduceat(piece_length, run_starts) if len(run_starts) else piece_length
+    shard, position = np.divmod(pair_key[run_starts], devices)
+    return Overlaps(shard, position, amount)

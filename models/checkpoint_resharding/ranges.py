@@ -1,4 +1,9 @@
-"""Half-open ranges of parameters with an owner, as sorted arrays, and what is done with them."""
+"""Interval arithmetic on arrays of half-open ranges.
+
+The parameters of a model are numbered from 0. A shard or a device holds some ranges of these
+numbers, and is called their *owner*. One `Ranges` object lists the ranges of all owners, so that
+each operation takes a few numpy calls however many owners there are.
+"""
 
 from dataclasses import dataclass
 
@@ -23,22 +28,27 @@ class Ranges:
 
     @property
     def length(self) -> IntArray:
-        """Parameters in each range."""
+        """The number of parameters in each range."""
         return self.stop - self.start
 
-    def of(self, owner: IntArray) -> "Ranges":
-        """Return the same ranges with shard k renamed to `owner[k]`."""
-        return Ranges(owner[self.owner], self.start, self.stop)
+    def with_owners(self, new_owner: IntArray) -> "Ranges":
+        """Return the same ranges, with owner k renamed to `new_owner[k]`."""
+        return Ranges(new_owner[self.owner], self.start, self.stop)
 
-    def sizes(self, owners: int) -> IntArray:
-        """Return size[owner], the parameters of each of `owners` owners."""
-        found = np.zeros(owners, dtype=np.int64)
-        np.add.at(found, self.owner, self.length)
-        return found
+    def sizes(self, owner_count: int) -> IntArray:
+        """Return the total length [owners] of each owner's ranges."""
+        return sum_by_owner(self.owner, self.length, owner_count)
 
 
-def tidy(ranges: Ranges) -> Ranges:
-    """Return the ranges sorted by owner and start, without empty ones, touching ones joined.
+def sum_by_owner(owner: IntArray, amount: IntArray, owner_count: int) -> IntArray:
+    """Return the sum [owners] of each owner's amounts, in exact integer arithmetic."""
+    totals = np.zeros(owner_count, dtype=np.int64)
+    np.add.at(totals, owner, amount)
+    return totals
+
+
+def coalesce(ranges: Ranges) -> Ranges:
+    """Sort the ranges by owner and start, drop empty ones, and join an owner's adjacent ones.
 
     Ranges of one owner that overlap are left as they are.
     """
@@ -47,64 +57,77 @@ def tidy(ranges: Ranges) -> Ranges:
     owner, start, stop = ranges.owner[order], ranges.start[order], ranges.stop[order]
     if not len(owner):
         return Ranges(owner, start, stop)
-    begins = np.ones(len(owner), dtype=bool)
-    begins[1:] = (owner[1:] != owner[:-1]) | (start[1:] != stop[:-1])
-    first = np.flatnonzero(begins)
-    last = np.append(first[1:], len(owner)) - 1
-    return Ranges(owner[first], start[first], stop[last])
+
+    # A run of adjacent ranges ends where the owner changes or a gap follows.
+    begins_run = np.ones(len(owner), dtype=bool)
+    begins_run[1:] = (owner[1:] != owner[:-1]) | (start[1:] != stop[:-1])
+    first_of_run = np.flatnonzero(begins_run)
+    last_of_run = np.append(first_of_run[1:], len(owner)) - 1
+    return Ranges(owner[first_of_run], start[first_of_run], stop[last_of_run])
 
 
 def equal_pieces(total: int, pieces: int) -> Ranges:
-    """Return `total` parameters in consecutive pieces of the quotient rounded up."""
+    """Split `total` parameters into consecutive pieces of ceil(total / pieces); k owns piece k.
+
+    The last pieces are shorter or missing if the parameters run out.
+    """
     owner = np.arange(pieces, dtype=np.int64)
-    chunk = -(-total // pieces)
-    edges = np.minimum(np.arange(pieces + 1, dtype=np.int64) * chunk, total)
-    return tidy(Ranges(owner, edges[:-1], edges[1:]))
+    piece_size = -(-total // pieces)
+    edges = np.minimum(np.arange(pieces + 1, dtype=np.int64) * piece_size, total)
+    return coalesce(Ranges(owner, edges[:-1], edges[1:]))
 
 
-def copies(ranges: Ranges, shards: int, replicas: int) -> Ranges:
-    """Return `replicas` copies of every range; copy r of shard k is shard r x shards + k."""
-    shift = np.repeat(np.arange(replicas, dtype=np.int64) * shards, len(ranges))
-    return tidy(
+def replicate(ranges: Ranges, shards: int, replicas: int) -> Ranges:
+    """Return `replicas` copies of every range; replica r of shard k is shard r x shards + k."""
+    owner_shift = np.repeat(np.arange(replicas, dtype=np.int64) * shards, len(ranges))
+    return coalesce(
         Ranges(
-            np.tile(ranges.owner, replicas) + shift,
+            np.tile(ranges.owner, replicas) + owner_shift,
             np.tile(ranges.start, replicas),
             np.tile(ranges.stop, replicas),
         )
     )
 
 
-def uncovered(needed: Ranges, held: Ranges, owners: int) -> IntArray:
-    """Return missing[owner]: parameters that `needed` names and `held` does not, counted once.
+def uncovered(needed: Ranges, held: Ranges, owner_count: int) -> IntArray:
+    """Return for each owner how many parameters are in its `needed` but not in its `held` ranges.
 
-    One sweep over the ends of all ranges, owner by owner; ranges may overlap.
+    This is a sweep over the ends of all ranges, owner by owner, which counts the ranges of either
+    kind that are open. A parameter in several overlapping ranges counts once.
     """
-    parts = ((needed.start, 1, 0), (needed.stop, -1, 0), (held.start, 0, 1), (held.stop, 0, -1))
+    # Each end of a range is an event, which changes one of the two counts by 1.
     owner = np.concatenate([needed.owner, needed.owner, held.owner, held.owner])
-    place = np.concatenate([at for at, _, _ in parts])
-    want = np.concatenate([np.full(len(at), step) for at, step, _ in parts])
-    have = np.concatenate([np.full(len(at), step) for at, _, step in parts])
-    order = np.lexsort((place, owner))
-    owner, place = owner[order], place[order]
-    is_missing = (np.cumsum(want[order]) > 0) & (np.cumsum(have[order]) == 0)
-    # Behind the last end of an owner nothing is wanted, so no piece reaches into the next owner.
-    at = np.flatnonzero(is_missing)
-    found = np.zeros(owners, dtype=np.int64)
-    np.add.at(found, owner[at], place[at + 1] - place[at])
-    return found
+    position = np.concatenate([needed.start, needed.stop, held.start, held.stop])
+    event_counts = [len(needed), len(needed), len(held), len(held)]
+    needed_change = np.repeat([1, -1, 0, 0], event_counts)
+    held_change = np.repeat([0, 0, 1, -1], event_counts)
+
+    order = np.lexsort((position, owner))
+    owner, position = owner[order], position[order]
+    open_needed = np.cumsum(needed_change[order])
+    open_held = np.cumsum(held_change[order])
+
+    # A gap lasts until the next event. That event has the same owner, because no needed range is
+    # open after an owner's last event.
+    gaps = np.flatnonzero((open_needed > 0) & (open_held == 0))
+    return sum_by_owner(owner[gaps], position[gaps + 1] - position[gaps], owner_count)
 
 
-def expand(first: IntArray, stop: IntArray) -> tuple[IntArray, IntArray]:
-    """Return the row and the value of every integer in the ranges [first, stop), in order."""
+def enumerate_ranges(first: IntArray, stop: IntArray) -> tuple[IntArray, IntArray]:
+    """List every integer of the ranges [first, stop): the index of its range, and its value.
+
+    For example, the ranges [5, 7) and [2, 5) give [0, 0, 1, 1, 1] and [5, 6, 2, 3, 4].
+    """
     lengths = stop - first
-    row = np.repeat(np.arange(len(first), dtype=np.int64), lengths)
-    offset = np.arange(len(row), dtype=np.int64) - np.repeat(np.cumsum(lengths) - lengths, lengths)
-    return row, first[row] + offset
+    range_index = np.repeat(np.arange(len(first), dtype=np.int64), lengths)
+    listed_before = np.repeat(np.cumsum(lengths) - lengths, lengths)
+    offset_in_range = np.arange(len(range_index), dtype=np.int64) - listed_before
+    return range_index, first[range_index] + offset_in_range
 
 
 def distinct(values: IntArray) -> IntArray:
     """Return every value once, in order; sorting beats the hash table of `numpy.unique` here."""
-    found = np.sort(values)
-    is_first = np.ones(len(found), dtype=bool)
-    is_first[1:] = found[1:] != found[:-1]
-    return found[is_first]
+    ascending = np.sort(values)
+    is_first = np.ones(len(ascending), dtype=bool)
+    is_first[1:] = ascending[1:] != ascending[:-1]
+    return ascending[is_first]

@@ -1,4 +1,16 @@
-"""Which parameters each shard of a layout holds."""
+"""The parameter ranges that each shard of a layout holds.
+
+Parameters are numbered in storage order: the tensors before the layers (`place: first`), the
+tensors of each layer (`layer`), and those after the layers (`last`). Flat layouts and lists of
+ranges refer to these numbers directly. A parallel layout takes three steps:
+
+1. Pipeline parallelism gives each stage some consecutive layers.
+2. Tensor parallelism (TP) gives each rank of a stage a *slice* of every tensor. The rank keeps its
+   slices back to back in a flat *buffer*.
+3. Data parallelism (DP) replicates each buffer, or with ZeRO divides it into equal *chunks*.
+
+A slice may consist of the same columns of many rows, so the results are `Strided` ranges.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -14,217 +26,281 @@ from planner.models.checkpoint_resharding.fields import (
     State,
     Tensor,
 )
-from planner.models.checkpoint_resharding.ranges import Ranges, copies, equal_pieces, expand, tidy
+from planner.models.checkpoint_resharding.ranges import (
+    Ranges,
+    coalesce,
+    enumerate_ranges,
+    equal_pieces,
+    replicate,
+)
 from planner.models.checkpoint_resharding.strided import Strided
 
 
-def count_slots(layout: Layout) -> int:
-    """Return the number of shards of a layout, copies included."""
+def count_shards(layout: Layout) -> int:
+    """Return the number of shards of a layout, including replicas."""
     if isinstance(layout, ParallelLayout):
         return layout.tensor * layout.pipeline * layout.data
     if isinstance(layout, FlatLayout):
         return layout.shards * layout.replicas
-    return int(layout.columns()[:, 0].max(initial=-1) + 1) * layout.replicas
+
+    shard, _, _ = layout.columns().T
+    return int(shard.max(initial=-1) + 1) * layout.replicas
 
 
 def layout_ranges(state: State, layout: Layout, parameters: int) -> Strided:
-    """Return what each shard of a layout holds, the shard as owner."""
+    """Return the ranges of all shards of a layout; the owner of a range is its shard."""
     if isinstance(layout, ParallelLayout):
         return parallel_ranges(state, layout)
+
     if isinstance(layout, FlatLayout):
-        shards, ranges = layout.shards, equal_pieces(parameters, layout.shards)
+        distinct_shards = layout.shards
+        ranges = equal_pieces(parameters, layout.shards)
     else:
-        owner, start, stop = layout.columns().T
-        shards, ranges = count_slots(layout) // layout.replicas, tidy(Ranges(owner, start, stop))
-    return Strided.plain(copies(ranges, shards, layout.replicas))
+        distinct_shards = count_shards(layout) // layout.replicas
+        shard, start, stop = layout.columns().T
+        ranges = coalesce(Ranges(shard, start, stop))
+    return Strided.plain(replicate(ranges, distinct_shards, layout.replicas))
 
 
 @dataclass(frozen=True, slots=True)
-class Cut:
-    """A row-major tensor as `outer` blocks of `length` steps of `inner` parameters each."""
+class TensorSplit:
+    """A tensor, reshaped to [rows, axis_length, entry_size] so that TP divides the middle axis."""
 
-    outer: int
-    length: int
-    inner: int
-    padded: int
-    """Steps of a block that are dealt out to the ranks, padding included."""
+    rows: int
+    axis_length: int
+    entry_size: int
+    """The number of parameters at one index of the divided axis."""
+    padded_length: int
+    """The length of the divided axis including padding."""
     ways: int
-    """Ranks that share it; 1 where every rank has all of it."""
+    """The number of slices; 1 if every rank holds the whole tensor."""
 
     @property
-    def share(self) -> int:
-        """Parameters of one rank, padding included."""
-        return self.outer * self.padded // self.ways * self.inner
+    def slice_size(self) -> int:
+        """The number of parameters of one rank, including padding."""
+        return self.rows * self.padded_length // self.ways * self.entry_size
 
 
-def cut_tensor(tensor: Tensor, layout: ParallelLayout) -> Cut:
-    """Return how tensor parallelism cuts a tensor; the axis must divide (vocabularies: padded)."""
-    rows, columns = tensor.shape[0], tensor.size // tensor.shape[0]
-    ways, parts = layout.tensor, tensor.parts
-    if tensor.split == "replicated" or (ways == 1 and tensor.split != "vocabulary"):
-        return Cut(1, tensor.size, 1, tensor.size, 1)
+def split_tensor(tensor: Tensor, layout: ParallelLayout) -> TensorSplit:
+    """Return how TP splits a tensor. The degree must divide the axis, except in a vocabulary."""
+    outputs = tensor.shape[0]
+    inputs = tensor.size // outputs
+    ways = layout.tensor
+
+    # A vocabulary is padded even for a single rank.
     if tensor.split == "vocabulary":
         multiple = layout.vocabulary_multiple * ways
-        return Cut(1, rows, columns, -(-rows // multiple) * multiple, ways)
-    if tensor.split == "column" or len(tensor.shape) == 1:
-        return Cut(parts, rows // parts, columns, rows // parts, ways)
-    return Cut(rows * parts, columns // parts, 1, columns // parts, ways)
+        padded = -(-outputs // multiple) * multiple
+        return TensorSplit(
+            rows=1, axis_length=outputs, entry_size=inputs, padded_length=padded, ways=ways
+        )
+
+    if tensor.split == "replicated" or ways == 1:
+        size = tensor.size
+        return TensorSplit(rows=1, axis_length=size, entry_size=1, padded_length=size, ways=1)
+
+    # A fused tensor has several parts along the divided axis. Every rank gets a slice of each part,
+    # so each part counts as a row.
+    divides_outputs = tensor.split == "column" or len(tensor.shape) == 1
+    if divides_outputs:
+        rows = tensor.parts
+        axis_length = outputs // tensor.parts
+        entry_size = inputs
+    else:
+        rows = outputs * tensor.parts
+        axis_length = inputs // tensor.parts
+        entry_size = 1
+    return TensorSplit(rows, axis_length, entry_size, padded_length=axis_length, ways=ways)
 
 
 def count_pieces(state: State, layout: ParallelLayout) -> int:
-    """Return how many strided ranges the layout has at most, before any is built."""
+    """Return an upper bound on the layout's number of strided ranges, without building them."""
     tensors = sum(state.layers if tensor.place == "layer" else 1 for tensor in state.tensors)
     if layout.zero:
-        # A cut between two data-parallel ranks adds the two ends of a row and the rows below it.
+        # The end of a chunk may split one range into four, and so adds up to three: the rows above
+        # it, the two parts of its own row, and the rows below it.
         return (tensors + 3 * layout.pipeline * layout.data) * layout.tensor
     return tensors * layout.tensor * layout.data
 
 
-class _Shares(NamedTuple):
-    """What tensor-parallel ranks have of tensors: one entry per rank and copy of a tensor."""
+class _Copies(NamedTuple):
+    """Where the copies of a tensor lie: one entry per layer, or one if it is outside the layers."""
 
     stage: IntArray
-    rank: IntArray
+    offset: IntArray
+    """The start of the copy in its stage's buffer."""
+
+
+class _Slices(NamedTuple):
+    """Slices of tensors, with one entry per TP rank and copy of a tensor."""
+
+    stage: IntArray
+    tensor_rank: IntArray
     start: IntArray
-    """First parameter in storage."""
-    length: IntArray
-    """Parameters that the rank has of each row, without padding."""
+    """The first parameter in storage order."""
+    width: IntArray
+    """The number of parameters that the slice has of each row, without padding."""
     rows: IntArray
     stride: IntArray
-    """Parameters of a whole row."""
-    local: IntArray
-    """Place in the rank's own buffer, which holds its parts of the rows back to back."""
+    """The number of parameters in a whole row."""
+    buffer_offset: IntArray
+    """The start of the slice in the rank's buffer."""
 
 
 def parallel_ranges(state: State, layout: ParallelLayout) -> Strided:
-    """Return the ranges of every rank, the rank as owner; see `ParallelLayout` for its number."""
-    in_storage = _places(state, [tensor.size for tensor in state.tensors], stages=1)
-    in_buffers = _places(state, _shares(state, layout), stages=layout.pipeline)
-    places = zip(state.tensors, in_storage, in_buffers, strict=True)
-    groups = [
-        _piece(cut_tensor(tensor, layout), rank, stage, base, local)
-        for tensor, (_, base), (stage, local) in places
-        for rank in range(layout.tensor)
-    ]
-    shares = _Shares(*(np.concatenate(column) for column in zip(*groups, strict=True)))
-    size = shares.rows * shares.length
-    entry, data = _deal(state, layout, shares.stage, shares.local, size)
-    shares = _Shares(*(column[entry] for column in shares))
-    # The data-parallel rank has the parameters from `begin` to `end` of the share.
-    begin = np.zeros_like(entry)
-    end = size[entry]
+    """Return the ranges of all ranks of a parallel layout; the owner of a range is its rank."""
+    slices = _tensor_slices(state, layout)
+    slice_size = slices.rows * slices.width
+
+    # Find the DP ranks [first, stop) that hold any of each slice.
     if layout.zero:
-        chunk = _chunks(state, layout)[shares.stage]
-        begin = np.maximum(begin, data * chunk - shares.local)
-        end = np.minimum(end, (data + 1) * chunk - shares.local)
-    owner = (shares.stage * layout.data + data) * layout.tensor + shares.rank
-    return _in_storage(shares, Ranges(owner, begin, end))
+        chunk_size = _chunk_sizes(state, layout)[slices.stage]
+        first_rank = slices.buffer_offset // chunk_size
+        stop_rank = (slices.buffer_offset + slice_size - 1) // chunk_size + 1
+    else:
+        first_rank = np.zeros(len(slice_size), dtype=np.int64)
+        stop_rank = first_rank + layout.data
+
+    # From here on, arrays have one entry per pair of a slice and such a DP rank.
+    slice_index, data_rank = enumerate_ranges(first_rank, stop_rank)
+    held_slices = _Slices(*(column[slice_index] for column in slices))
+
+    # The DP rank holds the parameters [begin, end) of the slice; with ZeRO, those in its chunk.
+    begin = np.zeros_like(slice_index)
+    end = slice_size[slice_index]
+    if layout.zero:
+        rank_chunk_size = chunk_size[slice_index]
+        begin = np.maximum(begin, data_rank * rank_chunk_size - held_slices.buffer_offset)
+        end = np.minimum(end, (data_rank + 1) * rank_chunk_size - held_slices.buffer_offset)
+
+    rank = (held_slices.stage * layout.data + data_rank) * layout.tensor + held_slices.tensor_rank
+    return _in_storage(held_slices, Ranges(rank, begin, end))
 
 
-def _in_storage(shares: _Shares, held: Ranges) -> Strided:
-    """Return ranges within shares as the end of a row, whole rows, and the start of a row."""
+def _tensor_slices(state: State, layout: ParallelLayout) -> _Slices:
+    """Return the slices of all tensors, for all stages and TP ranks."""
+    # Storage is laid out like the buffer of a single stage that holds every tensor whole.
+    in_storage = _locate_copies(state, [tensor.size for tensor in state.tensors], stages=1)
+    in_buffers = _locate_copies(state, _slice_sizes(state, layout), stages=layout.pipeline)
 
-    def position(offset: IntArray) -> IntArray:
-        row = offset // shares.length
-        column = offset % shares.length
-        return shares.start + row * shares.stride + column
+    groups = []
+    for tensor, stored, buffered in zip(state.tensors, in_storage, in_buffers, strict=True):
+        split = split_tensor(tensor, layout)
+        for tensor_rank in range(layout.tensor):
+            groups.append(_slices_of_rank(split, tensor_rank, stored.offset, buffered))
+    return _Slices(*(np.concatenate(column) for column in zip(*groups, strict=True)))
+
+
+def _slices_of_rank(
+    split: TensorSplit, tensor_rank: int, storage_start: IntArray, buffered: _Copies
+) -> _Slices:
+    """Return a TP rank's slices of all copies of one tensor, which begin at `storage_start`."""
+    entries_per_rank = split.padded_length // split.ways
+    first_entry = tensor_rank * entries_per_rank if split.ways > 1 else 0
+    unpadded_entries = max(0, min(split.axis_length - first_entry, entries_per_rank))
+    width = unpadded_entries * split.entry_size
+
+    # A rank that gets only padding has no slices.
+    count = len(buffered.stage) if width else 0
+    return _Slices(
+        stage=buffered.stage[:count],
+        tensor_rank=np.full(count, tensor_rank, dtype=np.int64),
+        start=storage_start[:count] + first_entry * split.entry_size,
+        width=np.full(count, width, dtype=np.int64),
+        rows=np.full(count, split.rows, dtype=np.int64),
+        stride=np.full(count, split.axis_length * split.entry_size, dtype=np.int64),
+        buffer_offset=buffered.offset[:count],
+    )
+
+
+def _in_storage(slices: _Slices, held: Ranges) -> Strided:
+    """Convert ranges to storage order; range k of `held` counts from the start of slice k.
+
+    Each range becomes up to three: the end of a row, some whole rows, and the start of a row.
+    """
+    width = slices.width
+
+    def storage_position(offset: IntArray) -> IntArray:
+        row = offset // width
+        column = offset % width
+        return slices.start + row * slices.stride + column
 
     def in_one_row(start: IntArray, stop: IntArray) -> Strided:
-        first = position(start)
+        first = storage_position(start)
         return Strided.plain(Ranges(held.owner, first, first + stop - start))
 
-    whole_start = np.minimum(-(-held.start // shares.length) * shares.length, held.stop)
-    whole_stop = np.maximum(held.stop // shares.length * shares.length, whole_start)
-    whole = Strided(
+    # Round the start up and the stop down to a multiple of the width.
+    whole_start = np.minimum(-(-held.start // width) * width, held.stop)
+    whole_stop = np.maximum(held.stop // width * width, whole_start)
+    whole_rows = Strided(
         owner=held.owner,
-        start=position(whole_start),
-        length=shares.length,
-        repeats=(whole_stop - whole_start) // shares.length,
-        stride=shares.stride,
+        start=storage_position(whole_start),
+        length=width,
+        repeats=(whole_stop - whole_start) // width,
+        stride=slices.stride,
     )
+
     head = in_one_row(held.start, whole_start)
     tail = in_one_row(whole_stop, held.stop)
-    return Strided.together([head, whole, tail])
+    return Strided.concatenate([head, whole_rows, tail])
 
 
-def _deal(
-    state: State, layout: ParallelLayout, stage: IntArray, local: IntArray, length: IntArray
-) -> tuple[IntArray, IntArray]:
-    """Return range and data-parallel rank of every piece that a rank holds of a range."""
-    if layout.zero:
-        chunk = _chunks(state, layout)[stage]
-        return expand(local // chunk, (local + length - 1) // chunk + 1)
-    zeros = np.zeros(len(stage), dtype=np.int64)
-    return expand(zeros, zeros + layout.data)
+def _locate_copies(state: State, sizes: list[int], *, stages: int) -> Iterator[_Copies]:
+    """Yield the copies of each tensor in turn, if a copy of tensor k takes `sizes[k]` of a buffer.
 
-
-def _first_layers(layers: int, stages: int) -> IntArray:
-    """Return the first layer of each stage, and the number of layers at the end."""
-    each, more = divmod(layers, stages)
-    stage = np.arange(stages + 1, dtype=np.int64)
-    return stage * each + np.minimum(stage, more)
-
-
-def _shares(state: State, layout: ParallelLayout) -> list[int]:
-    """Return what one rank has of one copy of each tensor, padding included."""
-    return [cut_tensor(tensor, layout).share for tensor in state.tensors]
-
-
-def _sum_at(state: State, shares: list[int], place: str) -> int:
-    """Return the sum of the shares of the tensors at a place."""
-    pairs = zip(shares, state.tensors, strict=True)
-    return sum(share for share, tensor in pairs if tensor.place == place)
-
-
-def _chunks(state: State, layout: ParallelLayout) -> IntArray:
-    """Return chunk[stage]: parameters of one data-parallel rank, padding included."""
-    shares = _shares(state, layout)
-    layers = np.diff(_first_layers(state.layers, layout.pipeline))
-    local: IntArray = layers * _sum_at(state, shares, "layer")
-    local[0] += _sum_at(state, shares, "first")
-    local[-1] += _sum_at(state, shares, "last")
-    chunk: IntArray = np.maximum(1, -(-local // layout.data))
-    return chunk
-
-
-def _piece(cut: Cut, rank: int, stage: IntArray, base: IntArray, local: IntArray) -> _Shares:
-    """Return what a tensor-parallel rank holds of a tensor in all stages.
-
-    Each copy of the tensor starts at `base` in storage, and at `local` in its stage's buffer.
+    A stage's buffer holds its layers in order. The `first` tensors precede the layers of the first
+    stage, and the `last` tensors follow those of the last stage.
     """
-    width = cut.padded // cut.ways
-    lead = rank * width if cut.ways > 1 else 0
-    length = max(0, min(cut.length - lead, width)) * cut.inner
-    if not length:
-        stage, base, local = stage[:0], base[:0], local[:0]
-    same = np.ones(len(stage), dtype=np.int64)
-    return _Shares(
-        stage=stage,
-        rank=same * rank,
-        start=base + lead * cut.inner,
-        length=same * length,
-        rows=same * cut.outer,
-        stride=same * cut.length * cut.inner,
-        local=local,
-    )
+    stage_edges = _stage_edges(state.layers, stages)
+    first_size = _size_at(state, sizes, "first")
+    layer_size = _size_at(state, sizes, "layer")
 
-
-def _places(state: State, shares: list[int], *, stages: int) -> Iterator[tuple[IntArray, IntArray]]:
-    """Yield for each tensor the stage and place of its copies in buffers that hold `shares`.
-
-    Storage is the one buffer that holds all of every tensor.
-    """
-    edges = _first_layers(state.layers, stages)
-    head, per_layer = _sum_at(state, shares, "first"), _sum_at(state, shares, "layer")
     layer = np.arange(state.layers, dtype=np.int64)
-    stage = np.searchsorted(edges, layer, side="right") - 1
-    tail = int(edges[-1] - edges[-2]) * per_layer + (head if stages == 1 else 0)
-    stage_of = {"first": np.array([0]), "layer": stage, "last": np.array([stages - 1])}
-    offset = {
-        "first": np.array([0]),
-        "layer": (layer - edges[stage]) * per_layer + np.where(stage == 0, head, 0),
-        "last": np.array([tail]),
+    layer_stage = np.searchsorted(stage_edges, layer, side="right") - 1
+    layer_offset = (layer - stage_edges[layer_stage]) * layer_size
+    layer_offset[layer_stage == 0] += first_size
+
+    last_offset = int(stage_edges[-1] - stage_edges[-2]) * layer_size
+    if stages == 1:
+        last_offset += first_size
+
+    # Tensors of the same place follow each other.
+    next_copies = {
+        "first": _Copies(stage=np.array([0]), offset=np.array([0])),
+        "layer": _Copies(stage=layer_stage, offset=layer_offset),
+        "last": _Copies(stage=np.array([stages - 1]), offset=np.array([last_offset])),
     }
-    for tensor, share in zip(state.tensors, shares, strict=True):
-        yield stage_of[tensor.place], offset[tensor.place]
-        offset[tensor.place] = offset[tensor.place] + share
+    for tensor, size in zip(state.tensors, sizes, strict=True):
+        copies = next_copies[tensor.place]
+        yield copies
+        next_copies[tensor.place] = _Copies(copies.stage, copies.offset + size)
+
+
+def _chunk_sizes(state: State, layout: ParallelLayout) -> IntArray:
+    """Return the size [stages] of a ZeRO chunk: the buffer over the DP degree, rounded up."""
+    sizes = _slice_sizes(state, layout)
+    layers_per_stage = np.diff(_stage_edges(state.layers, layout.pipeline))
+    buffer_size: IntArray = layers_per_stage * _size_at(state, sizes, "layer")
+    buffer_size[0] += _size_at(state, sizes, "first")
+    buffer_size[-1] += _size_at(state, sizes, "last")
+
+    chunk_size: IntArray = np.maximum(1, -(-buffer_size // layout.data))
+    return chunk_size
+
+
+def _stage_edges(layers: int, stages: int) -> IntArray:
+    """Return the first layer of each stage, and then `layers`; early stages take the remainder."""
+    layers_per_stage, remainder = divmod(layers, stages)
+    stage = np.arange(stages + 1, dtype=np.int64)
+    return stage * layers_per_stage + np.minimum(stage, remainder)
+
+
+def _slice_sizes(state: State, layout: ParallelLayout) -> list[int]:
+    """Return the size of one slice of each tensor, including padding."""
+    return [split_tensor(tensor, layout).slice_size for tensor in state.tensors]
+
+
+def _size_at(state: State, sizes: list[int], place: str) -> int:
+    """Return the sum of `sizes` over the tensors at one place: `first`, `layer` or `last`."""
+    pairs = zip(sizes, state.tensors, strict=True)
+    return sum(size for size, tensor in pairs if tensor.place == place)

@@ -1,4 +1,10 @@
-"""Ranges that repeat row after row: what a rank has of a tensor that is cut across its rows."""
+"""Strided ranges: the same columns in many consecutive rows of a tensor.
+
+Parameters are numbered in storage order, tensor by tensor and row by row. If tensor parallelism
+splits a matrix along its last axis, a rank holds a short range of every row. For example, the left
+half of a matrix with 3 rows of 4 parameters is [0, 2), [4, 6) and [8, 10). One strided range
+describes all three: start 0, length 2, 3 repeats and stride 4.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -7,7 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.checkpoint_resharding.fields import State, Tensor
-from planner.models.checkpoint_resharding.ranges import Ranges, expand
+from planner.models.checkpoint_resharding.ranges import Ranges, enumerate_ranges
 
 
 @dataclass(frozen=True, eq=False, slots=True)
@@ -19,12 +25,13 @@ class Strided:
     """
 
     owner: IntArray
+    """The shard or device to which the range belongs."""
     start: IntArray
     length: IntArray
     repeats: IntArray
     """How often the range occurs, at least 1."""
     stride: IntArray
-    """Parameters of a row; not read where `repeats` is 1."""
+    """The length of a row; ignored where `repeats` is 1."""
 
     def __len__(self) -> int:
         return len(self.owner)
@@ -32,76 +39,97 @@ class Strided:
     @classmethod
     def plain(cls, ranges: Ranges) -> "Strided":
         """Return ranges that occur once each."""
-        once = np.ones(len(ranges), dtype=np.int64)
-        return cls(ranges.owner, ranges.start, ranges.length, repeats=once, stride=0 * once)
+        repeats = np.ones(len(ranges), dtype=np.int64)
+        return cls(ranges.owner, ranges.start, ranges.length, repeats, np.zeros_like(repeats))
 
     @classmethod
-    def together(cls, families: Iterable["Strided"]) -> "Strided":
-        """Return the ranges of all families, without the empty ones."""
-        parts = [each.take((each.length > 0) & (each.repeats > 0)) for each in families]
-        return cls(*(np.concatenate([getattr(x, name) for x in parts]) for name in cls.__slots__))
+    def concatenate(cls, groups: Iterable["Strided"]) -> "Strided":
+        """Return the ranges of all groups, without the empty ranges."""
+        non_empty = [group.take((group.length > 0) & (group.repeats > 0)) for group in groups]
+        columns = {}
+        for name in cls.__slots__:
+            columns[name] = np.concatenate([getattr(group, name) for group in non_empty])
+        return cls(**columns)
 
     @property
     def amount(self) -> IntArray:
-        """Parameters of each range with its repeats."""
+        """The number of parameters in each range, including its repeats."""
         return self.length * self.repeats
 
-    def take(self, which: np.ndarray) -> "Strided":
+    def take(self, selection: np.ndarray) -> "Strided":
         """Return the ranges at some indices, or where a mask is true."""
-        return Strided(*(getattr(self, name)[which] for name in self.__slots__))
+        return Strided(*(getattr(self, name)[selection] for name in self.__slots__))
 
-    def of(self, owner: IntArray) -> "Strided":
-        """Return the same ranges with owner k renamed to `owner[k]`."""
-        return Strided(owner[self.owner], self.start, self.length, self.repeats, self.stride)
+    def with_owners(self, new_owner: IntArray) -> "Strided":
+        """Return the same ranges, with owner k renamed to `new_owner[k]`."""
+        return Strided(new_owner[self.owner], self.start, self.length, self.repeats, self.stride)
 
-    def listed(self) -> Ranges:
+    def unrolled(self) -> Ranges:
         """Return every repeat as a range of its own; work and memory grow with the rows."""
-        entry, repeat = expand(np.zeros_like(self.repeats), self.repeats)
+        entry, repeat = enumerate_ranges(np.zeros_like(self.repeats), self.repeats)
         start = self.start[entry] + repeat * self.stride[entry]
         return Ranges(self.owner[entry], start, start + self.length[entry])
 
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Rows:
-    """The rows in which some parameters lie, one entry per parameter.
+    """The rows in which some parameters lie, with one entry per parameter.
 
-    A row is the stretch of a tensor that tensor parallelism divides among its ranks: one part of a
-    matrix row under `split: row`, one part of the tensor under `split: column`. Elsewhere every
-    parameter is a row of its own.
+    Here a *row* is a stretch of consecutive parameters of which each tensor-parallel rank gets one
+    slice. A tensor may be fused from several equal `parts`, which are split separately. So:
+
+    - With `split: row`, which divides the last axis, a row is one part of a matrix row.
+    - With `split: column`, which divides the first axis, a row is one whole part of the tensor.
+    - In other tensors no range repeats, and every parameter counts as a row of its own.
     """
 
     start: IntArray
+    """The first parameter of the row."""
     length: IntArray
     remaining: IntArray
-    """Rows from this one to the end of its tensor."""
+    """The number of rows from this one to the end of its tensor, including this one."""
 
 
 def row_length(tensor: Tensor) -> int:
-    """Return the parameters in a row of a tensor; see `Rows`."""
-    divided = tensor.shape[-1] if tensor.split == "row" else tensor.size
-    if tensor.split not in ("row", "column") or divided % tensor.parts:
+    """Return the number of parameters in a row of a tensor; see `Rows`."""
+    if tensor.split not in ("row", "column"):
         return 1
-    return divided // tensor.parts
+
+    length_of_all_parts = tensor.shape[-1] if tensor.split == "row" else tensor.size
+    if length_of_all_parts % tensor.parts:
+        # Validation allows unequal parts only if no layout uses tensor parallelism.
+        return 1
+    return length_of_all_parts // tensor.parts
 
 
 def rows_at(state: State, position: IntArray) -> Rows:
     """Return the rows of the parameters at `position`, each from 0 to the size of the state."""
-    one = np.ones_like(position)
-    rows = Rows(start=position.copy(), length=one, remaining=one.copy())
-    begin = 0
+    # A position outside all tensors remains a row of its own.
+    rows = Rows(
+        start=position.copy(), length=np.ones_like(position), remaining=np.ones_like(position)
+    )
+
+    # Storage has three sections: the tensors before the layers, a copy of the layer's tensors for
+    # each layer, and the tensors after the layers.
+    section_start = 0
     for place, copies in (("first", 1), ("layer", state.layers), ("last", 1)):
         tensors = [tensor for tensor in state.tensors if tensor.place == place]
         if not tensors:
             continue
-        edges = np.cumsum([0, *(tensor.size for tensor in tensors)])
-        end = begin + copies * int(edges[-1])
-        here = (begin <= position) & (position < end)
-        in_copy = (position[here] - begin) % edges[-1]
-        number = np.searchsorted(edges, in_copy, side="right") - 1
-        length = np.array([row_length(tensor) for tensor in tensors])[number]
-        column = (in_copy - edges[number]) % length
-        rows.start[here] -= column
-        rows.length[here] = length
-        rows.remaining[here] = (edges[number + 1] - in_copy + column) // length
-        begin = end
+
+        tensor_edges = np.cumsum([0, *(tensor.size for tensor in tensors)])
+        copy_size = int(tensor_edges[-1])
+        section_stop = section_start + copies * copy_size
+        in_section = (section_start <= position) & (position < section_stop)
+
+        offset_in_copy = (position[in_section] - section_start) % copy_size
+        tensor_index = np.searchsorted(tensor_edges, offset_in_copy, side="right") - 1
+        length = np.array([row_length(tensor) for tensor in tensors])[tensor_index]
+        column = (offset_in_copy - tensor_edges[tensor_index]) % length
+        row_to_tensor_end = tensor_edges[tensor_index + 1] - offset_in_copy + column
+
+        rows.start[in_section] -= column
+        rows.length[in_section] = length
+        rows.remaining[in_section] = row_to_tensor_end // length
+        section_start = section_stop
     return rows

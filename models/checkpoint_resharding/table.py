@@ -1,4 +1,4 @@
-"""A plan as a table: which shard each new device gets, and what it has to fetch for it."""
+"""A resharding plan as a table: the shard of each new device, and the data that it fetches."""
 
 import numpy as np
 
@@ -8,66 +8,81 @@ from planner.models.base.table import Column, Table, pick
 from planner.models.checkpoint_resharding.fields import ParallelLayout
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
 from planner.models.checkpoint_resharding.plan import DirectPlan, ReshardingPlan
+from planner.models.checkpoint_resharding.ranges import sum_by_owner
 
-SENDERS = 3
-"""Senders of one device that are named."""
+MAX_NAMED_SENDERS = 3
+"""The number of senders that a row names before it only counts the rest."""
 
 
 def table(instance: CheckpointResharding, plan: ReshardingPlan) -> Table:
-    """Return one row per new device, in their order: its shard, and what it does not have of it.
-
-    Shards are numbered as the layout says, ranks of parallel training by their dimensions.
-    """
+    """Return one row for each device that gets a shard, in the order of the devices."""
     view = instance.view
-    order = np.argsort(plan.device, kind="stable")
-    transfers = plan if isinstance(plan, DirectPlan) else None
+    shard_of_row = np.argsort(plan.device, kind="stable")
 
-    def make(rows: IntArray) -> list[Column]:
-        shard = order[rows]
-        device, size = plan.device[shard], view.size[shard]
-        fetched = size
-        sources: list[str | None] = ["storage"] * len(rows)
-        if transfers is not None:
-            fetched, sources = _fetched(transfers, device, view.names)
+    def columns_of(rows: IntArray) -> list[Column]:
+        shard = shard_of_row[rows]
+        device = plan.device[shard]
+        size = view.size[shard]
+        if isinstance(plan, DirectPlan):
+            fetched, sources = _incoming(plan, device, view.names)
+        else:
+            fetched = size
+            sources = ["storage"] * len(rows)
+
         return [
             Column("device", pick(view.names, device)),
-            *_shards(instance, shard),
+            *_shard_columns(instance, shard),
             Column("holds", size * view.weight, SIZE),
             Column("fetches", fetched * view.weight, SIZE),
             Column("from", np.array(sources, dtype=object)),
         ]
 
-    return Table("devices", view.slots, make)
+    return Table("devices", view.shard_count, columns_of)
 
 
-def _shards(instance: CheckpointResharding, shard: IntArray) -> list[Column]:
-    """Return what shards are called: ranks, or number and copy."""
+def _shard_columns(instance: CheckpointResharding, shard: IntArray) -> list[Column]:
+    """Return the columns that identify shards: their parallel ranks, or number and replica."""
     layout = instance.layout.new
     if isinstance(layout, ParallelLayout):
-        rest, tensor = np.divmod(shard, layout.tensor)
-        pipeline, data = np.divmod(rest, layout.data)
-        ranks = {"pipeline": pipeline, "data": data, "tensor": tensor}
-        return [Column(f"{name} rank", rank) for name, rank in ranks.items()]
-    copy, number = np.divmod(shard, instance.view.slots // layout.replicas)
-    return [Column("shard", number), *([Column("copy", copy)] if layout.replicas > 1 else [])]
+        # shard = (pipeline rank x data degree + data rank) x tensor degree + tensor rank
+        tensor_group, tensor_rank = np.divmod(shard, layout.tensor)
+        pipeline_rank, data_rank = np.divmod(tensor_group, layout.data)
+        return [
+            Column("pipeline rank", pipeline_rank),
+            Column("data rank", data_rank),
+            Column("tensor rank", tensor_rank),
+        ]
+
+    distinct_shards = instance.view.shard_count // layout.replicas
+    replica, number = np.divmod(shard, distinct_shards)
+    columns = [Column("shard", number)]
+    if layout.replicas > 1:
+        columns.append(Column("copy", replica))
+    return columns
 
 
-def _fetched(
-    plan: DirectPlan, device: IntArray, names: tuple[str, ...]
+def _incoming(
+    plan: DirectPlan, devices: IntArray, names: tuple[str, ...]
 ) -> tuple[IntArray, list[str | None]]:
-    """Return the parameters that each device receives, and from whom in words."""
-    place = {each: row for row, each in enumerate(device.tolist())}
-    mine = np.flatnonzero(np.isin(plan.receiver, device))
-    row = np.array([place[each] for each in plan.receiver[mine].tolist()], dtype=np.int64)
-    fetched = np.zeros(len(device), dtype=np.int64)
-    np.add.at(fetched, row, plan.amount[mine])
-    sources: list[dict[str, None]] = [{} for _ in place]
-    for at, sender in zip(row.tolist(), plan.sender[mine].tolist(), strict=True):
-        sources[at][names[sender]] = None
-    return fetched, [_listed(list(each)) for each in sources]
+    """Return how many parameters each of the `devices` receives, and its senders as text."""
+    row_of_device = {device: row for row, device in enumerate(devices.tolist())}
+    transfers = np.flatnonzero(np.isin(plan.receiver, devices))
+    receivers = plan.receiver[transfers].tolist()
+    receiver_rows = np.array([row_of_device[device] for device in receivers], dtype=np.int64)
+    fetched = sum_by_owner(receiver_rows, plan.amount[transfers], len(devices))
+
+    # A dictionary serves as a set that keeps the order of the transfers.
+    senders_by_row: list[dict[str, None]] = [{} for _ in row_of_device]
+    for row, sender in zip(receiver_rows.tolist(), plan.sender[transfers].tolist(), strict=True):
+        senders_by_row[row][names[sender]] = None
+    return fetched, [_sender_text(list(senders)) for senders in senders_by_row]
 
 
-def _listed(names: list[str]) -> str | None:
-    if len(names) <= SENDERS:
-        return ", ".join(names) or None
-    return f"{', '.join(names[:SENDERS])} and {len(names) - SENDERS} more"
+def _sender_text(names: list[str]) -> str | None:
+    if not names:
+        return None
+
+    text = ", ".join(names[:MAX_NAMED_SENDERS])
+    if len(names) > MAX_NAMED_SENDERS:
+        text += f" and {len(names) - MAX_NAMED_SENDERS} more"
+    return text

@@ -1,4 +1,9 @@
-"""What a placement costs beyond its bytes, and what its time leaves out."""
+"""Warnings about a resharding plan: split tensor-parallel groups, and missing bandwidths.
+
+A tensor-parallel (TP) group consists of `layout.new.tensor` consecutive shards. Its ranks
+communicate in every layer, so it should span as few nodes as possible. The placement that moves the
+fewest bytes ignores this.
+"""
 
 import math
 from collections.abc import Iterator
@@ -32,16 +37,18 @@ WARNINGS = {
 
 
 def split_groups(instance: CheckpointResharding, device: IntArray) -> Iterator[PlanWarning]:
-    """Yield a warning if shards on `device[shard]` tear tensor-parallel groups apart."""
+    """Yield a warning if placing shard k on `device[k]` spreads TP groups over too many nodes."""
     layout = instance.layout.new
     if not isinstance(layout, ParallelLayout) or layout.tensor == 1:
         return
+
     view = instance.view
-    groups = view.slots // layout.tensor
+    groups = view.shard_count // layout.tensor
     per_node = instance.devices.per_node
     if per_node is None:
+        # The nodes are unknown, so treat the devices that a group has in rank order as one node.
         position = np.zeros(len(view.names), dtype=np.int64)
-        position[view.new] = np.arange(len(view.new))
+        position[view.new_devices] = np.arange(len(view.new_devices))
         scattered = _count_split(position[device], layout.tensor, per_node=layout.tensor)
         if scattered:
             yield PlanWarning(
@@ -51,16 +58,21 @@ def split_groups(instance: CheckpointResharding, device: IntArray) -> Iterator[P
                 "usual rank order and may span nodes. Set `devices.per_node` to have this checked.",
             )
         return
+
     split = _count_split(device, layout.tensor, per_node)
     if not split:
         return
-    if _count_split(view.new[: view.slots], layout.tensor, per_node):
+
+    # The fix is the method `in_place`, which puts shard k on the k-th new device. If that splits
+    # groups too, the list of devices must be reordered first.
+    in_place_device = view.new_devices[: view.shard_count]
+    if _count_split(in_place_device, layout.tensor, per_node):
         field = "devices.new"
         fix = "List `devices.new` group by group, each in a node, and use `--method in_place`."
     else:
         overlaps = instance.overlaps
-        kept = int(overlaps.amount[overlaps.slot == overlaps.place].sum())
-        moved = readable((view.total - kept) * view.weight, SIZE)
+        kept_in_place = int(overlaps.amount[overlaps.shard == overlaps.position].sum())
+        moved = readable((view.total - kept_in_place) * view.weight, SIZE)
         field = "layout.new.tensor"
         fix = f"`--method in_place` keeps the groups of `{field}` together and moves {moved}."
     yield PlanWarning(
@@ -71,31 +83,37 @@ def split_groups(instance: CheckpointResharding, device: IntArray) -> Iterator[P
     )
 
 
-def _count_split(device: IntArray, tensor: int, per_node: int) -> int:
-    """Return how many runs of `tensor` consecutive shards lie on more nodes than they must."""
-    nodes = np.sort((device // per_node).reshape(-1, tensor), axis=1)
-    spanned = 1 + np.count_nonzero(np.diff(nodes, axis=1), axis=1)
-    return int((spanned > math.ceil(tensor / per_node)).sum())
+def _count_split(device: IntArray, group_size: int, per_node: int) -> int:
+    """Return how many groups of consecutive shards lie on more nodes than their size requires."""
+    nodes_by_group = np.sort((device // per_node).reshape(-1, group_size), axis=1)
+    distinct_nodes = 1 + np.count_nonzero(np.diff(nodes_by_group, axis=1), axis=1)
+    return int((distinct_nodes > math.ceil(group_size / per_node)).sum())
 
 
 def missing_rates(
     instance: CheckpointResharding, moved: int, between_nodes: int
 ) -> Iterator[PlanWarning]:
-    """Yield a warning if the time rests on one rate of two; both amounts count parameters."""
+    """Yield a warning if only one of the bandwidths of devices and nodes is given, but both count.
+
+    `moved` is the number of parameters sent, and `between_nodes` the number that leave their node.
+    """
     rates = instance.rates
-    weight = instance.view.weight
+    bytes_per_parameter = instance.view.weight
     if moved and rates.node_bandwidth and not rates.device_bandwidth:
+        size = readable(moved * bytes_per_parameter, SIZE)
         yield PlanWarning(
             code="transfer-rate-missing",
             field="rates.device_bandwidth",
-            message=f"Devices exchange {readable(moved * weight, SIZE)}, but the time counts only "
+            message=f"Devices exchange {size}, but the time counts only "
             "the NICs of their nodes. Set `rates.device_bandwidth`.",
         )
+
     shares_nics = (instance.devices.per_node or 1) > 1
     if between_nodes and shares_nics and rates.device_bandwidth and not rates.node_bandwidth:
+        size = readable(between_nodes * bytes_per_parameter, SIZE)
         yield PlanWarning(
             code="transfer-rate-missing",
             field="rates.node_bandwidth",
-            message=f"{readable(between_nodes * weight, SIZE)} cross between nodes, and the time "
+            message=f"{size} cross between nodes, and the time "
             "assumes that their NICs are no bottleneck. Set `rates.node_bandwidth`.",
         )

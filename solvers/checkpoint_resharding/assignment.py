@@ -1,4 +1,12 @@
-"""The placement that keeps most: a maximum-weight matching of shards and devices."""
+"""Optimal placement of shards on devices, as a maximum-weight bipartite matching.
+
+The *overlap* of a new shard and a device is the number of the shard's parameters that the device
+already holds. These are kept if the shard is placed there, and all others must move. So the
+matching with the largest total overlap moves the fewest bytes. SciPy finds it (Jonker and
+Volgenant 1987), and `optimal_duals` derives the dual solution that certifies it.
+
+Devices are identified here by their *position* in the list of new devices.
+"""
 
 import importlib.metadata
 
@@ -7,51 +15,58 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
 from planner.models.checkpoint_resharding.overlaps import Overlaps
-from planner.models.checkpoint_resharding.ranges import distinct, expand
+from planner.models.checkpoint_resharding.ranges import distinct, enumerate_ranges
 from planner.solvers.checkpoint_resharding.placement import (
     answer_for,
     certificate_for,
-    first_devices,
-    shortage,
+    rank_order,
+    shortage_answer,
 )
 from planner.solvers.contract import Answer, Run
 
+UNMATCHED = -1
+
 DENSE_SHARE = 0.25
-"""Above this share of overlapping pairs a dense table is faster than a sparse graph."""
-DENSE_CELLS = 2**26
-"""Cells of the largest dense table, 512 MiB of floats."""
+"""Above this share of overlapping pairs, a dense table is faster than a sparse graph."""
+MAX_DENSE_CELLS = 2**26
+"""The size of the largest dense table: 512 MiB of floats."""
 
-
-SMALL, RANGES = 10_000_000, 300_000
-"""Shards times overlaps, and ranges, up to which a matching takes some tenths of a second."""
+MAX_QUICK_EFFORT = 10_000_000
+MAX_QUICK_RANGES = 300_000
+"""Up to this estimated effort and this many ranges, solving takes some tenths of a second."""
 
 
 def opening(instance: CheckpointResharding, run: Run) -> Answer | None:
-    """Return the best placement where it is soon found; report one by number elsewhere."""
+    """Solve a small instance at once. For a large one, report a fallback plan and return `None`.
+
+    This runs before `solve` is started in a worker process, which small instances thus avoid.
+    """
     view = instance.view
-    effort = view.slots * (view.slots + len(instance.overlaps.amount))
-    if effort <= SMALL and len(view.wanted) + len(view.held) <= RANGES:
+    effort = view.shard_count * (view.shard_count + len(instance.overlaps.amount))
+    if effort <= MAX_QUICK_EFFORT and len(view.wanted) + len(view.held) <= MAX_QUICK_RANGES:
         return solve(instance, run)
-    if shortage(instance) is None:
-        _number(instance, run)
+
+    if shortage_answer(instance) is None:
+        _report_fallback(instance, run)
     return None
 
 
 def solve(instance: CheckpointResharding, run: Run) -> Answer:
-    """Return the placement with the fewest bytes moved, and prices that prove it.
+    """Return the placement that moves the fewest bytes, with dual variables that prove it.
 
-    Overlaps are integers below 2^53, so that the assignment is solved without rounding.
+    Overlaps are integers below 2^53, so the assignment is solved without rounding error.
     """
-    lacking = shortage(instance)
-    if lacking is not None:
-        return lacking
-    view = instance.view
-    _number(instance, run)
-    match = match_overlaps(instance.overlaps, view.slots, len(view.new))
-    prices = dual_prices(instance.overlaps, match, len(view.new))
-    answer = answer_for(
-        instance, fill(match, len(view.new)), certificate_for(instance, prices), run
-    )
+    infeasible = shortage_answer(instance)
+    if infeasible is not None:
+        return infeasible
+    _report_fallback(instance, run)
+
+    devices = len(instance.view.new_devices)
+    match = max_weight_matching(instance.overlaps, instance.view.shard_count, devices)
+    duals = optimal_duals(instance.overlaps, match, devices)
+
+    placement = place_unmatched_shards(match, devices)
+    answer = answer_for(instance, placement, certificate_for(instance, duals), run)
     return Answer(
         plan=answer.plan,
         objective=answer.objective,
@@ -60,99 +75,120 @@ def solve(instance: CheckpointResharding, run: Run) -> Answer:
     )
 
 
-def _number(instance: CheckpointResharding, run: Run) -> None:
-    """Report the placement of shard k on the k-th device, unless matching takes less time."""
+def _report_fallback(instance: CheckpointResharding, run: Run) -> None:
+    """Report the plan that puts shard k on the k-th device, in case the time runs out."""
     view = instance.view
-    # That is so where shards have many ranges.
-    if view.slots * len(view.new) > len(view.wanted):
-        first = first_devices(view.slots)
-        run.report("numbering", answer=answer_for(instance, first, certificate_for(instance), run))
+
+    # Building a plan takes time for every range of the new shards. If there are as many ranges as
+    # pairs of shard and device, the matching is faster than the fallback would be.
+    if view.shard_count * len(view.new_devices) > len(view.wanted):
+        answer = answer_for(instance, rank_order(view.shard_count), certificate_for(instance), run)
+        run.report("numbering", answer=answer)
 
 
-def match_overlaps(overlaps: Overlaps, slots: int, devices: int) -> IntArray:
-    """Return match[shard], the position of a new device, or -1 where nothing is kept.
-
-    The matching has the largest sum of overlaps (Jonker, Volgenant 1987, as scipy has it).
-    """
-    pairs, cells = len(overlaps.amount), slots * devices
-    if DENSE_SHARE * cells < pairs and cells <= DENSE_CELLS:
-        return _dense(overlaps, slots, devices)
-    return _sparse(overlaps, slots, devices)
+def max_weight_matching(overlaps: Overlaps, shards: int, devices: int) -> IntArray:
+    """Return the position of each shard's device; `UNMATCHED` for a shard that keeps nothing."""
+    cells = shards * devices
+    is_dense = len(overlaps.amount) > DENSE_SHARE * cells
+    if is_dense and cells <= MAX_DENSE_CELLS:
+        return _dense_matching(overlaps, shards, devices)
+    return _sparse_matching(overlaps, shards, devices)
 
 
-def fill(match: IntArray, devices: int) -> IntArray:
-    """Return the placement with shards that keep nothing on the devices left over, in order."""
-    place = match.copy()
-    free = np.setdiff1d(np.arange(devices), match)
-    waiting = np.flatnonzero(place < 0)
-    place[waiting] = free[: len(waiting)]
-    return place
-
-
-def _dense(overlaps: Overlaps, slots: int, devices: int) -> IntArray:
+def _dense_matching(overlaps: Overlaps, shards: int, devices: int) -> IntArray:
     from scipy.optimize import linear_sum_assignment
 
-    table = np.zeros((slots, devices))
-    table[overlaps.slot, overlaps.place] = overlaps.amount
-    row, column = linear_sum_assignment(table, maximize=True)
-    return np.where(table[row, column] > 0, column, -1).astype(np.int64)
+    table = np.zeros((shards, devices))
+    table[overlaps.shard, overlaps.position] = overlaps.amount
+    shard, position = linear_sum_assignment(table, maximize=True)
+    return np.where(table[shard, position] > 0, position, UNMATCHED).astype(np.int64)
 
 
-def _sparse(overlaps: Overlaps, slots: int, devices: int) -> IntArray:
-    """Match in the graph of overlapping pairs, where each shard may also stay unmatched."""
+def _sparse_matching(overlaps: Overlaps, shards: int, devices: int) -> IntArray:
     from scipy.sparse import csr_array
     from scipy.sparse.csgraph import min_weight_full_bipartite_matching
 
-    every = np.arange(slots)
-    # Costs are positive, because a stored zero would count as a missing edge.
-    most = float(overlaps.amount.max(initial=0)) + 1.0
-    cost = np.concatenate([most - overlaps.amount, np.full(slots, most)])
-    row = np.concatenate([overlaps.slot, every])
-    column = np.concatenate([overlaps.place, devices + every])
-    graph = csr_array((cost, (row, column)), shape=(slots, devices + slots))
-    matched = min_weight_full_bipartite_matching(graph)[1].astype(np.int64)
-    return np.where(matched < devices, matched, -1)
+    # SciPy matches every shard, so each one also gets a dummy device with an overlap of zero.
+    all_shards = np.arange(shards)
+    row = np.concatenate([overlaps.shard, all_shards])
+    column = np.concatenate([overlaps.position, devices + all_shards])
+
+    # SciPy minimises, so an edge costs `offset - overlap`. The offset keeps all costs positive,
+    # because a stored zero would count as a missing edge.
+    offset = float(overlaps.amount.max(initial=0)) + 1.0
+    cost = np.concatenate([offset - overlaps.amount, np.full(shards, offset)])
+
+    graph = csr_array((cost, (row, column)), shape=(shards, devices + shards))
+    _, matched_column = min_weight_full_bipartite_matching(graph)
+    position = matched_column.astype(np.int64)
+    return np.where(position < devices, position, UNMATCHED)
 
 
-def dual_prices(overlaps: Overlaps, match: IntArray, devices: int) -> tuple[IntArray, IntArray]:
-    """Return prices of shards and devices that add up to what the matching keeps.
+def place_unmatched_shards(match: IntArray, devices: int) -> IntArray:
+    """Complete a matching to a placement: unmatched shards take the unused devices in order."""
+    unused_devices = np.setdiff1d(np.arange(devices), match)
+    unmatched_shards = np.flatnonzero(match == UNMATCHED)
 
-    A shard has to pay what it could keep on a device nobody uses, and where its price rises by
-    some amount the price of its own device falls by as much, which the other shards that overlap
-    with that device make up for. The least such prices are longest paths, found by relaxing from
-    the shards that changed (Bellman-Ford); a matching of largest weight has no gaining cycle, so
-    that this ends. Were the matching not optimal, the prices would still cover every overlap.
+    placement = match.copy()
+    placement[unmatched_shards] = unused_devices[: len(unmatched_shards)]
+    return placement
 
-    Parameters
-    ----------
-    match
-        Position of the device of each shard, -1 where it keeps nothing; a maximum-weight matching.
 
+def optimal_duals(overlaps: Overlaps, match: IntArray, devices: int) -> tuple[IntArray, IntArray]:
+    """Return duals u [shards] and v [devices] whose sum is the weight of a maximum matching.
+
+    The duals must be non-negative, with u[s] + v[d] >= overlap[s, d] for all pairs. Complementary
+    slackness fixes v: it is 0 for an unused device, and overlap[t, d] - u[t] for a device d that is
+    matched to shard t. This leaves constraints on u alone:
+
+        u[s] >= overlap[s, d]                           if d is unused,
+        u[s] >= overlap[s, d] - overlap[t, d] + u[t]    if d is matched to t.
+
+    Their smallest solution consists of longest paths, which Bellman-Ford finds. A maximum matching
+    has no improving cycle, so the rounds converge. For any other matching the duals would still be
+    feasible, but prove a weaker bound.
     """
-    slot, place, amount = overlaps.slot, overlaps.place, overlaps.amount
-    user = np.full(devices, -1, dtype=np.int64)
-    matched = np.flatnonzero(match >= 0)
-    user[match[matched]] = matched
-    kept = np.zeros(len(match), dtype=np.int64)
-    own = match[slot] == place
-    kept[slot[own]] = amount[own]
-    shard = np.zeros(len(match), dtype=np.int64)
-    is_free = user[place] < 0
-    np.maximum.at(shard, slot[is_free], amount[is_free])
-    order = np.argsort(place, kind="stable")
-    begin = np.searchsorted(place[order], np.arange(devices + 1))
-    changed = matched
-    for _ in range(len(match) + 1):
+    # The edges of the graph are the pairs with a positive overlap.
+    edge_shard, edge_device, overlap = overlaps.shard, overlaps.position, overlaps.amount
+    shards = len(match)
+    matched_shards = np.flatnonzero(match != UNMATCHED)
+
+    in_matching = match[edge_shard] == edge_device
+    matched_overlap = np.zeros(shards, dtype=np.int64)
+    matched_overlap[edge_shard[in_matching]] = overlap[in_matching]
+
+    # Start with the constraints of the unused devices.
+    is_used = np.zeros(devices, dtype=bool)
+    is_used[match[matched_shards]] = True
+    to_unused = ~is_used[edge_device]
+    shard_duals = np.zeros(shards, dtype=np.int64)
+    np.maximum.at(shard_duals, edge_shard[to_unused], overlap[to_unused])
+
+    # The edges of device d are `edges_by_device[first_edge[d] : first_edge[d + 1]]`.
+    edges_by_device = np.argsort(edge_device, kind="stable")
+    first_edge = np.searchsorted(edge_device[edges_by_device], np.arange(devices + 1))
+
+    # Each round relaxes the edges at the devices of those shards t whose duals have changed.
+    changed = matched_shards
+    for _ in range(shards + 1):
         if not len(changed):
             break
-        row, at = expand(begin[match[changed]], begin[match[changed] + 1])
-        edge = order[at]
-        lead = changed[row]
-        wish = amount[edge] - kept[lead] + shard[lead]
-        before = shard[slot[edge]]
-        np.maximum.at(shard, slot[edge], np.minimum(wish, amount[edge]))
-        touched = distinct(slot[edge][shard[slot[edge]] > before])
-        changed = touched[match[touched] >= 0]
-    device = np.zeros(devices, dtype=np.int64)
-    np.maximum.at(device, place, amount - shard[slot])
-    return shard, device
+
+        device = match[changed]
+        changed_index, sorted_index = enumerate_ranges(first_edge[device], first_edge[device + 1])
+        edges = edges_by_device[sorted_index]
+        s = edge_shard[edges]
+        t = changed[changed_index]
+
+        # As v >= 0, no edge requires more of u[s] than its overlap.
+        required = overlap[edges] - matched_overlap[t] + shard_duals[t]
+        previous_duals = shard_duals[s]
+        np.maximum.at(shard_duals, s, np.minimum(required, overlap[edges]))
+
+        raised = distinct(s[shard_duals[s] > previous_duals])
+        changed = raised[match[raised] != UNMATCHED]
+
+    # Give each device the smallest dual that covers all its edges.
+    device_duals = np.zeros(devices, dtype=np.int64)
+    np.maximum.at(device_duals, edge_device, overlap - shard_duals[edge_shard])
+    return shard_duals, device_duals

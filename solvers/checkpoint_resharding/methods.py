@@ -1,17 +1,17 @@
-"""The methods of checkpoint re-sharding, in the order in which `auto` asks whether they fit."""
+"""The methods of checkpoint resharding; `auto` always solves the assignment problem."""
 
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
-from planner.solvers.checkpoint_resharding.placement import MOST_LISTED
+from planner.solvers.checkpoint_resharding.placement import MAX_LISTED
 from planner.solvers.contract import Answer, Method
 
 _PACKAGE = "planner.solvers.checkpoint_resharding"
 
-RANGE = 4e-7
-"""Seconds per range that a shard, a device or a transfer holds."""
+SECONDS_PER_RANGE = 4e-7
+"""The approximate time to verify one range of a shard, a device or a transfer."""
 
 _STRIDED = {
     "strided": "`true`: one transfer for the same columns of many rows; `false`: one per row (the "
-    f"default up to {MOST_LISTED:,} transfers)."
+    f"default up to {MAX_LISTED:,} transfers)."
 }
 
 METHODS = (
@@ -44,6 +44,8 @@ METHODS = (
 
 
 def verification_seconds(instance: CheckpointResharding, answer: Answer) -> float:
-    """Return about how long it takes to verify and write a plan: each range is looked at."""
+    """Estimate the time to verify and write a plan, which is proportional to all ranges."""
     view = instance.view
-    return RANGE * (len(view.wanted) + len(view.held) + len(getattr(answer.plan, "start", ())))
+    # Only a direct plan has transfers, and `start` has an entry for each.
+    transfers = len(getattr(answer.plan, "start", ()))
+    return SECONDS_PER_RANGE * (len(view.wanted) + len(view.held) + transfers)

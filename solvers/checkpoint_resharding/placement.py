@@ -1,4 +1,11 @@
-"""From a placement of the shards to the answer of a method: who sends what, and a bound."""
+"""Builds a method's answer from a placement of the shards: the transfers, and a lower bound.
+
+A *placement* gives each new shard a position in the list of new devices. The device keeps the
+parameters of the shard that it already holds, their *overlap*, and must receive the rest.
+`plan_transfers` cuts the parameters into *pieces* at the ends of all old and new ranges, so that a
+device holds or needs a piece either whole or not at all. It then picks a sender for every missing
+piece.
+"""
 
 import numpy as np
 
@@ -9,57 +16,86 @@ from planner.models.checkpoint_resharding.certificate import (
     ShortageCertificate,
     explain_shortage,
     in_bytes,
-    least_moved,
+    moved_bound,
 )
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
-from planner.models.checkpoint_resharding.overlaps import Atoms, Overlaps, atoms, cut_points
+from planner.models.checkpoint_resharding.overlaps import (
+    Overlaps,
+    OwnedPieces,
+    cut_points,
+    split_into_pieces,
+)
 from planner.models.checkpoint_resharding.plan import DirectPlan, StridedPlan, TransfersPlan
-from planner.models.checkpoint_resharding.ranges import Ranges, tidy
+from planner.models.checkpoint_resharding.ranges import Ranges, coalesce
 from planner.models.checkpoint_resharding.strided import Strided
-from planner.models.checkpoint_resharding.validation import MOST_PIECES
+from planner.models.checkpoint_resharding.validation import MAX_PIECES
 from planner.models.checkpoint_resharding.view import View
 from planner.solvers.contract import Answer, Run
 
-MOST_LISTED = 200_000
-"""Ranges up to which a plan lists every row, unless the option `strided` says otherwise."""
+MAX_LISTED = 200_000
+"""By default, a plan lists each row of a tensor separately if that takes at most so many ranges."""
 
 
-def shortage(instance: CheckpointResharding) -> Answer | None:
-    """Return the proof that there is no plan where devices are too few, else `None`."""
+def shortage_answer(instance: CheckpointResharding) -> Answer | None:
+    """Return the proof of infeasibility if there are more shards than devices, else `None`."""
     view = instance.view
-    slots, devices = view.slots, len(view.new)
-    if slots <= devices:
+    shards, devices = view.shard_count, len(view.new_devices)
+    if shards <= devices:
         return None
     return Answer(
         infeasible=True,
-        certificate=ShortageCertificate(shards=slots, devices=devices),
-        reasons=explain_shortage(instance.layout.new, slots, devices),
+        certificate=ShortageCertificate(shards=shards, devices=devices),
+        reasons=explain_shortage(instance.layout.new, shards, devices),
     )
 
 
 def certificate_for(
-    instance: CheckpointResharding, prices: tuple[IntArray, IntArray] | None = None
+    instance: CheckpointResharding, duals: tuple[IntArray, IntArray] | None = None
 ) -> PricesCertificate:
-    """Return the bound that prices prove; the better of two simple ones if none are given."""
+    """Return the certificate for the duals of shards and devices; by default for `simple_duals`."""
     view = instance.view
-    if prices is None:
-        prices = simple_prices(instance.overlaps, view.slots, len(view.new))
+    if duals is None:
+        duals = simple_duals(instance.overlaps, view.shard_count, len(view.new_devices))
+
+    shard_duals, device_duals = duals
     return PricesCertificate(
-        value=in_bytes(view, least_moved(view, *prices)),
-        shard_price=prices[0],
-        device_price=prices[1],
+        value=in_bytes(view, moved_bound(view, shard_duals, device_duals)),
+        shard_price=shard_duals,
+        device_price=device_duals,
     )
 
 
+def simple_duals(overlaps: Overlaps, shards: int, devices: int) -> tuple[IntArray, IntArray]:
+    """Return feasible duals of the assignment problem, for shards and devices, without solving it.
+
+    No shard keeps more than its largest overlap, and neither does any device. Either set of maxima
+    is thus a dual solution, and the one with the smaller sum gives the better bound.
+    """
+    shard_maxima = np.zeros(shards, dtype=np.int64)
+    device_maxima = np.zeros(devices, dtype=np.int64)
+    np.maximum.at(shard_maxima, overlaps.shard, overlaps.amount)
+    np.maximum.at(device_maxima, overlaps.position, overlaps.amount)
+
+    if shard_maxima.sum() <= device_maxima.sum():
+        return shard_maxima, np.zeros_like(device_maxima)
+    return np.zeros_like(shard_maxima), device_maxima
+
+
+def rank_order(shards: int) -> IntArray:
+    """Return the placement of shard k on the k-th new device."""
+    return np.arange(shards, dtype=np.int64)
+
+
 def answer_for(
-    instance: CheckpointResharding, place: IntArray, certificate: PricesCertificate, run: Run
+    instance: CheckpointResharding, placement: IntArray, certificate: PricesCertificate, run: Run
 ) -> Answer:
-    """Return the answer for shards on `place[shard]`, positions in the list of new devices."""
+    """Return the answer with a placement's transfers, and the bytes that they move."""
     view, overlaps = instance.view, instance.overlaps
-    kept = overlaps.amount[place[overlaps.slot] == overlaps.place]
+    is_placed_pair = placement[overlaps.shard] == overlaps.position
+    kept_parameters = int(overlaps.amount[is_placed_pair].sum())
     return Answer(
-        plan=plan_transfers(view, view.new[place], _strided_option(run)),
-        objective=(view.total - int(kept.sum())) * view.weight,
+        plan=plan_transfers(view, view.new_devices[placement], _strided_option(run)),
+        objective=(view.total - kept_parameters) * view.weight,
         certificate=certificate,
     )
 
@@ -72,83 +108,88 @@ def _strided_option(run: Run) -> bool | None:
     return value
 
 
-def first_devices(slots: int) -> IntArray:
-    """Return the placement of shard k on the k-th new device."""
-    return np.arange(slots, dtype=np.int64)
-
-
-def simple_prices(overlaps: Overlaps, slots: int, devices: int) -> tuple[IntArray, IntArray]:
-    """Return the largest overlap of every shard, or of every device, whichever sums to less."""
-    shard, device = np.zeros(slots, dtype=np.int64), np.zeros(devices, dtype=np.int64)
-    np.maximum.at(shard, overlaps.slot, overlaps.amount)
-    np.maximum.at(device, overlaps.place, overlaps.amount)
-    if shard.sum() <= device.sum():
-        return shard, np.zeros_like(device)
-    return np.zeros_like(shard), device
-
-
 def plan_transfers(view: View, device: IntArray, strided: bool | None) -> DirectPlan:
-    """Return the transfers that complete the shards on `device[shard]`, each range sent once.
+    """Return the transfers that complete each shard k on `device[k]`.
 
-    Where several devices hold a range, those on the node of the receiver send first, and among
-    equals the sending is dealt round. `strided` chooses the kind of plan; `None` goes by its size.
+    If `strided` is true, one transfer stands for the same columns of many rows of a tensor. If it
+    is false, each row has its own transfer. `None` chooses by the size of the plan.
     """
     cuts = cut_points(view.wanted, view.held)
-    holders = atoms(view.held, cuts)
-    missing = _missing(atoms(view.wanted.of(device), cuts), holders, len(view.names))
-    # Dealing the largest pieces first keeps the senders within one piece of each other.
-    order = np.argsort(-np.diff(cuts)[missing.piece], kind="stable")
-    missing = Atoms(missing.piece[order], missing.owner[order])
-    # The owner of a transfer is its pair of devices, so that `tidy` joins neighbouring pieces.
-    pair = missing.owner * len(view.names) + _senders(view, missing, holders)
-    pieces = Ranges(pair, cuts[missing.piece], cuts[missing.piece + 1])
-    transfers = view.bands.in_storage(tidy(pieces))
-    ranges = int(transfers.repeats.sum())
+    held = split_into_pieces(view.held, cuts)
+    needed = split_into_pieces(view.wanted.with_owners(device), cuts)
+    missing = _missing_pieces(needed, held, len(view.names))
+
+    # Senders take turns. Taking the largest pieces first keeps their loads within one piece.
+    largest_first = np.argsort(-np.diff(cuts)[missing.piece], kind="stable")
+    missing = OwnedPieces(missing.piece[largest_first], missing.owner[largest_first])
+    sender = _choose_senders(view, missing, held)
+
+    # Encode receiver and sender as the owner of a range, so that `coalesce` joins adjacent pieces
+    # between the same two devices. The view renumbers the parameters; plans use storage order.
+    device_pair = missing.owner * len(view.names) + sender
+    pieces = Ranges(device_pair, cuts[missing.piece], cuts[missing.piece + 1])
+    transfers = view.bands.in_storage(coalesce(pieces))
+
+    # Both limits apply only if strides would shorten the plan.
+    row_transfers = int(transfers.repeats.sum())
     if strided is None:
-        strided = ranges > max(MOST_LISTED, len(transfers))
+        strided = row_transfers > max(MAX_LISTED, len(transfers))
     if strided:
         return _strided_plan(view, device, transfers)
-    if ranges > max(MOST_PIECES, len(transfers)):
-        message = f"listing every row takes {ranges:,} transfers, more than {MOST_PIECES:,}"
+    if row_transfers > max(MAX_PIECES, len(transfers)):
+        message = f"listing every row takes {row_transfers:,} transfers, more than {MAX_PIECES:,}"
         raise refuse("option-value", message, "Leave the option out.", "options.strided")
-    return _listed_plan(view, device, tidy(transfers.listed()))
+    return _listed_plan(view, device, coalesce(transfers.unrolled()))
 
 
-def _missing(needed: Atoms, holders: Atoms, devices: int) -> Atoms:
-    """Return what devices need and do not hold, sorted by piece."""
-    wanted = needed.piece * devices + needed.owner
-    held = holders.piece * devices + holders.owner
-    at = np.minimum(np.searchsorted(held, wanted), len(held) - 1)
-    lacks = held[at] != wanted
-    return Atoms(needed.piece[lacks], needed.owner[lacks])
+def _missing_pieces(needed: OwnedPieces, held: OwnedPieces, devices: int) -> OwnedPieces:
+    """Return the pieces that devices need but do not hold; `held` is sorted by piece and device."""
+    # Encode each pair of piece and device as one key, and look it up by binary search.
+    needed_keys = needed.piece * devices + needed.owner
+    held_keys = held.piece * devices + held.owner
+    nearest = np.minimum(np.searchsorted(held_keys, needed_keys), len(held_keys) - 1)
+    is_missing = held_keys[nearest] != needed_keys
+    return OwnedPieces(needed.piece[is_missing], needed.owner[is_missing])
 
 
-def _senders(view: View, missing: Atoms, holders: Atoms) -> IntArray:
-    """Return the sender of every missing piece; every piece has a holder."""
+def _choose_senders(view: View, missing: OwnedPieces, held: OwnedPieces) -> IntArray:
+    """Return the sender of every missing piece, by round robin among its candidates.
+
+    The candidates are the piece's holders on the receiver's node, or all its holders if that node
+    has none. Validation ensures that every piece has a holder.
+    """
+    # Sort the holders by piece and node, so that a piece's candidates are `holders[first:stop]`.
     nodes = int(view.node[-1]) + 1
-    # Holders by piece and node, so that those on one node stand together.
-    key = holders.piece * nodes + view.node[holders.owner]
-    order = np.argsort(key, kind="stable")
-    key, owner = key[order], holders.owner[order]
-    near = missing.piece * nodes + view.node[missing.owner]
-    first, stop = np.searchsorted(key, near, side="left"), np.searchsorted(key, near, side="right")
-    far = missing.piece * nodes
-    is_far = first == stop
-    first = np.where(is_far, np.searchsorted(key, far, side="left"), first)
-    stop = np.where(is_far, np.searchsorted(key, far + nodes, side="left"), stop)
-    # Pieces with the same first and last holder have, as a rule, the same holders.
-    turn = _turns(owner[first] * len(view.names) + owner[stop - 1])
-    sender: IntArray = owner[first + turn % (stop - first)]
+    keys = held.piece * nodes + view.node[held.owner]
+    order = np.argsort(keys, kind="stable")
+    keys, holders = keys[order], held.owner[order]
+
+    piece_key = missing.piece * nodes
+    local_key = piece_key + view.node[missing.owner]
+    local_first = np.searchsorted(keys, local_key, side="left")
+    local_stop = np.searchsorted(keys, local_key, side="right")
+
+    has_local_holder = local_first < local_stop
+    first = np.where(has_local_holder, local_first, np.searchsorted(keys, piece_key))
+    stop = np.where(has_local_holder, local_stop, np.searchsorted(keys, piece_key + nodes))
+
+    # Pieces with the same candidates share one round robin. The first and the last candidate stand
+    # for the whole set, which they usually determine.
+    candidate_set = holders[first] * len(view.names) + holders[stop - 1]
+    turn = _index_within_group(candidate_set)
+    sender: IntArray = holders[first + turn % (stop - first)]
     return sender
 
 
-def _turns(group: IntArray) -> IntArray:
-    """Return how many earlier entries are of the same group."""
+def _index_within_group(group: IntArray) -> IntArray:
+    """Return for each entry the number of earlier entries that are in the same group."""
     order = np.argsort(group, kind="stable")
-    ranked = group[order]
-    turn = np.empty(len(group), dtype=np.int64)
-    turn[order] = np.arange(len(group)) - np.searchsorted(ranked, ranked, side="left")
-    return turn
+    sorted_groups = group[order]
+    group_start = np.searchsorted(sorted_groups, sorted_groups, side="left")
+
+    index = np.empty(len(group), dtype=np.int64)
+    index[order] = np.arange(len(group)) - group_start
+    return index
 
 
 def _listed_plan(view: View, device: IntArray, transfers: Ranges) -> TransfersPlan:

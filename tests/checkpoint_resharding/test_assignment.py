@@ -36,11 +36,11 @@ def least_by_sets(instance: CheckpointResharding) -> int:
         rows = np.flatnonzero(ranges.owner == owner)
         return {n for row in rows for n in range(ranges.start[row], ranges.stop[row])}
 
-    wanted = [numbers(view.wanted, slot) for slot in range(view.slots)]
-    held = [numbers(view.held, device) for device in view.new.tolist()]
+    wanted = [numbers(view.wanted, slot) for slot in range(view.shard_count)]
+    held = [numbers(view.held, device) for device in view.new_devices.tolist()]
     return min(
         sum(len(want - held[place]) for want, place in zip(wanted, order, strict=True))
-        for order in itertools.permutations(range(len(held)), view.slots)
+        for order in itertools.permutations(range(len(held)), view.shard_count)
     )
 
 
@@ -78,7 +78,7 @@ def test_random_instances_against_sets(seed: int) -> None:
     """Plan, bound and enumeration agree with a count of single parameters."""
     instance = pl.load(draw(np.random.default_rng(seed)))
     assert isinstance(instance, CheckpointResharding)
-    if instance.view.slots > len(instance.view.new):
+    if instance.view.shard_count > len(instance.view.new_devices):
         assert solve(instance, Run()).infeasible
         assert optimum(instance) is None
         return
@@ -167,7 +167,7 @@ def test_small_placements_need_no_worker(build, monkeypatch):
     answer = opening(instance, run)
     assert answer is not None
     assert answer.objective == solve(instance, Run()).objective
-    monkeypatch.setattr("planner.solvers.checkpoint_resharding.assignment.SMALL", 0)
+    monkeypatch.setattr("planner.solvers.checkpoint_resharding.assignment.MAX_QUICK_EFFORT", 0)
     late = Run(Budget(time_limit=60.0))
     assert opening(instance, late) is None
     assert late.has_plan

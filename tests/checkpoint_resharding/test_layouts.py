@@ -12,7 +12,7 @@ from planner.models.checkpoint_resharding.fields import ParallelLayout, State
 from planner.models.checkpoint_resharding.plan import StridedPlan
 from planner.models.checkpoint_resharding.ranges import Ranges, equal_pieces, uncovered
 from planner.models.checkpoint_resharding.samples import TENSORS
-from planner.models.checkpoint_resharding.shards import count_slots, layout_ranges
+from planner.models.checkpoint_resharding.shards import count_shards, layout_ranges
 from planner.solvers.checkpoint_resharding.assignment import solve
 from planner.solvers.contract import Run
 
@@ -90,15 +90,15 @@ def test_parallel_ranks_hold_slices(shape: tuple[int, int, int], multiple: int, 
         zero=zero,
         vocabulary_multiple=multiple,
     )
-    ranges = layout_ranges(state, layout, round(state.count())).listed()
-    assert [listed(ranges, k) for k in range(count_slots(layout))] == expected(state, layout)
+    ranges = layout_ranges(state, layout, round(state.count())).unrolled()
+    assert [listed(ranges, k) for k in range(count_shards(layout))] == expected(state, layout)
 
 
 def test_more_stages_than_layers_leaves_stages_empty() -> None:
     """A stage without a layer holds nothing, and nothing is lost."""
     state = State.model_validate({"layers": 1, "tensors": [{"name": "a", "shape": [6]}]})
     layout = ParallelLayout(kind="parallel", pipeline=3, data=2, zero=True)
-    ranges = layout_ranges(state, layout, 6).listed()
+    ranges = layout_ranges(state, layout, 6).unrolled()
     found = [listed(ranges, k) for k in range(6)]
     assert found == [[0, 1, 2], [3, 4, 5], [], [], [], []]
 
