@@ -286,8 +286,8 @@ def _port_loads(
     node_sent = sum_by_owner(view.node[sender[leaves_node]], amount[leaves_node], nodes)
     node_received = sum_by_owner(view.node[receiver[leaves_node]], amount[leaves_node], nodes)
 
-    time = None
-    busiest = None
+    time: float | None = None
+    busiest: str | None = None
     for load, bandwidth, label, names in (
         (sent, rates.device_bandwidth, "{} sends", view.names),
         (received, rates.device_bandwidth, "{} receives", view.names),

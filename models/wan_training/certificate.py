@@ -1,6 +1,16 @@
-"""What proves a bound: all variants were tried, or the link cannot carry more.
+"""Certificates of wide-area training, and their verification.
 
-The check trusts no stored value: independent code recomputes the cost of every variant.
+A *variant* is one combination of the instance's choices. It has an objective (a required bandwidth
+or a utilisation) and three *costs*: memory overhead, period and staleness. A certificate claims:
+
+- `enumeration`: the best objective of all variants, and the Pareto *front* of objective and costs;
+- `exhausted`: that no variant within the limits reaches the target utilisation;
+- `capacity`: a bound on the objective from the time for which the link is busy;
+- `ring`: for sites with different links, that no ring through them exceeds some bandwidth, together
+  with one of the other certificates for that bandwidth.
+
+No stored value is trusted. Variants are simulated again by `verification.py`, which shares no code
+with the solvers' simulation.
 """
 
 from collections.abc import Iterator
@@ -14,15 +24,15 @@ from planner.models.base.record import Number
 from planner.models.base.refusals import certificate_violation, refused
 from planner.models.base.rounding import COMBINATORIAL, agrees, lower, upper
 from planner.models.wan_training.bounds import capacity_bound
-from planner.models.wan_training.infeasible import explain_none
+from planner.models.wan_training.infeasible import explain_infeasibility
 from planner.models.wan_training.instance import WanTraining
-from planner.models.wan_training.ring import evenly, has_no_ring, rates_of
+from planner.models.wan_training.ring import bandwidth_matrix, has_no_ring, with_uniform_link
 from planner.models.wan_training.verification import (
-    OPERATIONS,
-    Priced,
-    every_plan,
-    not_beaten,
-    price,
+    ROUNDED_OPERATIONS,
+    ScoredVariant,
+    objective_of,
+    pareto_candidates,
+    variants_within_limits,
 )
 
 REASONS = {"no-ring": ("No ring connects all sites.", "a site with one link")}
@@ -31,10 +41,9 @@ NO_RING = Reason(
     constraint="link.between",
     where="all sites",
     message="No ring visits every site exactly once. List more pairs, including those routed "
-    "through "
-    "other sites.",
+    "through other sites.",
 )
-COSTS = "memory_overhead", "synchronisation_period", "staleness"
+COST_NAMES = "memory_overhead", "synchronisation_period", "staleness"
 
 
 class EnumerationCertificate(Certificate):
@@ -71,7 +80,7 @@ class ExhaustedCertificate(Certificate):
     """Number of variants within the limits."""
 
 
-EvenCertificate = EnumerationCertificate | CapacityCertificate | ExhaustedCertificate
+UniformLinkCertificate = EnumerationCertificate | CapacityCertificate | ExhaustedCertificate
 
 
 class RingCertificate(Certificate):
@@ -80,120 +89,157 @@ class RingCertificate(Certificate):
     kind: Literal["ring"] = "ring"
     bandwidth: Number
     """B/s; 0 where there is no ring."""
-    schedules: EvenCertificate | None = None
+    schedules: UniformLinkCertificate | None = None
     """The certificate for sites that are all linked at that bandwidth."""
 
 
-WanCertificate = EvenCertificate | RingCertificate
+WanCertificate = UniformLinkCertificate | RingCertificate
 CERTIFICATES = (EnumerationCertificate, CapacityCertificate, ExhaustedCertificate, RingCertificate)
 
 
 def check_certificate(instance: WanTraining, certificate: WanCertificate) -> CheckedBound:
-    """Return what a certificate proves, recomputed without a solver.
+    """Return the bounds or the infeasibility that a certificate proves, without a solver.
 
-    An enumeration bounds the objective, and for plans that are best in it also `memory_overhead`,
-    `synchronisation_period` and `staleness`, in this order. Violations have the codes
-    `certificate-value` (a claimed figure is not the one found), `certificate-shape` (columns of
-    the front differ in length) and `certificate-kind` (a proof that does not suit the instance).
+    Violations have the codes `certificate-value` (a claimed number differs from the recomputed
+    one), `certificate-shape` (the columns of the front differ in length) and `certificate-kind`
+    (the certificate does not suit the instance).
     """
     if isinstance(certificate, RingCertificate) != bool(instance.link.between):
-        return refused(
-            "certificate-kind",
-            "a `ring` certificate is needed exactly when `link.between` is given",
-        )
+        message = "a `ring` certificate is needed exactly when `link.between` is given"
+        return refused("certificate-kind", message)
+
     if isinstance(certificate, RingCertificate):
         return _check_ring(instance, certificate)
     if isinstance(certificate, CapacityCertificate):
         return _check_capacity(instance, certificate)
-    count, found = sum(1 for _ in every_plan(instance)), not_beaten(instance)
-    if isinstance(certificate, ExhaustedCertificate) == bool(found):
-        which = "a" if found else "no"
+    return _check_enumeration(instance, certificate)
+
+
+def _check_enumeration(
+    instance: WanTraining, certificate: EnumerationCertificate | ExhaustedCertificate
+) -> CheckedBound:
+    """Repeat the enumeration. The bounds on costs hold for the variants with the best objective."""
+    variant_count = sum(1 for _ in variants_within_limits(instance))
+    candidates = pareto_candidates(instance)
+
+    claims_feasible = isinstance(certificate, EnumerationCertificate)
+    if claims_feasible != bool(candidates):
+        which = "a" if candidates else "no"
         return refused("certificate-kind", f"{which} variant is within the limits and has a value")
-    if certificate.variants != count:
-        where = f"variants: claimed {certificate.variants}, there are {count}"
+    if certificate.variants != variant_count:
+        where = f"variants: claimed {certificate.variants}, there are {variant_count}"
         return refused("certificate-value", where)
     if isinstance(certificate, ExhaustedCertificate):
-        reasons = explain_none(instance)
+        reasons = explain_infeasibility(instance)
         return CheckedBound(bounds={}, source="enumeration", infeasible=True, reasons=reasons)
-    is_max = instance.objective == "utilisation"
-    best = (max if is_max else min)(each.value for each in found)
-    bound = min(1.0, upper(best, OPERATIONS)) if is_max else lower(best, OPERATIONS)
-    least = min(each.costs for each in found if agrees(each.value, best))
-    violations = list(_front_violations(instance, certificate, found))
+
+    values = [candidate.value for candidate in candidates]
+    if instance.objective == "utilisation":
+        best = max(values)
+        bound = min(1.0, upper(best, ROUNDED_OPERATIONS))
+    else:
+        best = min(values)
+        bound = lower(best, ROUNDED_OPERATIONS)
+    best_costs = min(candidate.costs for candidate in candidates if agrees(candidate.value, best))
+
+    # The solver may pick any variant within `COMBINATORIAL` of the best, so allow twice that.
+    violations = list(_front_violations(instance, certificate, candidates))
     if not agrees(certificate.value, best, 2 * COMBINATORIAL):
         where = f"claimed {certificate.value!r}, recomputed {best!r}"
-        violations.append(certificate_violation("certificate-value", where))
+        violations.append(_wrong_value(where))
     return CheckedBound(
-        bounds={instance.objective: bound, **dict(zip(COSTS, least, strict=True))},
+        bounds={instance.objective: bound, **dict(zip(COST_NAMES, best_costs, strict=True))},
         source="enumeration",
         violations=tuple(violations),
     )
 
 
+def _front_violations(
+    instance: WanTraining, certificate: EnumerationCertificate, candidates: list[ScoredVariant]
+) -> Iterator[Violation]:
+    """Yield the errors of the claimed front; `candidates` contains the true front."""
+    names = certificate.front_variant
+    values = certificate.front_value.tolist()
+    cost_columns = [
+        certificate.front_memory.tolist(),
+        certificate.front_period.tolist(),
+        certificate.front_staleness.tolist(),
+    ]
+    if any(len(column) != len(names) for column in (values, *cost_columns)):
+        where = "the columns of the front differ in length"
+        yield certificate_violation("certificate-shape", where)
+        return
+
+    # A *point* is the objective and the costs, with a sign that makes less better in all four.
+    sign = -1.0 if instance.objective == "utilisation" else 1.0
+    signed_values = [sign * value for value in values]
+    claimed_costs = list(zip(*cost_columns, strict=True))
+    points = list(zip(signed_values, *cost_columns, strict=True))
+    if any(later < value - COMBINATORIAL * abs(value) for value, later in pairwise(signed_values)):
+        yield _wrong_value("front_value: the best does not come first")
+
+    # The solver builds the front with the tolerance `COMBINATORIAL`. Dominance is tested here with
+    # a smaller one and completeness with a larger one, so that rounding cannot cause a refusal.
+    by_name = {
+        str(variant): (variant, costs) for variant, costs in variants_within_limits(instance)
+    }
+    known_values = {candidate.variant: candidate.value for candidate in candidates}
+    for index, name in enumerate(names):
+        if name not in by_name:
+            yield _wrong_value(f"front_variant: there is no {name}")
+            continue
+
+        variant, true_costs = by_name[name]
+        true_value = known_values.get(variant) or objective_of(instance, variant)
+        claimed = (values[index], *claimed_costs[index])
+        if true_value is None or not all(map(agrees, claimed, (true_value, *true_costs))):
+            yield _wrong_value(f"{name}: claimed {claimed}, recomputed {(true_value, *true_costs)}")
+
+        other_points = points[:index] + points[index + 1 :]
+        if any(_is_no_worse(other, points[index], COMBINATORIAL / 10) for other in other_points):
+            yield _wrong_value(f"front_variant: {name} is dominated")
+
+    for candidate in candidates:
+        true_point = (sign * candidate.value, *candidate.costs)
+        if not any(_is_no_worse(point, true_point, 10 * COMBINATORIAL) for point in points):
+            yield _wrong_value(f"front_variant: {candidate.variant} is missing")
+
+
+def _is_no_worse(point: tuple[float, ...], other: tuple[float, ...], tolerance: float) -> bool:
+    """Return whether no coordinate of `point` exceeds that of `other`, to a relative tolerance."""
+    return all(a <= b + tolerance * abs(b) for a, b in zip(point, other, strict=True))
+
+
 def _check_ring(instance: WanTraining, certificate: RingCertificate) -> CheckedBound:
-    if not has_no_ring(rates_of(instance.link), certificate.bandwidth):
+    """Check that no ring is faster than claimed, and then the certificate for that bandwidth."""
+    if not has_no_ring(bandwidth_matrix(instance.link), certificate.bandwidth):
         return refused("certificate-value", "bandwidth: a faster ring is not ruled out")
     if not certificate.bandwidth:
         return CheckedBound(bounds={}, infeasible=True, reasons=(NO_RING,))
     if certificate.schedules is None:
         return refused("certificate-shape", "schedules: there is no certificate")
-    checked = check_certificate(evenly(instance, certificate.bandwidth), certificate.schedules)
+
+    on_best_ring = with_uniform_link(instance, certificate.bandwidth)
+    checked = check_certificate(on_best_ring, certificate.schedules)
+
+    # No real ring need be that fast, so the bounds on costs hold only for plans that attain the
+    # bound on the objective.
     return checked.model_copy(update={"holds_at": checked.bounds.get(instance.objective)})
 
 
-def _front_violations(
-    instance: WanTraining, certificate: EnumerationCertificate, found: list[Priced]
-) -> Iterator[Violation]:
-    """Yield what is wrong with the front: figures, variants too many, and variants missing."""
-    costs = certificate.front_memory, certificate.front_period, certificate.front_staleness
-    columns = [each.tolist() for each in (certificate.front_value, *costs)]
-    names = certificate.front_variant
-    if any(len(column) != len(names) for column in columns):
-        yield certificate_violation(
-            "certificate-shape", "the columns of the front differ in length"
-        )
-        return
-    known = {str(plan): (plan, own) for plan, own in every_plan(instance)}
-    values = {each.plan: each.value for each in found}
-    sign = -1.0 if instance.objective == "utilisation" else 1.0
-    rows = [(sign * value, *own) for value, *own in zip(*columns, strict=True)]
-    if any(later[0] < row[0] - COMBINATORIAL * abs(row[0]) for row, later in pairwise(rows)):
-        yield certificate_violation(
-            "certificate-value", "front_value: the best does not come first"
-        )
-    for place, (name, (value, *own)) in enumerate(zip(names, rows, strict=True)):
-        if name not in known:
-            yield certificate_violation("certificate-value", f"front_variant: there is no {name}")
-            continue
-        plan, expected = known[name]
-        right = values.get(plan) or price(instance, plan)
-        if right is None or not all(map(agrees, (sign * value, *own), (right, *expected))):
-            where = f"{name}: claimed {(sign * value, *own)}, recomputed {(right, *expected)}"
-            yield certificate_violation("certificate-value", where)
-        others = rows[:place] + rows[place + 1 :]
-        if any(_covers(other, rows[place], COMBINATORIAL / 10) for other in others):
-            yield certificate_violation("certificate-value", f"front_variant: {name} is dominated")
-    for each in found:
-        figures = (sign * each.value, *each.costs)
-        if not any(_covers(row, figures, 10 * COMBINATORIAL) for row in rows):
-            yield certificate_violation(
-                "certificate-value", f"front_variant: {each.plan} is missing"
-            )
-
-
-def _covers(one: tuple[float, ...], other: tuple[float, ...], slack: float) -> bool:
-    """Return whether nothing of one row is worse than of another; less is better."""
-    return all(a <= b + slack * abs(b) for a, b in zip(one, other, strict=True))
-
-
 def _check_capacity(instance: WanTraining, certificate: CapacityCertificate) -> CheckedBound:
-    variants = [plan for plan, _ in every_plan(instance)]
+    variants = [variant for variant, _ in variants_within_limits(instance)]
     if not variants:
         return refused("certificate-kind", "no variant is within the limits")
+
     bound = capacity_bound(instance, variants)
-    outward = upper(bound) if instance.objective == "utilisation" else lower(bound)
     violations: tuple[Violation, ...] = ()
     if not agrees(certificate.value, bound):
-        where = f"claimed {certificate.value!r}, recomputed {bound!r}"
-        violations = (certificate_violation("certificate-value", where),)
-    return CheckedBound(bounds={instance.objective: outward}, violations=violations)
+        violations = (_wrong_value(f"claimed {certificate.value!r}, recomputed {bound!r}"),)
+
+    safe_bound = upper(bound) if instance.objective == "utilisation" else lower(bound)
+    return CheckedBound(bounds={instance.objective: safe_bound}, violations=violations)
+
+
+def _wrong_value(where: str) -> Violation:
+    return certificate_violation("certificate-value", where)

@@ -1,15 +1,21 @@
-"""What a plan is worth, from the instance and the plan alone."""
+"""Evaluation of a synchronisation plan: its objective, costs, metrics and violations.
+
+A plan groups the layers into fragments, and sends each fragment in one step of a repeating period.
+If the sites have different links (`link.between`), it also orders them in a ring. A plan is
+feasible if it equals one of the instance's variants (combinations of `choices`), stays within the
+limits, and can reach the target utilisation where the objective is a required bandwidth.
+"""
 
 from collections.abc import Iterator
 
 import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
-from planner.models.wan_training.costs import costs_of, keeps, limits_of, worth_of
+from planner.models.wan_training.costs import costs_of, limits_of, meets_limit, score_plan
 from planner.models.wan_training.instance import WanTraining
-from planner.models.wan_training.metrics import figures
+from planner.models.wan_training.metrics import plan_metrics
 from planner.models.wan_training.plan import RingPlan, SchedulePlan, allowed_variants, plan_of
-from planner.models.wan_training.ring import hops, on_ring
+from planner.models.wan_training.ring import on_ring, slowest_hop
 from planner.models.wan_training.warnings import warnings_of
 
 VIOLATIONS = {
@@ -39,71 +45,94 @@ def evaluate(instance: WanTraining, plan: SchedulePlan) -> Evaluation:
     `memory_overhead` in bytes, `synchronisation_period` and `staleness` in steps. Fragments of any
     layout are simulated; one that the choices do not allow is a violation (`variant-not-allowed`).
     """
-    shape = list(_shape_violations(instance, plan))
-    if shape:
-        return Evaluation(
-            objectives=_objectives(instance, None, (None, None, None)),
-            metrics={},
-            violations=tuple(shape),
-        )
+    format_errors = (*_ring_violations(instance, plan), *_shape_violations(instance, plan))
+    if format_errors:
+        objectives = _objectives(instance, value=None, costs=(None, None, None))
+        return Evaluation(objectives=objectives, metrics={}, violations=format_errors)
+
+    # A ring acts like a uniform link with the bandwidth of its slowest hop.
     metrics: dict[str, Metric] = {}
     if isinstance(plan, RingPlan) and instance.link.between:
+        bottleneck = slowest_hop(instance.link, plan.ring)
         metrics["ring"] = " - ".join(plan.ring)
-        metrics["ring_bandwidth"], metrics["slowest_link"] = min(hops(instance.link, plan.ring))
+        metrics["ring_bandwidth"] = bottleneck.bandwidth
+        metrics["slowest_link"] = bottleneck.name
         instance = on_ring(instance, plan)
-    worth = worth_of(instance, plan)
-    metrics |= figures(instance, plan, worth.value)
+
+    score = score_plan(instance, plan)
+    metrics |= plan_metrics(instance, plan, score.value)
     return Evaluation(
-        objectives=_objectives(instance, worth.value, worth.costs),
+        objectives=_objectives(instance, score.value, score.costs),
         metrics=metrics,
-        violations=tuple(_limit_violations(instance, plan, worth.value)),
-        warnings=tuple(warnings_of(instance, plan, worth.value)),
+        violations=tuple(_constraint_violations(instance, plan, score.value)),
+        warnings=tuple(warnings_of(instance, plan, score.value)),
     )
 
 
 def _objectives(
     instance: WanTraining, value: float | None, costs: tuple[float | None, ...]
 ) -> tuple[Objective, ...]:
-    units = ("B", "1", "1")
-    later = tuple(
-        Objective(name=name, value=cost, unit=unit)
-        for name, cost, unit in zip(limits_of(instance), costs, units, strict=True)
-    )
+    """Return the first objective with `value`, and then the costs that break ties."""
     if instance.objective == "utilisation":
-        return (Objective(name="utilisation", value=value, unit="1", sense="max"), *later)
-    return (Objective(name="required_bandwidth", value=value, unit="B/s"), *later)
+        first = Objective(name="utilisation", value=value, unit="1", sense="max")
+    else:
+        first = Objective(name="required_bandwidth", value=value, unit="B/s")
+
+    memory, period, staleness = costs
+    return (
+        first,
+        Objective(name="memory_overhead", value=memory, unit="B"),
+        Objective(name="synchronisation_period", value=period, unit="1"),
+        Objective(name="staleness", value=staleness, unit="1"),
+    )
+
+
+def _ring_violations(instance: WanTraining, plan: SchedulePlan) -> Iterator[Violation]:
+    """If the instance names sites, check that the ring visits each once, over existing links."""
+    sites = instance.link.sites
+    if not sites:
+        return
+
+    ring = plan.ring if isinstance(plan, RingPlan) else ()
+    if sorted(ring) != sorted(sites):
+        where = f"the ring must visit each of {', '.join(sites)} once"
+        yield _violation("ring-broken", "plan.ring", where)
+        return
+
+    bottleneck = slowest_hop(instance.link, ring)
+    if bottleneck.bandwidth == 0:
+        yield _violation("ring-broken", "plan.ring", f"no link {bottleneck.name}")
 
 
 def _shape_violations(instance: WanTraining, plan: SchedulePlan) -> Iterator[Violation]:
-    """Yield what makes a plan unreadable: sites, links, layers or fragments that are not there."""
-    ring, sites = plan.ring if isinstance(plan, RingPlan) else (), instance.link.sites
-    if sites and sorted(ring) != sorted(sites):
-        yield _violation(
-            "ring-broken", "ring", f"the ring must visit each of {', '.join(sites)} once"
-        )
-    elif sites and not (slowest := min(hops(instance.link, ring)))[0]:
-        yield _violation("ring-broken", "ring", f"no link {slowest[1]}")
-    layers, fragments = instance.model.layers, len(plan.send_step)
+    """Check that the fragments partition the layers, and are sent within the period."""
+    layers = instance.model.layers
+    fragments = len(plan.send_step)
     if len(plan.fragment) != layers:
-        yield _violation("plan-shape", "fragment", f"{len(plan.fragment)} entries, {layers} layers")
+        where = f"{len(plan.fragment)} entries, {layers} layers"
+        yield _violation("plan-shape", "plan.fragment", where)
     elif set(plan.fragment.tolist()) != set(range(fragments)):
-        yield _violation("plan-shape", "fragment", f"not every fragment of {fragments} has layers")
+        where = f"not every fragment of {fragments} has layers"
+        yield _violation("plan-shape", "plan.fragment", where)
+
     if ((plan.send_step < 1) | (plan.send_step > plan.inner_steps)).any():
-        yield _violation("unknown-step", "send_step", f"not all from 1 to {plan.inner_steps}")
+        yield _violation("unknown-step", "plan.send_step", f"not all from 1 to {plan.inner_steps}")
 
 
-def _limit_violations(
+def _constraint_violations(
     instance: WanTraining, plan: SchedulePlan, value: float | None
 ) -> Iterator[Violation]:
+    """Check the choices, the limits and the target; the objective `value` is `None` if missed."""
     if not is_allowed(instance, plan):
         yield Violation(
             code="variant-not-allowed",
             constraint="choices",
             where=f"{plan.schedule} with {len(plan.send_step)} fragments and {plan.bits} bits",
         )
-    costs = zip(limits_of(instance).items(), costs_of(instance, plan), strict=True)
-    for (name, limit), cost in costs:
-        if limit is not None and not keeps(cost, limit):
+
+    limits = limits_of(instance)
+    for (name, limit), cost in zip(limits.items(), costs_of(instance, plan), strict=True):
+        if limit is not None and not meets_limit(cost, limit):
             yield Violation(
                 code="cost-over-limit",
                 constraint=f"limits.{name}",
@@ -111,27 +140,27 @@ def _limit_violations(
                 amount=cost - limit,
                 unit="B" if name == "memory_overhead" else "1",
             )
+
     if value is None:
-        yield _violation("target-missed", "target_utilisation", "not even at `search.highest`", "")
+        yield _violation("target-missed", "target_utilisation", "not even at `search.highest`")
 
 
 def is_allowed(instance: WanTraining, plan: SchedulePlan) -> bool:
-    """Return whether a plan is exactly what one of the allowed variants stands for."""
-    head = (plan.schedule, plan.inner_steps, plan.bits)
-    return any(
-        _is_same(plan, plan_of(variant, instance.model.layers))
-        for variant in allowed_variants(instance)
-        if variant[:3] == head
-    )
+    """Return whether a plan equals the plan of one of the instance's variants."""
+    settings = (plan.schedule, plan.inner_steps, plan.bits)
+    for variant in allowed_variants(instance):
+        if (variant.schedule, variant.inner_steps, variant.bits) != settings:
+            continue
+
+        allowed = plan_of(variant, instance.model.layers)
+        if (
+            plan.overlap_steps == allowed.overlap_steps
+            and np.array_equal(plan.fragment, allowed.fragment)
+            and np.array_equal(plan.send_step, allowed.send_step)
+        ):
+            return True
+    return False
 
 
-def _is_same(plan: SchedulePlan, other: SchedulePlan) -> bool:
-    return (
-        plan.overlap_steps == other.overlap_steps
-        and np.array_equal(plan.fragment, other.fragment)
-        and np.array_equal(plan.send_step, other.send_step)
-    )
-
-
-def _violation(code: str, field: str, where: str, prefix: str = "plan.") -> Violation:
-    return Violation(code=code, constraint=f"{prefix}{field}", where=where)
+def _violation(code: str, field: str, where: str) -> Violation:
+    return Violation(code=code, constraint=field, where=where)

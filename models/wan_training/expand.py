@@ -1,4 +1,9 @@
-"""The `model` and `link` from the shared `cluster`, `model` and `job`; a pool is a site."""
+"""Derives the fields of wide-area training from the shared `cluster`, `model` and `job`.
+
+Each pool of the cluster is one site. The field `model` gets the sizes and a step time, which is
+estimated unless the job gives one. The field `link` comes from the routes between the pools. This
+runs before validation: `given` is the user's raw input, and its values override derived ones.
+"""
 
 import itertools
 from collections.abc import Mapping
@@ -30,25 +35,31 @@ def expand(
     """Return `model` with the compute time of a step, and the `link` between the pools."""
     expansion = Expansion()
     job = job or Job()
-    trained: dict[str, Any] = {}
+
+    model_fields: dict[str, Any] = {}
     if model is not None:
-        trained = {"layers": model.layers, "parameters": model.parameters}
+        model_fields = {"layers": model.layers, "parameters": model.parameters}
         expansion.uses.add("model")
         if job.step_time is None:
             seconds = _step_seconds(expansion, cluster, model, job, given)
-            trained["step_time"] = quantity(seconds, DURATION)
+            model_fields["step_time"] = quantity(seconds, DURATION)
     if job.step_time is not None:
-        trained["step_time"] = quantity(job.step_time, DURATION)
+        model_fields["step_time"] = quantity(job.step_time, DURATION)
         expansion.uses.add("job.step_time")
     if model is not None or "gradient_bytes" in job.model_fields_set:
-        trained["gradient_bits"] = 8 * job.gradient_bytes
+        model_fields["gradient_bits"] = 8 * job.gradient_bytes
         expansion.uses.add("job.gradient_bytes")
-    if trained:
-        expansion.fields["model"] = trained
-    if cluster is not None and len(pools := working_pools(cluster)) > 1:
-        expansion.fields["link"] = _link(expansion, cluster, pools, given)
-        expansion.sources["link"] = "cluster.links"
-        expansion.uses.add("cluster")
+    if model_fields:
+        expansion.fields["model"] = model_fields
+
+    if cluster is not None:
+        pools = working_pools(cluster)
+        if len(pools) > 1:
+            expansion.fields["link"] = _link(expansion, cluster, pools, given)
+            expansion.sources["link"] = "cluster.links"
+            expansion.uses.add("cluster")
+
+    # An error in a derived field names the input from which the field came.
     expansion.sources |= {
         "model": "model",
         "model.step_time": "job.step_time",
@@ -69,77 +80,110 @@ def _step_seconds(
         message = "the step time needs a `cluster` or a measurement"
         fix = "Add `cluster`, or for example `job: {step_time: 2 s}`."
         raise ExpansionError("model", message, fix, code="missing-key")
+
+    # A single pool describes every site, and the number of sites then comes from `link`.
     pools = working_pools(cluster)
     sites = len(pools)
     if sites == 1:
-        sites = _sites_of_own_link(given)
+        sites = _count_given_sites(given)
         expansion.notes.append(
             f"Each of the {sites} sites is assumed to be identical to `{pools[0].name}`."
         )
+
     sequence = job_value(job, "sequence", "4096")
     samples = job_value(job, "global_batch", "256") / sites
-    seconds = {}
+    seconds_by_pool = {}
     for pool in pools:
-        for figure in ("peak", "memory_bandwidth"):
-            gpu_value(pool, figure)
-        seconds[pool.name] = float(step_seconds(model, pool, Layout(recipe=job), sequence, samples))
-        state = model.parameters * (job.parameter_bytes + job.gradient_bytes + job.optimizer_bytes)
-        if state > pool.gpus * pool.gpu.memory * job.memory_share:
-            message = f"the training state of {readable(state, SIZE)} does not fit `{pool.name}`"
-            fix = "Every site holds the whole model: give it more nodes, or give `job.step_time`."
-            raise ExpansionError("cluster.pools", message, fix)
-    slowest = max(seconds, key=seconds.__getitem__)
+        # These raise an error if the GPU lacks a value that the estimate needs.
+        gpu_value(pool, "peak")
+        gpu_value(pool, "memory_bandwidth")
+        seconds = step_seconds(model, pool, Layout(recipe=job), sequence, samples)
+        seconds_by_pool[pool.name] = float(seconds)
+        _require_state_fits(model, job, pool)
+
+    slowest = max(seconds_by_pool, key=lambda name: seconds_by_pool[name])
+    step_time = seconds_by_pool[slowest]
     expansion.notes.append(
-        f"The step time is estimated at {seconds[slowest]:.3g} s: `{slowest}` computes "
+        f"The step time is estimated at {step_time:.3g} s: `{slowest}` computes "
         f"{samples:.4g} samples, not counting recomputation or communication within the site. Set "
         "a measured `job.step_time` to replace it."
     )
-    if features := [each.phrase for name, each in model.features.items() if name != "head_size"]:
+
+    # `features` lists how the model differs from a plain transformer. An unusual head size leaves
+    # its layers identical and dense, and so needs no note.
+    ignored = [feature.phrase for name, feature in model.features.items() if name != "head_size"]
+    if ignored:
         expansion.notes.append(
             "All layers are treated as identical, with the efficiency of dense models, although "
-            f"the model has {', '.join(features)}."
+            f"the model has {', '.join(ignored)}."
         )
+
     used = ("sequence", "global_batch", "flash_attention", "parameter_bytes", "optimizer_bytes")
     expansion.uses |= {"cluster", "job.memory_share", *(f"job.{name}" for name in used)}
-    return seconds[slowest]
+    return step_time
 
 
-def _sites_of_own_link(given: Mapping[str, Any]) -> int:
-    """Return how many sites the user's `link` has; validation reports what is malformed."""
-    if isinstance(pairs := given_at(given, "link.between"), list) and pairs:
+def _require_state_fits(model: Transformer, job: Job, pool: Pool) -> None:
+    """Raise an error unless a pool's GPUs together can hold the whole training state."""
+    state = model.parameters * (job.parameter_bytes + job.gradient_bytes + job.optimizer_bytes)
+    if state > pool.gpus * pool.gpu.memory * job.memory_share:
+        message = f"the training state of {readable(state, SIZE)} does not fit `{pool.name}`"
+        fix = "Every site holds the whole model: give it more nodes, or give `job.step_time`."
+        raise ExpansionError("cluster.pools", message, fix)
+
+
+def _count_given_sites(given: Mapping[str, Any]) -> int:
+    """Return the number of sites in the user's `link`; 2 if that is missing or malformed."""
+    pairs = given_at(given, "link.between")
+    if isinstance(pairs, list) and pairs:
         return len({str(given_at(pair, end)) for pair in pairs for end in ("a", "b")})
+
+    participants = given_at(given, "link.participants") or 2
     try:
-        return max(2, int(float(given_at(given, "link.participants") or 2)))
+        return max(2, int(float(participants)))
     except (TypeError, ValueError, OverflowError):
+        # Validation reports the error later.
         return 2
 
 
 def _link(
     expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...], given: Mapping[str, Any]
 ) -> dict[str, Any]:
+    """Return the field `link` for two or more pools, and add notes to `expansion`."""
     pairs = list(itertools.combinations(pools, 2))
-    routes = {
-        (one.name, other.name): route
-        for one, other in pairs
-        if (route := route_between(cluster, one, other))
-    }
+    routes = {}
+    for one, other in pairs:
+        route = route_between(cluster, one, other)
+        if route is not None:
+            routes[one.name, other.name] = route
+
+    # A site has two neighbours in a ring, unless there are only two sites.
+    needed_neighbours = min(2, len(pools) - 1)
     for pool in pools:
-        if sum(pool.name in ends for ends in routes) < min(2, len(pools) - 1):
+        neighbours = sum(pool.name in ends for ends in routes)
+        if neighbours < needed_neighbours:
             message = f"`{pool.name}` reaches too few other pools to be part of a ring"
             fix = "Give the pools NICs on one fabric: `nics: [{fabric: wan, profile: TCP-10}]`."
             raise ExpansionError("cluster.pools", message, fix)
     expansion.notes += [note for route in routes.values() for note in route.notes]
-    # Every step of the ring waits for its longest hop, and the ring is not chosen yet.
-    longest = max(route.latency for route in routes.values())
-    start_up = 2 * ring_seconds(0.0, len(pools), 1.0, longest)
-    link: dict[str, Any] = {"latency": quantity(start_up, DURATION)}
+
+    # The latency is the time of an empty all-reduce, which goes round the ring twice. Each round
+    # waits for the longest hop; as the ring is not chosen yet, assume the longest of all routes.
+    longest_hop = max(route.latency for route in routes.values())
+    latency = 2 * ring_seconds(size=0.0, members=len(pools), rate=1.0, latency=longest_hop)
+    link: dict[str, Any] = {"latency": quantity(latency, DURATION)}
+
+    # Bandwidths that the user gives replace those of the routes.
     if given_at(given, "link.between") is not None:
         return link
-    bandwidths = {route.bandwidth for route in routes.values()}
     if given_at(given, "link.bandwidth") is not None:
         return link | {"participants": len(pools)}
+
+    # If all pairs are linked equally fast, every ring is as good as any other.
+    bandwidths = {route.bandwidth for route in routes.values()}
     if len(bandwidths) == 1 and len(routes) == len(pairs):
         return link | {"participants": len(pools), "bandwidth": quantity(bandwidths.pop(), RATE)}
+
     between = [
         {"a": a, "b": b, "bandwidth": quantity(route.bandwidth, RATE)}
         for (a, b), route in routes.items()

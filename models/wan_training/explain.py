@@ -1,4 +1,8 @@
-"""What binds a plan, and which other variants trade bandwidth for memory, period or staleness."""
+"""`planner explain` for wide-area training: when communication is hidden, and the alternatives.
+
+The alternatives are the Pareto front of an enumeration certificate: the combinations of choices
+that no other beats in objective, memory overhead, period and staleness together.
+"""
 
 from planner.models.base.evaluation import Reason
 from planner.models.base.quantities import LINK_RATE, SIZE
@@ -24,41 +28,45 @@ REASONS = {
 def explain(
     instance: WanTraining, plan: SchedulePlan, certificate: WanCertificate | None
 ) -> list[Reason]:
-    """Return whether the link hides every fragment, and the front of an enumeration."""
+    """Return the bandwidth at which no step waits, and then one reason per variant of the front."""
     instance = on_ring(instance, plan)
     bandwidth = instance.link.bandwidth or instance.search.highest
-    if isinstance(certificate, RingCertificate) and certificate.bandwidth == bandwidth:
-        certificate = certificate.schedules
-    found = hiding_of(instance, plan, bandwidth)
-    reasons = []
-    if found.bandwidth is None:
+
+    hiding_bandwidth = hiding_of(instance, plan, bandwidth).bandwidth
+    if hiding_bandwidth is None:
         message = "The last gradients of a step are needed at once, so some step always waits."
     else:
-        least = readable(found.bandwidth, LINK_RATE)
-        message = f"At {least} or more, no step waits for a fragment that has the link to itself."
-    reasons.append(
+        rate = readable(hiding_bandwidth, LINK_RATE)
+        message = f"At {rate} or more, no step waits for a fragment that has the link to itself."
+    reasons = [
         Reason(code="busiest", constraint="link.bandwidth", where=plan.schedule, message=message)
-    )
+    ]
+
+    # The front within a ring certificate applies only if the plan's ring has the same bandwidth.
+    if isinstance(certificate, RingCertificate) and certificate.bandwidth == bandwidth:
+        certificate = certificate.schedules
     if isinstance(certificate, EnumerationCertificate):
-        reasons += [_row(instance, certificate, row)
-                    for row in range(len(certificate.front_value))]  # fmt: skip
+        for row in range(len(certificate.front_value)):
+            reasons.append(_front_reason(instance, certificate, row))
     return reasons
 
 
-def _row(instance: WanTraining, certificate: EnumerationCertificate, row: int) -> Reason:
+def _front_reason(instance: WanTraining, certificate: EnumerationCertificate, row: int) -> Reason:
     value = float(certificate.front_value[row])
     if instance.objective == "utilisation":
-        figure = f"utilisation {value:.4g}"
+        objective = f"utilisation {value:.4g}"
     else:
-        figure = readable(value, LINK_RATE)
+        objective = readable(value, LINK_RATE)
+
     memory = readable(float(certificate.front_memory[row]), SIZE)
-    period, staleness = int(certificate.front_period[row]), int(certificate.front_staleness[row])
+    period = int(certificate.front_period[row])
+    staleness = int(certificate.front_staleness[row])
     return Reason(
         code="not-beaten",
         constraint="choices",
         where=certificate.front_variant[row],
         message=(
-            f"{figure}, {memory} of extra memory, period {period}, staleness {staleness}; this "
+            f"{objective}, {memory} of extra memory, period {period}, staleness {staleness}; this "
             "variant is Pareto-optimal."
         ),
     )

@@ -1,4 +1,10 @@
-"""What a user writes: the model, the link, the choices that are open, and the limits."""
+"""Input fields of wide-area training: the model, the link, the candidate schedules, and limits.
+
+Several sites train copies of one model. Data parallelism (`dp`) all-reduces the gradients in every
+step. DiLoCo and its relatives take many *inner steps* on their own, and then all-reduce the change
+of the parameters, the *outer gradients*. Streaming schedules do so for one *fragment* of layers at
+a time.
+"""
 
 from typing import Annotated, Literal
 
@@ -12,7 +18,7 @@ from planner.models.base.record import Count, Name, Record
 Schedule = Literal["dp", "diloco", "streaming", "overlap", "co2"]
 Layers = Annotated[int, Field(strict=True, ge=1, le=10_000), WHOLE]
 Steps = Annotated[int, Field(strict=True, ge=1, le=1_000_000), WHOLE]
-# Integers are stored without a point, as the digests of saved results have them.
+# An integer number of bits is stored as `16`, not `16.0`: the digests of saved results rely on it.
 Bits = Annotated[
     float,
     Field(ge=0.001, le=64),

@@ -1,5 +1,11 @@
-"""Whether a fragment's all-reduce is hidden: reduced before anything has to wait for it."""
+"""Overlap of communication and computation: which fragments are sent without stalling training.
 
+A *fragment* is a group of layers that are all-reduced in the same step. Its *window* is the longest
+time that these all-reduces may take together before a later forward pass has to wait for them. The
+fragment is *hidden* if its transfer fits the window. Each fragment is considered alone on the link.
+"""
+
+import math
 from dataclasses import dataclass
 
 import numpy as np
@@ -10,73 +16,88 @@ from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan
 from planner.models.wan_training.simulation import (
     AllReduces,
-    Profile,
+    StepProfile,
+    all_reduce_bytes,
     fragment_layers,
     timing_of,
-    transfer_seconds,
 )
 
-DUST = 1e-12
-"""Share of a step that is no time at all."""
+ZERO_TOLERANCE = 1e-12
+"""A window below this share of a step is a rounding error, and counts as zero."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Hiding:
-    """Figures of each fragment, alone on the link."""
+    """The transfer time and the window of each fragment."""
 
     transfer: FloatArray
-    """Seconds that its all-reduces take, start-up included."""
+    """The seconds that each fragment's all-reduces take, including latency."""
     window: FloatArray
-    """Longest such time with which no step waits: (tau + release slack) T."""
+    """The seconds that they may take."""
     bandwidth: float | None
-    """Least bandwidth that hides every fragment, in B/s; `None` where none does."""
+    """The lowest bandwidth in B/s that hides every fragment; `None` if no bandwidth does."""
 
     @property
     def is_hidden(self) -> IntArray:
-        """1 for each fragment whose transfer fits its window."""
+        """1 for each fragment whose transfer fits its window, else 0."""
         return (self.transfer <= self.window * (1 + COMBINATORIAL)).astype(np.int64)
 
 
 def hiding_of(instance: WanTraining, plan: SchedulePlan, bandwidth: float) -> Hiding:
-    """Return transfer times at a bandwidth in B/s, and the windows they have to fit.
-
-    CO2 sends the model as one: its window is a period, so that it is hidden exactly if
-    tau t_step >= T_AR.
-    """
-    model, latency = instance.model, instance.link.latency
-    whole = float(transfer_seconds(instance, plan, np.array([1.0]))[0])
+    """Return the fragments' transfer times at a bandwidth in B/s, and their windows."""
+    model_bytes = all_reduce_bytes(instance, plan)
     if plan.schedule == "co2":
-        sizes, starts = np.array([whole]), np.array([1])
-        window = np.array([plan.inner_steps * model.step_time])
+        # CO2 sends the whole model in one all-reduce, while the next period is computed.
+        fragment_bytes = np.array([model_bytes])
+        all_reduce_counts = np.array([1])
+        window = np.array([plan.inner_steps * instance.model.step_time])
     else:
         profile = timing_of(instance, plan).profile
-        found = [profile.all_reduces(layers) for layers in fragment_layers(plan)]
-        sizes = whole * np.array([parts.share.sum() for parts in found])
-        starts = np.array([parts.starts.sum() for parts in found])
-        known: dict[bytes, float] = {}
-        windows = []
-        for parts in found:
-            key = parts.release.tobytes()
-            if key not in known:
-                known[key] = _window(profile, parts, plan.overlap_steps)
-            windows.append(known[key])
-        window = np.array(windows)
-    left = window - starts * latency
-    least = float((sizes / left).max()) if (left > 0).all() else None
-    return Hiding(sizes / bandwidth + starts * latency, window, least)
+        fragments = [profile.all_reduces(layers) for layers in fragment_layers(plan)]
+        fragment_bytes = model_bytes * np.array([fragment.share.sum() for fragment in fragments])
+        all_reduce_counts = np.array([fragment.count.sum() for fragment in fragments])
+        window = _windows(profile, fragments, plan.overlap_steps)
+
+    # Latency takes its part of a window at any bandwidth, and the bytes must fit the rest.
+    latency = all_reduce_counts * instance.link.latency
+    seconds_for_bytes = window - latency
+    hiding_bandwidth = None
+    if (seconds_for_bytes > 0).all():
+        hiding_bandwidth = float((fragment_bytes / seconds_for_bytes).max())
+
+    transfer = fragment_bytes / bandwidth + latency
+    return Hiding(transfer, window, hiding_bandwidth)
 
 
-def _window(profile: Profile, parts: AllReduces, delay: int) -> float:
-    """Return the longest time of a fragment's all-reduces with which nothing waits.
+def _windows(profile: StepProfile, fragments: list[AllReduces], overlap_steps: int) -> FloatArray:
+    """Return the window of each fragment; fragments with the same release times share theirs."""
+    window_by_releases: dict[bytes, float] = {}
+    windows = []
+    for fragment in fragments:
+        releases = fragment.release.tobytes()
+        if releases not in window_by_releases:
+            window_by_releases[releases] = _window(profile, fragment, overlap_steps)
+        windows.append(window_by_releases[releases])
+    return np.array(windows)
 
-    All-reduces j to k take their share of it and must fit between the release of j and the first
-    use of k in the forward pass, `delay` steps after the next one begins. With K equal ones, ready
-    at r and due at d, that is the least of K (d_k - r_j) / (k - j + 1) over j <= k.
+
+def _window(profile: StepProfile, fragment: AllReduces, overlap_steps: int) -> float:
+    """Return the longest total time W of a fragment's all-reduces for which no step waits.
+
+    The all-reduces run in order, and all-reduce i takes W x share[i]. For any j <= k, those from j
+    to k must fit between the release of j and the deadline of k. So
+
+        W = min over j <= k of (deadline[k] - release[j]) / (share[j] + ... + share[k]).
     """
-    due = profile.step_time * (1 + delay) - parts.tail
-    share = parts.share / parts.share.sum()
-    least = min(
-        float(((due[j:] - parts.release[j]) / np.cumsum(share[j:])).min()) for j in range(len(due))
-    )
-    # The first layer is used again at once: what is left there is rounding.
-    return least if least > DUST * profile.step_time else 0.0
+    # Times count from the end of the sending step's forward pass. The forward pass that needs the
+    # results ends 1 + `overlap_steps` steps later, and needs each `remaining_forward` before that.
+    deadline = profile.step_time * (1 + overlap_steps) - fragment.remaining_forward
+    share = fragment.share / fragment.share.sum()
+
+    window = math.inf
+    for j, release in enumerate(fragment.release):
+        limits = (deadline[j:] - release) / np.cumsum(share[j:])
+        window = min(window, float(limits.min()))
+
+    # Without overlap steps, the first layer is needed at the very moment of its release.
+    return window if window > ZERO_TOLERANCE * profile.step_time else 0.0

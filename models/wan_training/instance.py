@@ -18,11 +18,13 @@ class WanTraining(Fields):
 
     def summary(self) -> str:
         """Return one line: the model, the sites and the number of variants."""
-        model, found = self.model, count_variants(self.choices)
+        model = self.model
+        sites = len(self.link.sites) or self.link.participants
+        variants = count_variants(self.choices)
+        noun = "variant" if variants == 1 else "variants"
         return (
-            f"{model.parameters:.4g} parameters in {model.layers} layers, "
-            f"{len(self.link.sites) or self.link.participants} sites; "
-            f"{found:,} variant{'' if found == 1 else 's'}"
+            f"{model.parameters:.4g} parameters in {model.layers} layers, {sites} sites; "
+            f"{variants:,} {noun}"
         )
 
     def cross_check(self) -> Iterator[Issue]:

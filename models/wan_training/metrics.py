@@ -1,4 +1,4 @@
-"""The metrics of a plan: its curve over bandwidth, what is hidden, and what it costs."""
+"""Metrics of a synchronisation plan: required bandwidth, utilisation, overlap and memory."""
 
 import numpy as np
 
@@ -9,7 +9,7 @@ from planner.models.wan_training.costs import INNER_COPIES, largest_fragment, me
 from planner.models.wan_training.hiding import hiding_of
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan
-from planner.models.wan_training.simulation import transfer_seconds
+from planner.models.wan_training.simulation import all_reduce_bytes
 from planner.models.wan_training.utilisation import (
     co2_utilisation,
     curve_of,
@@ -91,91 +91,108 @@ GBIT = 1e9 / 8
 """Bytes per second of one Gbit/s."""
 
 
-def figures(instance: WanTraining, plan: SchedulePlan, value: float | None) -> dict[str, Metric]:
-    """Return the metrics; `value` is the objective, `None` where the target is out of reach.
+def plan_metrics(
+    instance: WanTraining, plan: SchedulePlan, objective: float | None
+) -> dict[str, Metric]:
+    """Return the metrics of a plan; `objective` is `None` if the target is out of reach."""
+    # Some metrics refer to one bandwidth: the link's, or else the one that the plan requires.
+    bandwidth = instance.link.bandwidth
+    if bandwidth is None and instance.objective == "required_bandwidth":
+        bandwidth = objective
 
-    Figures at one bandwidth are those at `link.bandwidth`, without it at the required bandwidth,
-    without either `None`.
-    """
-    at = instance.link.bandwidth
-    if at is None and instance.objective == "required_bandwidth":
-        at = value
-    curve, points = curve_of(instance, plan), grid(instance.search)
+    curve = curve_of(instance, plan)
+    utilisation = None
+    if bandwidth is not None:
+        utilisation = float(curve(np.array([bandwidth]))[0])
+
     model = instance.model
-    inner = INNER_COPIES * model.copy_bytes * model.parameters
+    inner_state_bytes = INNER_COPIES * model.copy_bytes * model.parameters
+    grid_points = grid(instance.search)
     return {
         "schedule": plan.schedule,
         "bits": plan.bits,
         "fragments": len(plan.send_step),
         "overlap_steps": plan.overlap_steps,
-        "utilisation": None if at is None else float(curve(np.array([at]))[0]),
-        **_required(instance, plan),
-        "memory_overhead_ratio": memory_overhead(instance, plan) / inner,
-        "bytes_per_step": _whole(instance, plan) / plan.inner_steps,
+        "utilisation": utilisation,
+        **_target_metrics(instance, plan),
+        "memory_overhead_ratio": memory_overhead(instance, plan) / inner_state_bytes,
+        "bytes_per_step": all_reduce_bytes(instance, plan) / plan.inner_steps,
         "peak_bandwidth_cut": model.layers / largest_fragment(plan),
-        **_at(instance, plan, at),
-        "curve_gbit_s": (points / GBIT).tolist(),
-        "utilisation_curve": np.maximum.accumulate(curve(points)).tolist(),
+        **_overlap_metrics(instance, plan, bandwidth),
+        "curve_gbit_s": (grid_points / GBIT).tolist(),
+        # The running maximum removes dips that are due to rounding.
+        "utilisation_curve": np.maximum.accumulate(curve(grid_points)).tolist(),
     }
 
 
-def printed(bandwidth: float) -> float:
-    """Return a bandwidth in Gbit/s as the published table prints it.
+def round_as_published(bandwidth: float) -> float:
+    """Convert B/s to Gbit/s, rounded as in the utilisation table of Streaming DiLoCo.
 
-    Rounded to two decimals, then to one, halves as binary floats fall: 0.954 gives 0.9.
+    The table rounds twice: 0.954 becomes 0.95 and then 0.9, as the float 0.95 is just below 0.95.
     """
     return round(round(bandwidth / GBIT, 2), 1)
 
 
-def _required(instance: WanTraining, plan: SchedulePlan) -> dict[str, Metric]:
-    """Return the bandwidth for the target under the rule of the search, as computed and as printed.
-
-    `sufficient_gbit_s` is the least that reaches it, whatever the rule.
-    """
-    names = ("required_gbit_s", "required_gbit_s_printed", "sufficient_gbit_s")
-    target, search = instance.target_utilisation, instance.search
-    if target is None:
-        return dict.fromkeys(names)
-    curve = curve_of(instance, plan)
-    required = required_bandwidth(curve, target, search)
-    least = required_bandwidth(curve, target, search.model_copy(update={"rule": "continuous"}))
-    figures = (
-        None if required is None else required / GBIT,
-        None if required is None else printed(required),
-        None if least is None else least / GBIT,
-    )
-    return dict(zip(names, figures, strict=True))
-
-
-def _whole(instance: WanTraining, plan: SchedulePlan) -> float:
-    """Return the bytes a site sends in an all-reduce of the whole model."""
-    return float(transfer_seconds(instance, plan, np.array([1.0]))[0])
-
-
-def _at(instance: WanTraining, plan: SchedulePlan, at: float | None) -> dict[str, Metric]:
-    """Return what takes how long at one bandwidth, and from which bandwidth on all is hidden."""
-    found = hiding_of(instance, plan, at or GBIT)
-    hidden = found.bandwidth
+def _target_metrics(instance: WanTraining, plan: SchedulePlan) -> dict[str, Metric]:
+    """Return the bandwidths for the target utilisation; `None` if it is missing or out of reach."""
     metrics: dict[str, Metric] = {
-        "hidden_from_gbit_s": None if hidden is None else hidden / GBIT,
-        "fragment_window": found.window.tolist(),
+        "required_gbit_s": None,
+        "required_gbit_s_printed": None,
+        "sufficient_gbit_s": None,
     }
-    if at is None:
+    target = instance.target_utilisation
+    if target is None:
         return metrics
+
+    curve = curve_of(instance, plan)
+    required = required_bandwidth(curve, target, instance.search)
+    if required is not None:
+        metrics["required_gbit_s"] = required / GBIT
+        metrics["required_gbit_s_printed"] = round_as_published(required)
+
+    # The instance's rule may round to a grid, whereas `continuous` gives the exact minimum.
+    exact_search = instance.search.model_copy(update={"rule": "continuous"})
+    sufficient = required_bandwidth(curve, target, exact_search)
+    if sufficient is not None:
+        metrics["sufficient_gbit_s"] = sufficient / GBIT
+    return metrics
+
+
+def _overlap_metrics(
+    instance: WanTraining, plan: SchedulePlan, bandwidth: float | None
+) -> dict[str, Metric]:
+    """Return how long each fragment may take without stalling training, and how long it takes."""
+    # The first two metrics do not depend on the bandwidth, so any placeholder will do for them.
+    hiding = hiding_of(instance, plan, bandwidth or GBIT)
+    metrics: dict[str, Metric] = {
+        "hidden_from_gbit_s": None if hiding.bandwidth is None else hiding.bandwidth / GBIT,
+        "fragment_window": hiding.window.tolist(),
+    }
+    if bandwidth is None:
+        return metrics
+
+    all_reduce_time = float(hiding.transfer.sum())
     return metrics | {
-        "all_reduce_time": float(found.transfer.sum()),
-        "fragment_transfer": found.transfer.tolist(),
-        "fragment_hidden": found.is_hidden.tolist(),
-        "closed_form_utilisation": _closed_form(instance, plan, float(found.transfer.sum())),
+        "all_reduce_time": all_reduce_time,
+        "fragment_transfer": hiding.transfer.tolist(),
+        "fragment_hidden": hiding.is_hidden.tolist(),
+        "closed_form_utilisation": _closed_form_utilisation(instance, plan, all_reduce_time),
     }
 
 
-def _closed_form(instance: WanTraining, plan: SchedulePlan, all_reduce: float) -> float | None:
-    """Return the utilisation of the long run where a closed form is known."""
+def _closed_form_utilisation(
+    instance: WanTraining, plan: SchedulePlan, all_reduce_time: float
+) -> float | None:
+    """Return the utilisation in the long run; `None` if no closed form is known."""
     model = instance.model
     if plan.schedule == "co2":
-        return float(co2_utilisation(plan.inner_steps, model.step_time, np.array([all_reduce]))[0])
-    if instance.rules != "table" or plan.schedule not in ("dp", "diloco"):
-        return None
-    # Without pieces or delay DiLoCo is data parallelism in one step of H; so is H = 1.
-    return diloco_utilisation(plan.inner_steps, model.layers, model.step_time, all_reduce)
+        utilisation = co2_utilisation(
+            plan.inner_steps, model.step_time, np.array([all_reduce_time])
+        )
+        return float(utilisation[0])
+
+    # The formula for DiLoCo assumes one all-reduce per layer, as the rules `table` have it. Data
+    # parallelism is its special case with a period of one step.
+    if instance.rules == "table" and plan.schedule in ("dp", "diloco"):
+        return diloco_utilisation(plan.inner_steps, model.layers, model.step_time, all_reduce_time)
+    return None

@@ -1,8 +1,13 @@
-"""The plan: what is sent together and when; and every variant that an instance allows."""
+"""Synchronisation plans, and the variants from which they are built.
+
+A *variant* is one combination of the instance's `choices`: a schedule, its period (the inner steps
+H), a precision and so on. `plan_of` expands it to a plan, which assigns each layer to a *fragment*,
+and each fragment to the step of the period that sends it.
+"""
 
 import math
 from itertools import product
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, cast
 
 import numpy as np
 from pydantic import Field
@@ -45,8 +50,19 @@ class RingPlan(SchedulePlan):
 
 PLANS = (SchedulePlan, RingPlan)
 
-FP4 = 4
+FP4_BITS = 4
 """Bits per parameter of the 4-bit outer gradients of Streaming DiLoCo."""
+
+
+class Costs(NamedTuple):
+    """The secondary objectives of a plan, in the order in which they break ties; less is better."""
+
+    memory: float
+    """The bytes that a site needs beyond plain data parallelism."""
+    period: int
+    """The steps between two synchronisations of the same parameters."""
+    staleness: int
+    """The steps that are computed while an all-reduce is in flight."""
 
 
 class Variant(NamedTuple):
@@ -77,66 +93,86 @@ def variants_of(
     """Return the variants of one schedule, in the order of the lists."""
     if schedule == "dp":
         return [Variant("dp", 1, gradient_bits)]
-    whole = product(choices.inner_steps, outer_bits)
+
+    periods_and_bits = product(choices.inner_steps, outer_bits)
     if schedule in ("diloco", "co2"):
-        return [Variant(schedule, steps, bits) for steps, bits in whole]
+        return [Variant(schedule, steps, bits) for steps, bits in periods_and_bits]
+
+    # The two streaming schedules also choose their fragments.
     delays: tuple[int | None, ...] = choices.overlap_steps if schedule == "overlap" else (None,)
     intervals: tuple[int | None, ...] = choices.fragment_interval or (None,)
+    combinations = product(periods_and_bits, choices.fragment_layers, intervals, delays)
     return [
         Variant(schedule, steps, bits, layers, interval, delay)
-        for (steps, bits), layers, interval, delay in product(
-            whole, choices.fragment_layers, intervals, delays
-        )
+        for (steps, bits), layers, interval, delay in combinations
     ]
 
 
 def allowed_variants(instance: Fields) -> list[Variant]:
-    """Return every variant that the choices allow, whatever the limits say."""
+    """Return every variant that the choices allow, including those that exceed the limits."""
     choices = instance.choices
-    bits = (instance.model.gradient_bits, choices.outer_bits)
-    return [found for name in choices.schedules for found in variants_of(name, choices, *bits)]
+    variants = []
+    for schedule in choices.schedules:
+        variants += variants_of(schedule, choices, instance.model.gradient_bits, choices.outer_bits)
+    return variants
 
 
 def family(instance: Fields, name: str) -> list[Variant]:
-    """Return the variants of a published method, be they allowed or not.
+    """Return the variants of a published method, even if the choices do not list its schedule.
 
-    `name` is a schedule or `fp4`, which is `overlap` with 4 bits. All others send the most bits
-    that the choices name.
+    `name` is a schedule, which then uses the highest precision among the choices, or `fp4`, which
+    is `overlap` with 4 bits.
     """
     choices = instance.choices
-    schedule: Schedule = "overlap" if name == "fp4" else name  # type: ignore[assignment]
-    bits = FP4 if name == "fp4" else max(choices.outer_bits)
-    return variants_of(schedule, choices, instance.model.gradient_bits, (bits,))
+    gradient_bits = instance.model.gradient_bits
+    if name == "fp4":
+        return variants_of("overlap", choices, gradient_bits, (FP4_BITS,))
+    return variants_of(cast("Schedule", name), choices, gradient_bits, (max(choices.outer_bits),))
 
 
 def count_variants(choices: Choices) -> int:
-    """Return how many variants there are, without listing them."""
-    whole = len(choices.inner_steps) * len(choices.outer_bits)
-    pieces = whole * len(choices.fragment_layers) * max(1, len(choices.fragment_interval))
-    counts = {"dp": 1, "streaming": pieces, "overlap": pieces * len(choices.overlap_steps)}
-    return sum(counts.get(name, whole) for name in choices.schedules)
+    """Return the number of allowed variants, without listing them."""
+    unfragmented = len(choices.inner_steps) * len(choices.outer_bits)
+    streaming = unfragmented * len(choices.fragment_layers) * max(1, len(choices.fragment_interval))
+    count_by_schedule = {
+        "dp": 1,
+        "diloco": unfragmented,
+        "co2": unfragmented,
+        "streaming": streaming,
+        "overlap": streaming * len(choices.overlap_steps),
+    }
+    return sum(count_by_schedule[schedule] for schedule in choices.schedules)
 
 
 def plan_of(variant: Variant, layers: int) -> SchedulePlan:
-    """Return the plan of a variant for a model of that many layers.
+    """Return the plan of a variant for a model of L = `layers` layers.
 
-    With k layers per fragment there are P = ceil(L / k) fragments, fragment p of the layers p,
-    p + P, p + 2P, ... It is sent in the steps that leave the rest p i (modulo the period), i being
-    the interval; without an interval in step floor(p H / P).
+    With k layers per fragment there are P = ceil(L / k) interleaved fragments: fragment p has the
+    layers p, p + P, p + 2 P, and so on. It is sent in step p x `fragment_interval` modulo the
+    period H, or without an interval in step floor(p H / P).
     """
-    period, size = variant.inner_steps, variant.fragment_layers
-    fragments = 1 if size is None else math.ceil(layers / size)
-    place = np.arange(fragments, dtype=np.int64)
+    period = variant.inner_steps
+    fragment_count = 1
+    if variant.fragment_layers is not None:
+        fragment_count = math.ceil(layers / variant.fragment_layers)
+
+    fragments = np.arange(fragment_count, dtype=np.int64)
     if variant.fragment_interval is None:
-        rest = place * period // fragments
+        offset = fragments * period // fragment_count
     else:
-        rest = place * variant.fragment_interval % period
-    delay = period if variant.schedule == "co2" else variant.overlap_steps or 0
+        offset = fragments * variant.fragment_interval % period
+
+    # CO2 computes a whole period while its all-reduce is in flight.
+    overlap_steps = variant.overlap_steps or 0
+    if variant.schedule == "co2":
+        overlap_steps = period
+
     return SchedulePlan(
         schedule=variant.schedule,
         inner_steps=period,
-        fragment=np.arange(layers, dtype=np.int64) % fragments,
-        send_step=np.where(rest == 0, period, rest),
-        overlap_steps=delay,
+        fragment=np.arange(layers, dtype=np.int64) % fragment_count,
+        # Steps count from 1 to H, so offset 0 is the last step of the period.
+        send_step=np.where(offset == 0, period, offset),
+        overlap_steps=overlap_steps,
         bits=variant.bits,
     )

@@ -1,65 +1,118 @@
-"""Sites that are linked unevenly: a ring reduces at the speed of its slowest link."""
+"""Rings through sites with different link bandwidths, and proofs that no faster ring exists.
+
+A ring all-reduce runs at the bandwidth of its slowest link. A ring that is faster than some value
+is thus a Hamiltonian cycle in the graph of the links above that value.
+"""
+
+from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.wan_training.fields import Link
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import RingPlan, SchedulePlan
 
-TABLE_SITES = 20
-"""Up to so many sites `has_no_ring` decides; its table has 2^(n - 1) bits for each."""
+MAX_EXACT_SITES = 20
+"""Up to this many sites `has_no_ring` is exact; for n sites it needs 2^(n - 1) bits per site."""
 
 
-def rates_of(link: Link) -> FloatArray:
-    """Return B/s (n, n) between `link.sites`: the slowest entry of a pair, 0 without any."""
-    place = {name: at for at, name in enumerate(link.sites)}
-    rates = np.zeros((len(place), len(place)))
+class Hop(NamedTuple):
+    """The link between two neighbours in a ring."""
+
+    bandwidth: float
+    """In B/s; 0 if the two sites have no link."""
+    name: str
+
+
+def bandwidth_matrix(link: Link) -> FloatArray:
+    """Return the symmetric matrix of bandwidths in B/s between `link.sites`; 0 means no link."""
+    index_of = {name: index for index, name in enumerate(link.sites)}
+    bandwidths = np.zeros((len(index_of), len(index_of)))
+
+    # If a pair is listed several times, its slowest entry is written last and counts.
     for pair in sorted(link.between, key=lambda pair: -pair.bandwidth):
-        rates[place[pair.a], place[pair.b]] = rates[place[pair.b], place[pair.a]] = pair.bandwidth
-    return rates
+        a, b = index_of[pair.a], index_of[pair.b]
+        bandwidths[a, b] = bandwidths[b, a] = pair.bandwidth
+    return bandwidths
 
 
-def hops(link: Link, ring: tuple[str, ...]) -> list[tuple[float, str]]:
-    """Return B/s and name of each link of a ring through all sites."""
-    rates, at = rates_of(link), link.sites.index
-    ends = zip(ring, ring[1:] + ring[:1], strict=True)
-    return [(float(rates[at(a), at(b)]), f"{a} - {b}") for a, b in ends]
+def slowest_hop(link: Link, ring: tuple[str, ...]) -> Hop:
+    """Return the bottleneck of a ring, given as the names of its sites in order."""
+    bandwidths = bandwidth_matrix(link)
+    sites = link.sites
+
+    hops = []
+    for site, successor in zip(ring, ring[1:] + ring[:1], strict=True):
+        bandwidth = float(bandwidths[sites.index(site), sites.index(successor)])
+        hops.append(Hop(bandwidth, f"{site} - {successor}"))
+    return min(hops)
 
 
-def evenly(instance: WanTraining, bandwidth: float) -> WanTraining:
+def with_uniform_link(instance: WanTraining, bandwidth: float) -> WanTraining:
     """Return the instance with all its sites linked at one bandwidth."""
-    even = {"between": (), "bandwidth": bandwidth, "participants": len(instance.link.sites)}
+    changes = {"between": (), "bandwidth": bandwidth, "participants": len(instance.link.sites)}
     fields = {name: getattr(instance, name) for name in WanTraining.model_fields}
-    return WanTraining.model_construct(**{**fields, "link": instance.link.model_copy(update=even)})
+    fields["link"] = instance.link.model_copy(update=changes)
+    return WanTraining.model_construct(**fields)
 
 
 def on_ring(instance: WanTraining, plan: SchedulePlan) -> WanTraining:
-    """Return the instance as a schedule sees it: with the bandwidth of its ring, if it has one."""
+    """Return the instance with a uniform link as fast as the plan's ring, if it has one."""
     if isinstance(plan, RingPlan) and instance.link.between:
-        return evenly(instance, min(hops(instance.link, plan.ring))[0])
+        return with_uniform_link(instance, slowest_hop(instance.link, plan.ring).bandwidth)
     return instance
 
 
-def has_no_ring(rates: FloatArray, above: float) -> bool:
-    """Return whether it is proved that the links faster than `above` hold no ring of all sites."""
-    linked, sites = rates > above, len(rates)
-    if sites > TABLE_SITES:
-        # A ring stays connected when any one site is taken out.
-        for site in range(sites):
-            reach = np.delete(np.delete(linked + np.eye(sites), site, 0), site, 1)
-            if not np.linalg.matrix_power(reach, sites).all():
-                return True
-        return False
-    # Bit S of paths[v]: a path from the last site through the set S ends in v (Held and Karp).
-    others = range(sites - 1)
-    lacking: list[int] = []  # by site: the bits of the sets without it
-    for v in others:
-        lacking = [*(sets | sets << 2**v for sets in lacking), (1 << 2**v) - 1]
-    paths = [int(linked[-1, v]) << 2**v for v in others]
-    for _ in range(sites - 2):
-        before = [0] * len(others)
-        for u, v in np.argwhere(linked[:-1, :-1]).tolist():
-            before[v] |= paths[u]
-        paths = [(before[v] & lacking[v]) << 2**v for v in others]
-    return not any(paths[v] and linked[v, -1] for v in others)
+def has_no_ring(bandwidths: FloatArray, above: float) -> bool:
+    """Return whether the links faster than `above` provably contain no ring through all sites.
+
+    With more than `MAX_EXACT_SITES` sites, `False` does not imply that there is such a ring.
+    """
+    linked = bandwidths > above
+    if len(linked) > MAX_EXACT_SITES:
+        # A ring stays connected when any one site is removed.
+        return not _is_biconnected(linked)
+    return not _has_hamiltonian_cycle(linked)
+
+
+def _is_biconnected(linked: BoolArray) -> bool:
+    """Return whether a graph, given as an adjacency matrix, is connected without any one site."""
+    sites = len(linked)
+    with_loops = linked + np.eye(sites)
+    for site in range(sites):
+        # With loops, the k-th power is positive for the pairs that are at most k links apart.
+        without_site = np.delete(np.delete(with_loops, site, axis=0), site, axis=1)
+        if not np.linalg.matrix_power(without_site, sites).all():
+            return False
+    return True
+
+
+def _has_hamiltonian_cycle(linked: BoolArray) -> bool:
+    """Run the Held-Karp dynamic program over paths that start at the last site, the *root*.
+
+    A subset S of the other sites is numbered by its bit mask. A *collection* of subsets is one
+    large integer, in which bit number S is set if S belongs to it. If no subset of a collection
+    contains site v, a shift left by 2^v adds v to all of them at once.
+    """
+    root = len(linked) - 1
+    others = range(root)
+
+    # `without[v]` is the collection of all subsets that lack v. Each further site doubles the
+    # subsets: the 2^site known ones, which lack it, and each of them with it.
+    without: list[int] = []
+    for site in others:
+        without = [subsets | (subsets << 2**site) for subsets in without]
+        without.append((1 << 2**site) - 1)
+
+    # `paths[v]` is the collection of the S for which a path from the root visits just S and ends in
+    # v. It starts with the paths of one link, and each round extends all paths by a link.
+    paths = [1 << 2**v if linked[root, v] else 0 for v in others]
+    for _ in range(len(others) - 1):
+        at_neighbours = [0] * len(others)
+        for u, v in np.argwhere(linked[:root, :root]).tolist():
+            at_neighbours[v] |= paths[u]
+        paths = [(at_neighbours[v] & without[v]) << 2**v for v in others]
+
+    # Every remaining path visits all sites, and needs only a link back to the root.
+    return any(paths[v] and linked[v, root] for v in others)

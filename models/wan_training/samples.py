@@ -10,14 +10,16 @@ SCHEDULES = ("dp", "diloco", "streaming", "overlap", "co2")
 def draw(rng: np.random.Generator) -> dict[str, Any]:
     """Return the data of a random instance with a few variants; not every one has a plan."""
     layers = int(rng.integers(1, 9))
-    kept = [name for name in SCHEDULES if rng.random() < 0.6] or ["diloco"]
+    schedules = [name for name in SCHEDULES if rng.random() < 0.6] or ["diloco"]
     periods = sorted({int(rng.integers(3, 9)), int(rng.integers(9, 20))})
+
     link: dict[str, Any] = {
         "bandwidth": f"{10 ** rng.uniform(-1, 2):.4g} Gbit/s",
         "participants": int(rng.choice([2, 2, 4])),
     }
     if rng.random() < 0.3:
         link["latency"] = f"{rng.uniform(0, 20):.3g} ms"
+
     data: dict[str, Any] = {
         "problem": "wan_training",
         "schema_version": 1,
@@ -29,7 +31,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         },
         "link": link,
         "choices": {
-            "schedules": kept,
+            "schedules": schedules,
             "inner_steps": periods,
             "fragment_layers": sorted({1, int(rng.integers(1, layers + 1))}),
             "overlap_steps": [1, 2],
@@ -40,6 +42,8 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "search": {"rule": str(rng.choice(["continuous", "grid", "published"]))},
         "objective": str(rng.choice(["required_bandwidth", "utilisation"])),
     }
+
+    # Some instances also get optional fields.
     if rng.random() < 0.5:
         data["choices"]["fragment_interval"] = [1, 2]
     if rng.random() < 0.2:

@@ -1,19 +1,25 @@
-"""Simulates compute nodes and one first-in-first-out link, for many bandwidths at once.
+"""Simulation of training steps and their all-reduces on one link, for many bandwidths at once.
 
-Two published sets of rules are offered. `table` is what reproduces the utilisation table of
-Streaming DiLoCo (arXiv 2501.18512): equal compute nodes per layer, one all-reduce per layer.
-`web_simulator` follows the DiLoCo Bandwidth Simulator of its first author
-(arthurdouillard.com/diloco): a third of the step is forward, and gradients become ready in equal
-buckets during the rest. That all of them must be there before the next forward pass is our reading.
+A step is a forward pass and a backward pass. A plan groups the layers into *fragments*, and sends
+each fragment in one step of every *period*. An all-reduce is *released* when the backward pass has
+produced its gradients, and the link serves all-reduces one at a time in order of release. The
+forward pass that begins `delay` steps after the next one needs the results, and waits for them.
 
-Only steps in which something is sent or waited for are looked at. Inside a step the recursions of
-the compute chain and of the queue unroll into running maxima over the parts, so that one numpy
-expression handles a step at every bandwidth. Once the state at the end of a period repeats, the
-rest of the periods take equally long (the system is linear in max-plus algebra).
+The timing within a step follows one of two published sets of rules:
+
+- `table` reproduces the utilisation table of Streaming DiLoCo (arXiv 2501.18512). A step of L
+  layers consists of 3 L - 1 equally long operations: each layer's forward pass, weight gradient
+  and, except in the first layer, activation gradient. Each layer has its own all-reduce.
+- `web_simulator` follows the DiLoCo Bandwidth Simulator (arthurdouillard.com/diloco). A third of
+  the step is forward, and a fragment is released in equal buckets during the rest. That the forward
+  pass needs all buckets before it starts is our reading.
+
+Only steps that send or wait are simulated. Once the state at the end of a period repeats, all
+further periods take equally long (the system is linear in max-plus algebra), and are skipped.
 """
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import numpy as np
 
@@ -22,276 +28,355 @@ from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan
 
 BUCKETS = 128
-"""Buckets of the web simulator in which a gradient becomes ready."""
+"""The number of all-reduces per fragment under the rules `web_simulator`."""
 PERIODS = 6
-"""Periods that the rules of the table count."""
+"""The number of periods that the rules `table` simulate."""
 DP_STEPS = 30
-"""Steps of data parallelism that the rules of the table count."""
+"""The number of steps that the rules `table` simulate for data parallelism."""
 WEB_STEPS = 2_000
-"""Steps that the web simulator counts (but no fewer than `PERIODS` periods here)."""
-SAME = 1e-12
-"""Share of a period's length within which two states are taken for the same."""
+"""The number of steps that the web simulator runs; we run at least `PERIODS` periods."""
+STATE_TOLERANCE = 1e-12
+"""Two states are equal if their times differ by at most this share of a period."""
+MIN_SHOWN_WAIT = 1e-6
+"""A timeline leaves out waits below this share of a step, such as rounding errors."""
+
+Interval = tuple[float, float]
+"""A start and an end, in seconds."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class AllReduces:
-    """The all-reduces of what is sent in one step, in the order in which the link takes them.
+    """The all-reduces of one step, in the order in which the link serves them.
 
-    An entry may stand for several that follow each other.
+    An entry may stand for several consecutive all-reduces.
     """
 
     share: FloatArray
-    """Share of the model that each entry carries."""
-    starts: FloatArray
-    """How many all-reduces each entry stands for."""
+    """The share of the model that each entry carries."""
+    count: FloatArray
+    """The number of all-reduces in each entry; each of them pays the link's latency."""
     release: FloatArray
-    """Seconds from the end of the forward pass until it can be sent."""
-    tail: FloatArray
-    """Seconds of the forward pass from the first use of its parameters to the end."""
+    """The seconds from the end of the step's forward pass until the entry can be sent."""
+    remaining_forward: FloatArray
+    """The seconds that a forward pass still takes from the moment when it needs the entry."""
 
 
 @dataclass(frozen=True, slots=True)
-class Profile:
-    """The inside of a step that waits for nothing."""
+class StepProfile:
+    """The timing within a step that never waits."""
 
     rules: Literal["table", "web_simulator"]
     layers: int
     step_time: float
 
     @property
-    def node(self) -> float:
-        """Seconds of one compute node of the table: T / (3 L - 1)."""
+    def operation(self) -> float:
+        """The seconds of one of the 3 L - 1 operations of the rules `table`."""
         return self.step_time / (3 * self.layers - 1)
 
     @property
     def forward(self) -> float:
-        """Seconds of the forward pass: one node per layer, or a third of the step."""
-        return self.layers * self.node if self.rules == "table" else self.step_time / 3
+        """The seconds of the forward pass."""
+        return self.layers * self.operation if self.rules == "table" else self.step_time / 3
 
     @property
     def backward(self) -> float:
-        """Seconds of the backward pass."""
+        """The seconds of the backward pass."""
         return self.step_time - self.forward
 
-    def all_reduces(self, sent: IntArray) -> AllReduces:
-        """Return the all-reduces of a set of layers, each given once."""
-        return self._layers(sent) if self.rules == "table" else self._buckets(len(sent))
+    def all_reduces(self, fragment: IntArray) -> AllReduces:
+        """Return the all-reduces of a fragment, given as its layers."""
+        if self.rules == "table":
+            return self._per_layer(fragment)
+        return self._in_buckets(len(fragment))
 
-    def _layers(self, sent: IntArray) -> AllReduces:
-        """Backward goes from the last layer down: activation, then weight gradient.
+    def _per_layer(self, fragment: IntArray) -> AllReduces:
+        """Return one all-reduce per layer, from the last layer down as in the backward pass."""
+        layer = np.sort(fragment)[::-1]
+        layers_from_top = (self.layers - layer).astype(np.float64)
 
-        The first layer has no activation gradient, so it is ready one node earlier.
+        # Each layer has two backward operations, but layer 0 needs no activation gradient.
+        backward_operations = 2 * layers_from_top
+        backward_operations[layer == 0] -= 1
+        return AllReduces(
+            share=np.full(len(layer), 1 / self.layers),
+            count=np.ones(len(layer)),
+            release=backward_operations * self.operation,
+            remaining_forward=layers_from_top * self.operation,
+        )
+
+    def _in_buckets(self, fragment_size: int) -> AllReduces:
+        """Return a fragment's buckets as two entries: all but the last bucket, and the last.
+
+        Only the end of the last bucket matters. As the buckets are equally long and released at
+        even intervals, the release of either the first or the last one determines that end.
         """
-        layer = np.sort(sent)[::-1]
-        height = (self.layers - layer).astype(np.float64)
-        nodes = 2 * height - (layer == 0)
-        share = np.full(len(layer), 1 / self.layers)
-        return AllReduces(share, np.ones(len(layer)), nodes * self.node, height * self.node)
-
-    def _buckets(self, count: int) -> AllReduces:
-        """Return the buckets as two entries, which end at the same time as one entry for each.
-
-        They become ready at even intervals and are equally long, so that r_j - D_(j-1) is linear
-        in j: the first or the last decides when the link is done, and only that is waited for.
-        """
-        number = np.array([BUCKETS - 1.0, 1.0])
-        release = np.array([1 / BUCKETS, 1.0]) * self.backward
-        share = number * (count / self.layers / BUCKETS)
-        return AllReduces(share, number, release, np.full(2, self.forward))
+        count = np.array([BUCKETS - 1.0, 1.0])
+        return AllReduces(
+            share=count * (fragment_size / self.layers / BUCKETS),
+            count=count,
+            release=np.array([1 / BUCKETS, 1.0]) * self.backward,
+            remaining_forward=np.full(2, self.forward),
+        )
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Timing:
-    """What the simulation needs to know of a plan."""
+    """A plan, compiled for the simulation."""
 
-    profile: Profile
+    profile: StepProfile
     period: int
     delay: int
-    """Further steps until what was sent must be there; 0: before the next step's forward pass."""
+    """The steps that may overlap with an all-reduce: step s + 1 + `delay` needs what s sends."""
     steps: int
-    """Steps that are counted."""
+    """The number of steps to simulate."""
     sends: dict[int, AllReduces]
-    """Step of the period (1 to `period`) -> what is sent in it."""
+    """The all-reduces by step of the period, from 1 to `period`; most steps may have none."""
     latency: float
-    """Seconds of start-up of every all-reduce."""
+    """The start-up time of every all-reduce, in seconds."""
+
+    def active_steps(self) -> set[int]:
+        """Return the steps of the period, from 1, that send all-reduces or need their results."""
+        needing_steps = {(step + self.delay) % self.period + 1 for step in self.sends}
+        return set(self.sends) | needing_steps
 
 
 def timing_of(instance: WanTraining, plan: SchedulePlan) -> Timing:
-    """Compile a plan whose columns fit the instance (see `evaluate` for those that do not)."""
+    """Compile a plan that is well formed: `evaluate` reports no `plan-shape` or `unknown-step`."""
     model = instance.model
-    profile = Profile(instance.rules, model.layers, model.step_time)
-    fragments = [profile.all_reduces(layers) for layers in fragment_layers(plan)]
-    sends = {
-        step: _merge([fragments[each] for each in np.flatnonzero(plan.send_step == step)])
-        for step in sorted(set(plan.send_step.tolist()))
-    }
+    profile = StepProfile(instance.rules, model.layers, model.step_time)
+    by_fragment = [profile.all_reduces(layers) for layers in fragment_layers(plan)]
+
+    sends = {}
+    for step in sorted(set(plan.send_step.tolist())):
+        fragments = np.flatnonzero(plan.send_step == step)
+        sends[step] = _merge_by_release([by_fragment[fragment] for fragment in fragments])
+
     return Timing(
         profile=profile,
         period=plan.inner_steps,
         delay=plan.overlap_steps,
-        steps=counted_steps(instance, plan),
+        steps=simulated_steps(instance, plan),
         sends=sends,
         latency=instance.link.latency,
     )
 
 
 def fragment_layers(plan: SchedulePlan) -> list[IntArray]:
-    """Return the layers of each fragment, in rising order."""
-    order = np.argsort(plan.fragment, kind="stable")
-    counts = np.bincount(plan.fragment, minlength=len(plan.send_step))
-    return np.split(order, np.cumsum(counts)[:-1])
+    """Return the layers of each fragment, in ascending order."""
+    layers_by_fragment = np.argsort(plan.fragment, kind="stable")
+    fragment_sizes = np.bincount(plan.fragment, minlength=len(plan.send_step))
+    return np.split(layers_by_fragment, np.cumsum(fragment_sizes)[:-1])
+
+
+def all_reduce_bytes(instance: WanTraining, plan: SchedulePlan) -> float:
+    """Return the bytes that each site sends in a ring all-reduce of the whole model."""
+    sites = instance.link.participants
+    return plan.bits / 8 * instance.model.parameters * 2 * (1 - 1 / sites)
 
 
 def transfer_seconds(
     instance: WanTraining, plan: SchedulePlan, bandwidth: FloatArray
 ) -> FloatArray:
-    """Return the seconds of an all-reduce of the whole model at each bandwidth, in B/s."""
-    sites = instance.link.participants
-    size = plan.bits / 8 * instance.model.parameters * 2 * (1 - 1 / sites)
-    return np.asarray(size / bandwidth, dtype=np.float64)
+    """Return the seconds to all-reduce the model at each bandwidth in B/s, without latency."""
+    return np.asarray(all_reduce_bytes(instance, plan) / bandwidth, dtype=np.float64)
 
 
-def counted_steps(instance: WanTraining, plan: SchedulePlan) -> int:
-    """Return how many steps the rules count."""
+def simulated_steps(instance: WanTraining, plan: SchedulePlan) -> int:
+    """Return the number of steps over which the instance's rules measure utilisation."""
     if instance.rules == "web_simulator":
         return max(WEB_STEPS, PERIODS * plan.inner_steps)
     return DP_STEPS if plan.schedule == "dp" else PERIODS * plan.inner_steps
 
 
-def _merge(found: list[AllReduces]) -> AllReduces:
-    """Return several fragments of one step as one: first released, first sent."""
-    share, starts, release, tail = (
-        np.concatenate([getattr(parts, name) for parts in found])
-        for name in ("share", "starts", "release", "tail")
-    )
+def _merge_by_release(fragments: list[AllReduces]) -> AllReduces:
+    """Merge the all-reduces of several fragments that are sent in the same step."""
+    share = np.concatenate([fragment.share for fragment in fragments])
+    count = np.concatenate([fragment.count for fragment in fragments])
+    release = np.concatenate([fragment.release for fragment in fragments])
+    remaining_forward = np.concatenate([fragment.remaining_forward for fragment in fragments])
+
     order = np.argsort(release, kind="stable")
-    return AllReduces(share[order], starts[order], release[order], tail[order])
+    return AllReduces(share[order], count[order], release[order], remaining_forward[order])
 
 
-class _Machine:
-    """The clock of the compute nodes, the clock of the link, and what is under way."""
+class _InFlight(NamedTuple):
+    """All-reduces that have been sent, and whose results no step has used yet."""
+
+    all_reduces: AllReduces
+    finish: FloatArray
+    """The time [bandwidths, entries] at which each entry is complete."""
+
+
+class _Simulator:
+    """The state of a run at the end of a step. Times have one entry per bandwidth."""
 
     def __init__(self, timing: Timing, transfer: FloatArray) -> None:
-        self.timing, self.transfer = timing, transfer
-        self.now = np.zeros(len(transfer))
-        self.free = np.zeros(len(transfer))
+        self.timing = timing
+        self.transfer = transfer
+
         self.step = 0
-        self.pending: dict[int, tuple[AllReduces, FloatArray]] = {}
+        """The last completed step; steps count from 1."""
+        self.now = np.zeros(len(transfer))
+        """The time at which that step ended."""
+        self.link_free_at = np.zeros(len(transfer))
+        self.in_flight: dict[int, _InFlight] = {}
+        """The all-reduces by the step that needs their results."""
 
     def advance(self, step: int) -> None:
-        """Compute up to the end of `step`; nothing happens in the steps before it."""
+        """Run to the end of `step`. The steps before it must neither send nor wait."""
         profile = self.timing.profile
-        forward_end = self.now + (step - 1 - self.step) * profile.step_time + profile.forward
-        if step in self.pending:
-            parts, finish = self.pending.pop(step)
-            forward_end = np.maximum(forward_end, (finish + parts.tail).max(axis=1))
-        sent = self.timing.sends.get((step - 1) % self.timing.period + 1)
+        quiet_steps = step - 1 - self.step
+        forward_end = self.now + quiet_steps * profile.step_time + profile.forward
+
+        # The forward pass can use each entry only when it is complete.
+        if step in self.in_flight:
+            needed, finish = self.in_flight.pop(step)
+            forward_end = np.maximum(forward_end, (finish + needed.remaining_forward).max(axis=1))
+
+        step_of_period = (step - 1) % self.timing.period + 1
+        sent = self.timing.sends.get(step_of_period)
         if sent is not None:
-            self.pending[step + 1 + self.timing.delay] = sent, self._send(sent, forward_end)
-        self.now, self.step = forward_end + profile.backward, step
+            needing_step = step + 1 + self.timing.delay
+            self.in_flight[needing_step] = _InFlight(sent, self._send(sent, forward_end))
+
+        self.now = forward_end + profile.backward
+        self.step = step
 
     def _send(self, sent: AllReduces, forward_end: FloatArray) -> FloatArray:
-        """Return when each part is reduced, shape (bandwidths, parts); the link works in order.
+        """Queue all-reduces on the link, and return their finish times [bandwidths, entries].
 
-        finish_k = max(free, max over j <= k of (release_j - D_(j-1))) + D_k, with D_k the seconds
-        that the parts up to k take.
+        The queue obeys finish[k] = max(finish[k - 1], release[k]) + duration[k]. With D[k] as the
+        total duration of the entries up to k, this unrolls to a running maximum:
+
+            finish[k] = max(link_free_at, max over j <= k of (release[j] - D[j - 1])) + D[k]
         """
-        length = self.transfer[:, None] * sent.share + sent.starts * self.timing.latency
-        total = np.cumsum(length, axis=1)
-        start = forward_end[:, None] + sent.release - (total - length)
-        finish = np.maximum(np.maximum.accumulate(start, axis=1), self.free[:, None]) + total
-        self.free = finish[:, -1]
+        duration = self.transfer[:, None] * sent.share + sent.count * self.timing.latency
+        total_duration = np.cumsum(duration, axis=1)
+        shifted_release = forward_end[:, None] + sent.release - (total_duration - duration)
+        latest_release = np.maximum.accumulate(shifted_release, axis=1)
+        finish = np.maximum(latest_release, self.link_free_at[:, None]) + total_duration
+
+        self.link_free_at = finish[:, -1]
         return finish
 
-    def state(self) -> dict[int, FloatArray]:
-        """Return everything that decides about the future, relative to the clock and the step."""
-        waits = {due - self.step: finish for due, (_, finish) in self.pending.items()}
-        waits[0] = self.free[:, None]
-        return {due: finish - self.now[:, None] for due, finish in waits.items()}
+    def relative_state(self) -> dict[int, FloatArray]:
+        """Return all times that affect the future, relative to the present.
 
-    def skip(self, periods: int, length: FloatArray) -> None:
-        """Let whole periods pass, each of which takes `length` seconds."""
-        steps, shift = periods * self.timing.period, periods * length
-        self.now, self.free, self.step = self.now + shift, self.free + shift, self.step + steps
-        self.pending = {
-            due + steps: (parts, finish + shift[:, None])
-            for due, (parts, finish) in self.pending.items()
+        Key k > 0 has the finish times that are needed k steps from now, and key 0 the time at which
+        the link is free.
+        """
+        times = {step - self.step: sent.finish for step, sent in self.in_flight.items()}
+        times[0] = self.link_free_at[:, None]
+        return {key: time - self.now[:, None] for key, time in times.items()}
+
+    def skip(self, periods: int, period_time: FloatArray) -> None:
+        """Jump over whole periods of the steady state, which take `period_time` seconds each."""
+        steps = periods * self.timing.period
+        seconds = periods * period_time
+
+        self.step += steps
+        self.now = self.now + seconds
+        self.link_free_at = self.link_free_at + seconds
+        self.in_flight = {
+            step + steps: _InFlight(sent.all_reduces, sent.finish + seconds[:, None])
+            for step, sent in self.in_flight.items()
         }
 
 
 def makespan(timing: Timing, transfer: FloatArray) -> FloatArray:
-    """Return the seconds until all counted steps are computed and all that was sent is reduced.
+    """Return the seconds [bandwidths] until all steps and all their all-reduces are complete.
 
-    Parameters
-    ----------
-    transfer
-        Seconds of one all-reduce of the whole model without start-up, shape (n,).
-
-    Returns
-    -------
-    FloatArray
-        Shape (n,); convex and rising in `transfer`.
-
+    `transfer` [bandwidths] is the time of an all-reduce of the whole model, without latency. The
+    makespan is a convex and non-decreasing function of it.
     """
-    machine, period = _Machine(timing, transfer), timing.period
-    offsets = sorted({*timing.sends, *((s + timing.delay) % period + 1 for s in timing.sends)})
-    before, earlier = machine.state(), machine.now
-    while machine.step < timing.steps:
-        base = machine.step
-        last = min(period, timing.steps - base)
-        for offset in offsets:
-            if offset <= last:
-                machine.advance(base + offset)
-        machine.now = machine.now + (base + last - machine.step) * timing.profile.step_time
-        machine.step = base + last
-        state, length = machine.state(), machine.now - earlier
-        left = (timing.steps - machine.step) // period
-        if left > 1 and _same(before, state, SAME * length[:, None]):
-            machine.skip(left, length)
-        before, earlier = state, machine.now
-    ends = [finish.max(axis=1) for _, finish in machine.pending.values()]
-    return np.asarray(np.max([machine.now, *ends], axis=0), dtype=np.float64)
+    simulator = _Simulator(timing, transfer)
+    active_steps = sorted(timing.active_steps())
+    previous_state = simulator.relative_state()
+
+    while simulator.step < timing.steps:
+        # Simulate one period; the last one may be cut short.
+        start_step = simulator.step
+        start_time = simulator.now
+        end_step = min(start_step + timing.period, timing.steps)
+        for step_of_period in active_steps:
+            if start_step + step_of_period <= end_step:
+                simulator.advance(start_step + step_of_period)
+
+        # The remaining steps of the period only compute.
+        simulator.now = simulator.now + (end_step - simulator.step) * timing.profile.step_time
+        simulator.step = end_step
+
+        state = simulator.relative_state()
+        period_time = simulator.now - start_time
+        periods_left = (timing.steps - end_step) // timing.period
+        if periods_left > 1 and _is_steady(previous_state, state, period_time):
+            simulator.skip(periods_left, period_time)
+        previous_state = state
+
+    last_finishes = [sent.finish.max(axis=1) for sent in simulator.in_flight.values()]
+    return np.asarray(np.max([simulator.now, *last_finishes], axis=0), dtype=np.float64)
 
 
-def second_period(timing: Timing, transfer: float) -> dict[str, list[tuple[float, float]]]:
-    """Return when sites `compute` and `wait` and when the link has to `send`, in seconds.
-
-    It is the first period that waits for what an earlier one sent, and begins at 0; transfers may
-    reach beyond its ends. The waits of a step are put together before its forward pass.
-    """
-    machine, period = _Machine(timing, np.array([transfer])), timing.period
-    dues = ((step + timing.delay) % period + 1 for step in timing.sends)
-    offsets, step_time = sorted({*timing.sends, *dues, period}), timing.profile.step_time
-    sends: list[tuple[float, float]] = []
-    for base in range(0, (2 + timing.delay // period) * period, period):
-        begin, waits = float(machine.now[0]), []
-        for step in (base + offset for offset in offsets):
-            ready = float(machine.now[0]) + (step - 1 - machine.step) * step_time
-            machine.advance(step)
-            if (resumed := float(machine.now[0]) - step_time) > ready + 1e-6 * step_time:
-                waits.append((ready, resumed))
-            if step - base in timing.sends:
-                sent, (finish,) = machine.pending[step + 1 + timing.delay]
-                length = transfer * sent.share + sent.starts * timing.latency
-                sends += zip(finish - length, finish, strict=True)
-    edges = [begin, *(edge for wait in waits for edge in wait), float(machine.now[0])]
-    found = {
-        "compute": zip(edges[::2], edges[1::2], strict=True),
-        "wait": iter(waits),
-        "send": iter(sends),
-    }
-    return {
-        name: [(a - begin, b - begin) for a, b in spans if b > max(a, begin)]
-        for name, spans in found.items()
-    }
-
-
-def _same(
-    before: dict[int, FloatArray], after: dict[int, FloatArray], tolerance: FloatArray
+def _is_steady(
+    before: dict[int, FloatArray], after: dict[int, FloatArray], period_time: FloatArray
 ) -> bool:
-    """Return whether two states agree; what is over since long is as good as over now."""
-    return before.keys() == after.keys() and all(
-        before[due].shape == after[due].shape
-        and bool((np.abs(before[due].clip(0) - after[due].clip(0)) <= tolerance).all())
-        for due in after
-    )
+    """Return whether the relative states before and after a period agree at all bandwidths."""
+    if before.keys() != after.keys():
+        return False
+
+    tolerance = STATE_TOLERANCE * period_time[:, None]
+    for key in after:
+        if before[key].shape != after[key].shape:
+            return False
+
+        # A time in the past delays nothing, however long ago it was.
+        difference = np.abs(before[key].clip(min=0) - after[key].clip(min=0))
+        if not (difference <= tolerance).all():
+            return False
+    return True
+
+
+def second_period(timing: Timing, transfer: float) -> dict[str, list[Interval]]:
+    """Return a period's timeline: when the sites `compute` and `wait`, and when the link `send`s.
+
+    The period is the first that needs results of an earlier one, and begins at time 0. Transfers
+    may extend beyond its ends. All waits of a step are drawn before its forward pass.
+    """
+    simulator = _Simulator(timing, np.array([transfer]))
+    step_time = timing.profile.step_time
+    # With the last step among them, the simulator stops at the end of each period.
+    active_steps = sorted(timing.active_steps() | {timing.period})
+
+    # Keep the waits of the last simulated period, and all transfers.
+    sends: list[Interval] = []
+    for period_index in range(2 + timing.delay // timing.period):
+        period_start = float(simulator.now[0])
+        waits: list[Interval] = []
+        for step_of_period in active_steps:
+            step = period_index * timing.period + step_of_period
+            wait_start = float(simulator.now[0]) + (step - 1 - simulator.step) * step_time
+            simulator.advance(step)
+            wait_end = float(simulator.now[0]) - step_time
+            if wait_end > wait_start + MIN_SHOWN_WAIT * step_time:
+                waits.append((wait_start, wait_end))
+
+            if step_of_period in timing.sends:
+                sent, (finish,) = simulator.in_flight[step + 1 + timing.delay]
+                duration = transfer * sent.share + sent.count * timing.latency
+                sends += zip(finish - duration, finish, strict=True)
+
+    # The sites compute whenever they do not wait.
+    compute_starts = [period_start, *(end for _, end in waits)]
+    compute_ends = [*(start for start, _ in waits), float(simulator.now[0])]
+    computes = list(zip(compute_starts, compute_ends, strict=True))
+    return {
+        "compute": _relative_to(period_start, computes),
+        "wait": _relative_to(period_start, waits),
+        "send": _relative_to(period_start, sends),
+    }
+
+
+def _relative_to(origin: float, intervals: list[Interval]) -> list[Interval]:
+    """Return the non-empty intervals that end after `origin`, with times counted from it."""
+    return [(start - origin, end - origin) for start, end in intervals if end > max(start, origin)]

@@ -13,31 +13,36 @@ from planner.models.wan_training.simulation import fragment_layers
 def table(instance: WanTraining, plan: SchedulePlan) -> Table:
     """Return one row per fragment of the model, in the order in which they are sent.
 
-    What is sent after a step has to be there `overlap_steps` steps later. The size is that of the
-    fragment; a ring all-reduce of M sites sends 2 (1 - 1/M) times as much.
+    The size is that of the fragment itself; a ring all-reduce of M sites sends 2 (1 - 1/M) times as
+    much. Fragments and layers are shown counted from 1.
     """
     model = instance.model
-    layers = fragment_layers(plan)
-    order = np.argsort(plan.send_step, kind="stable")
+    layers_by_fragment = fragment_layers(plan)
+    fragment_of_row = np.argsort(plan.send_step, kind="stable")
 
-    def make(rows: IntArray) -> list[Column]:
-        at = order[rows]
-        mine = [layers[fragment] for fragment in at.tolist()]
-        share = np.array([len(each) for each in mine]) / model.layers
-        texts = np.array([_runs(each) for each in mine], dtype=object)
+    def columns_of(rows: IntArray) -> list[Column]:
+        fragments = fragment_of_row[rows]
+        layers_by_row = [layers_by_fragment[fragment] for fragment in fragments.tolist()]
+        share = np.array([len(layers) for layers in layers_by_row]) / model.layers
+        texts = np.array([_layer_text(layers) for layers in layers_by_row], dtype=object)
         return [
-            Column("fragment", at + 1),
+            Column("fragment", fragments + 1),
             Column("layers", texts),
-            Column("sent after step", plan.send_step[at]),
-            Column("needed after step", plan.send_step[at] + plan.overlap_steps),
+            Column("sent after step", plan.send_step[fragments]),
+            Column("needed after step", plan.send_step[fragments] + plan.overlap_steps),
             Column("size", share * model.parameters * plan.bits / 8, SIZE),
         ]
 
-    return Table("fragments", len(plan.send_step), make)
+    return Table("fragments", len(plan.send_step), columns_of)
 
 
-def _runs(layers: IntArray) -> str:
-    """Return rising numbers from 1 in words, consecutive ones as `1 to 24`."""
-    parts = np.split(layers + 1, np.flatnonzero(np.diff(layers) != 1) + 1)
-    ends = [(int(part[0]), int(part[-1])) for part in parts if len(part)]
-    return ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in ends)
+def _layer_text(layers: IntArray) -> str:
+    """Return ascending layers as text, counted from 1: [0, 1, 2, 5] gives `1 to 3, 6`."""
+    run_starts = np.flatnonzero(np.diff(layers) != 1) + 1
+    texts = []
+    for run in np.split(layers + 1, run_starts):
+        if len(run) == 1:
+            texts.append(f"{run[0]}")
+        elif len(run) > 1:
+            texts.append(f"{run[0]} to {run[-1]}")
+    return ", ".join(texts)

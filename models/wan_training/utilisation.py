@@ -1,4 +1,9 @@
-"""Utilisation as a function of bandwidth, and the bandwidth that a target utilisation needs."""
+"""Utilisation as a function of bandwidth, and the bandwidth that a target utilisation needs.
+
+Utilisation is compute time over total time. `curve_of` gets it from the simulation, and
+`required_bandwidth` inverts that curve. The module ends with closed forms for three schedules. They
+describe the long run, and so leave out the start of training and its last all-reduce.
+"""
 
 import math
 from collections.abc import Callable
@@ -12,29 +17,27 @@ from planner.models.wan_training.plan import SchedulePlan
 from planner.models.wan_training.simulation import makespan, timing_of, transfer_seconds
 
 Curve = Callable[[FloatArray], FloatArray]
-"""From bandwidths in B/s, shape (n,), to utilisations from 0 to 1; rising."""
+"""A non-decreasing function from bandwidths [n] in B/s to utilisations [n] between 0 and 1."""
 
-NARROW = 1e-13
-"""Relative width at which the search for a bandwidth stops."""
-POINTS = 200
-"""Bandwidths tried at once while an interval is narrowed."""
-ROUNDING = 1e-11
-"""Relative error that thousands of steps may add up; a target missed by less is reached."""
+BANDWIDTH_TOLERANCE = 1e-13
+"""The relative width of the interval at which the search for a bandwidth stops."""
+POINTS_PER_ROUND = 200
+"""The number of bandwidths in each round of that search. A tuning value."""
+TARGET_TOLERANCE = 1e-11
+"""The relative error that thousands of steps may add up; a target missed by less is reached."""
 
 
 def curve_of(instance: WanTraining, plan: SchedulePlan) -> Curve:
-    """Return the utilisation of a plan as a function of bandwidth.
-
-    The share of the makespan that is computing; for CO2 the closed form of the long run.
-    """
+    """Return a plan's utilisation as a function of bandwidth; for CO2, from its closed form."""
     timing = timing_of(instance, plan)
-    model, starts = instance.model, instance.link.latency
+    step_time = instance.model.step_time
+    latency = instance.link.latency
 
     def utilisation(bandwidth: FloatArray) -> FloatArray:
         transfer = transfer_seconds(instance, plan, bandwidth)
         if plan.schedule == "co2":
-            return co2_utilisation(plan.inner_steps, model.step_time, transfer + starts)
-        return np.minimum(1.0, timing.steps * model.step_time / makespan(timing, transfer))
+            return co2_utilisation(plan.inner_steps, step_time, transfer + latency)
+        return np.minimum(1.0, timing.steps * step_time / makespan(timing, transfer))
 
     return utilisation
 
@@ -45,75 +48,90 @@ def grid(search: Search) -> FloatArray:
 
 
 def required_bandwidth(curve: Curve, target: float, search: Search) -> float | None:
-    """Return the bandwidth for a target under the rule of the search, or `None` out of reach.
+    """Return the bandwidth in B/s for a target utilisation; `None` if the range is too slow.
 
-    `published`: the largest grid point below which, and at which, the target is not reached; the
-    lowest point where every point reaches it. `grid`: the first point from which on it is reached.
-    `continuous`: the least bandwidth between the ends, to a relative 1e-13.
+    `search.rule` defines the result:
+
+    - `continuous`: the lowest bandwidth in the search range that reaches the target;
+    - `grid`: the first grid point that reaches it;
+    - `published`: the grid point before that one, if there is any.
     """
     if search.rule == "continuous":
-        return _least(curve, target, search.lowest, search.highest)
+        return _min_bandwidth(curve, target, search.lowest, search.highest)
+
+    # The running maximum removes dips that are due to rounding.
     points = grid(search)
-    reached = np.maximum.accumulate(curve(points)) >= target * (1 - ROUNDING)
-    if not reached[-1]:
+    reaches_target = np.maximum.accumulate(curve(points)) >= target * (1 - TARGET_TOLERANCE)
+    if not reaches_target.any():
         return None
-    first = int(np.argmax(reached))
-    return float(points[max(0, first - (search.rule == "published"))])
+
+    index = int(np.argmax(reaches_target))
+    if search.rule == "published":
+        index = max(0, index - 1)
+    return float(points[index])
 
 
-def _least(curve: Curve, target: float, low: float, high: float) -> float | None:
-    """Narrow the interval of the least bandwidth by a grid inside it, again and again."""
-    at_low, at_high = curve(np.array([low, high])) >= target * (1 - ROUNDING)
-    if not at_high:
+def _min_bandwidth(curve: Curve, target: float, low: float, high: float) -> float | None:
+    """Return the lowest bandwidth from `low` to `high` that reaches the target, or `None`.
+
+    This is like bisection, but the curve is vectorised, so each round tries a whole grid.
+    """
+    low_reaches, high_reaches = curve(np.array([low, high])) >= target * (1 - TARGET_TOLERANCE)
+    if not high_reaches:
         return None
-    if at_low:
+    if low_reaches:
         return low
-    while high - low > NARROW * high:
-        points = np.geomspace(low, high, POINTS)
-        points[[0, -1]] = low, high
-        inside = np.maximum.accumulate(curve(points[1:-1])) >= target
-        first = int(np.argmax(inside)) + 1 if inside.any() else POINTS - 1
-        if (points[first - 1], points[first]) == (low, high):
+
+    # `low` always misses the target, and `high` reaches it.
+    while high - low > BANDWIDTH_TOLERANCE * high:
+        points = np.geomspace(low, high, POINTS_PER_ROUND)
+        points[0], points[-1] = low, high
+        interior = np.maximum.accumulate(curve(points[1:-1]))
+        reaches_target = np.concatenate([[False], interior >= target, [True]])
+        first_reaching = int(np.argmax(reaches_target))
+
+        narrowed = float(points[first_reaching - 1]), float(points[first_reaching])
+        if narrowed == (low, high):
+            # Floating-point numbers cannot resolve a smaller interval.
             break
-        low, high = float(points[first - 1]), float(points[first])
+        low, high = narrowed
     return high
 
 
-# Closed forms are of the long run: start-up and the last all-reduce are left out.
-
-
 def dp_step_time(layers: int, step_time: float, transfer: float) -> float:
-    """Return the seconds of a step of data parallelism under the rules of the table.
+    """Return the seconds of a data-parallel step, including its wait for the all-reduces.
 
-    With u = T / (3 L - 1) the time of a compute node, c = x / L that of one layer's all-reduce:
-    T + c if c <= u (only the all-reduce of the first layer is waited for), T - u + 2 c up to
-    c = 2 u (those of the first two layers), and L u + 2 u + x above (the link is busy from the
-    first gradient on). The queue of a step ends at the largest of r_j + (L - j + 1) c over its
-    all-reduces j. These are linear in j but for the last one, so the first, the last but one or the
-    last decides.
-
-    `transfer` is x, the seconds of an all-reduce of the whole model.
+    This follows the rules `table`: a step of L layers consists of 3 L - 1 equally long operations.
+    The backward pass releases one all-reduce per layer, from the last layer down. A layer takes two
+    operations, except that the first takes one. The next step starts when the first layer's
+    all-reduce ends. `transfer` is the time to all-reduce the whole model.
     """
-    node, layer = step_time / (3 * layers - 1), transfer / layers
-    if layer <= node or layers == 1:
-        return step_time + layer
-    if layer <= 2 * node:
-        return step_time - node + 2 * layer
-    return (layers + 2) * node + transfer
+    operation = step_time / (3 * layers - 1)
+    layer_transfer = transfer / layers
+
+    # The link is free when the first layer is released, so only that all-reduce is exposed.
+    if layer_transfer <= operation or layers == 1:
+        return step_time + layer_transfer
+
+    # The first layer queues behind the second, which was released one operation earlier.
+    if layer_transfer <= 2 * operation:
+        return step_time - operation + 2 * layer_transfer
+
+    # The link is busy from the first release on, after L forward and two backward operations.
+    return (layers + 2) * operation + transfer
 
 
 def diloco_utilisation(inner_steps: int, layers: int, step_time: float, transfer: float) -> float:
-    """Return the utilisation of DiLoCo: only one step in H waits, as one of data parallelism."""
+    """Return the utilisation of DiLoCo: one step per period waits like a data-parallel step."""
     computing = inner_steps * step_time
     stall = dp_step_time(layers, step_time, transfer) - step_time
     return computing / (computing + stall)
 
 
 def co2_utilisation(inner_steps: int, step_time: float, all_reduce: FloatArray) -> FloatArray:
-    """Return the utilisation of CO2: fully hidden exactly if tau t_step >= T_AR.
+    """Return the utilisation of CO2 (arXiv 2401.16265) for each `all_reduce` time in seconds.
 
-    Source: CO2 (arXiv 2401.16265); a block of tau local steps hides the all-reduce of the block
-    before. `all_reduce` is T_AR in seconds, shape (n,).
+    Each period overlaps with the all-reduce of the one before, and takes the longer of the two.
     """
-    block = inner_steps * step_time
-    return np.asarray(block / np.maximum(block, all_reduce), dtype=np.float64)
+    computing = inner_steps * step_time
+    return np.asarray(computing / np.maximum(computing, all_reduce), dtype=np.float64)

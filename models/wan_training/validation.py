@@ -1,4 +1,4 @@
-"""Validation of an instance: what its objective lacks, and choices that do not go together."""
+"""Cross-field validation of wide-area training: the objective's inputs, choices and links."""
 
 from collections.abc import Iterator
 
@@ -65,6 +65,7 @@ def find_issues(instance: Fields) -> Iterator[Issue]:
     yield from _choice_issues(instance)
     if instance.link.between:
         yield from _link_issues(instance.link)
+
     if instance.search.lowest >= instance.search.highest:
         yield Issue(
             code="search-empty",
@@ -82,18 +83,24 @@ def find_issues(instance: Fields) -> Iterator[Issue]:
 
 
 def _link_issues(link: Link) -> Iterator[Issue]:
-    sites, loc = len(link.sites), ("link", "between")
-    for name, due in (("bandwidth", None), ("participants", sites)):
-        if name in link.model_fields_set and getattr(link, name) != due:
-            message, fix = f"`{name}` follows from `link.between`", f"Remove `link.{name}`."
+    """Check a link that is given as pairs of sites (`between`)."""
+    # The pairs determine two other fields, which must not contradict them.
+    sites = len(link.sites)
+    for name, implied_value in (("bandwidth", None), ("participants", sites)):
+        if name in link.model_fields_set and getattr(link, name) != implied_value:
+            message = f"`{name}` follows from `link.between`"
+            fix = f"Remove `link.{name}`."
             yield Issue(code="link-twice", loc=("link", name), message=message, fix=fix)
+
+    loc = ("link", "between")
     if sites > MAX_SITES:
-        message, fix = f"{sites} sites are more than {MAX_SITES}", "Merge nearby sites."
-        yield Issue(code="sites-too-many", loc=loc, message=message, fix=fix)
-    for at, pair in enumerate(link.between):
+        message = f"{sites} sites are more than {MAX_SITES}"
+        yield Issue(code="sites-too-many", loc=loc, message=message, fix="Merge nearby sites.")
+
+    for index, pair in enumerate(link.between):
         if pair.a == pair.b:
             message = f"`{pair.a}` is linked to itself"
-            yield Issue(code="loop", loc=(*loc, at), message=message, fix="Name two sites.")
+            yield Issue(code="loop", loc=(*loc, index), message=message, fix="Name two sites.")
 
 
 def _objective_issues(instance: Fields) -> Iterator[Issue]:
@@ -104,9 +111,9 @@ def _objective_issues(instance: Fields) -> Iterator[Issue]:
             message="a required bandwidth needs a target",
             fix="Give `target_utilisation`, for example 0.9.",
         )
-    if instance.objective == "utilisation" and not (
-        instance.link.bandwidth or instance.link.between
-    ):
+
+    has_bandwidth = instance.link.bandwidth or instance.link.between
+    if instance.objective == "utilisation" and not has_bandwidth:
         yield Issue(
             code="bandwidth-missing",
             loc=("link", "bandwidth"),
@@ -119,6 +126,7 @@ def _choice_issues(instance: Fields) -> Iterator[Issue]:
     choices = instance.choices
     for name in type(choices).model_fields:
         values = getattr(choices, name)
+        # An empty `fragment_interval` means that the fragments are spread evenly.
         if not values and name != "fragment_interval":
             yield Issue(
                 code="choice-empty",
@@ -133,8 +141,11 @@ def _choice_issues(instance: Fields) -> Iterator[Issue]:
                 message="a value appears twice",
                 fix="Give each value once.",
             )
+
+    # Only these two schedules have fragments.
     if "streaming" in choices.schedules or "overlap" in choices.schedules:
         yield from _fragment_issues(instance)
+
     if count_variants(choices) > MAX_VARIANTS:
         yield Issue(
             code="variants-too-many",
@@ -154,6 +165,8 @@ def _fragment_issues(instance: Fields) -> Iterator[Issue]:
                 message=f"a fragment has {size} layers, but the model has {layers}",
                 fix=f"Give at most {layers}.",
             )
+
+    # Every overlap is combined with every period, so it must be below the shortest.
     shortest = min(choices.inner_steps, default=1)
     for position, steps in enumerate(choices.overlap_steps):
         if "overlap" in choices.schedules and steps >= shortest:

@@ -1,4 +1,9 @@
-"""Simulates every variant that keeps the limits: all of them, or those of one published method.
+"""Complete enumeration of synchronisation schedules, and the published methods as baselines.
+
+A *variant* is one combination of the instance's choices. Simulating it gives a *score*: the
+objective (a required bandwidth or a utilisation), and three costs that break ties (memory overhead,
+period and staleness). `solve` scores every variant within the limits, and returns the best with the
+Pareto front as its certificate. A baseline scores only the variants of one published method.
 
 DiLoCo: arXiv 2311.08105. Streaming, with overlap and with 4 bits: arXiv 2501.18512, sections 2.2
 and 2.3. CO2: arXiv 2401.16265.
@@ -15,62 +20,85 @@ from planner.models.wan_training.certificate import (
     EnumerationCertificate,
     ExhaustedCertificate,
 )
-from planner.models.wan_training.costs import Worth, candidates, keeps_limits, worth_of
-from planner.models.wan_training.infeasible import explain_none
+from planner.models.wan_training.costs import Score, candidates, is_within_limits, score_plan
+from planner.models.wan_training.infeasible import explain_infeasibility
 from planner.models.wan_training.instance import WanTraining
-from planner.models.wan_training.plan import SchedulePlan, Variant, family, plan_of
-from planner.solvers.contract import Answer, Run, StopReason
+from planner.models.wan_training.plan import Variant, family, plan_of
+from planner.solvers.contract import Answer, Run
 from planner.solvers.wan_training.ring import with_ring
 
 
 def _exhaustive(instance: WanTraining, run: Run) -> Answer:
-    """Return the best variant with the front of all of them; interrupted, the best so far."""
-    found = candidates(instance)
-    worths: list[Worth] = []
-    best_value: float | None = None
-    # The check of the proof plays the variants again, and may take as long as the search.
+    """Return the best variant and the Pareto front; if stopped early, the best variant so far."""
+    within_limits = candidates(instance)
+    variants = [variant for variant, _ in within_limits]
+    plans = [plan for _, plan in within_limits]
+
+    # Verifying the certificate simulates the variants again, so it needs half of the time.
     search = run.part(0.5)
-    for _, plan in found:
+    scores: list[Score] = []
+    best_value: float | None = None
+    stopped_by = None
+    for plan in plans:
         stopped_by = search.stopping()
         if stopped_by is not None:
-            return _unfinished(instance, found, worths, stopped_by)
-        worths.append(worth_of(instance, plan))
-        best_value = _better(instance, best_value, worths[-1].value)
+            break
+
+        score = score_plan(instance, plan)
+        scores.append(score)
+        best_value = _best_value(instance, [best_value, score.value])
         run.report("simulating", objective=best_value)
-    place = _best(instance, worths)
-    if place is None:
+
+    best = _best_index(instance, scores)
+    if stopped_by is not None:
+        return Answer(
+            plan=None if best is None else plans[best],
+            objective=None if best is None else scores[best].value,
+            certificate=capacity_certificate(instance),
+            stopped_by=stopped_by,
+            notes=(f"{len(scores)} of {len(plans)} variants were simulated.",),
+        )
+    if best is None:
         return Answer(
             infeasible=True,
-            certificate=ExhaustedCertificate(variants=len(found)),
-            reasons=explain_none(instance),
+            certificate=ExhaustedCertificate(variants=len(variants)),
+            reasons=explain_infeasibility(instance),
         )
-    variants = [variant for variant, _ in found]
     return Answer(
-        plan=found[place][1],
-        objective=worths[place].value,
-        certificate=_enumerated(instance, variants, worths, place),
+        plan=plans[best],
+        objective=scores[best].value,
+        certificate=_enumeration_certificate(instance, variants, scores, best),
     )
 
 
 def _published(name: str, instance: WanTraining, run: Run) -> Answer:
-    """Return the best variant of a method that keeps the limits, else the first of them."""
-    plans = [plan_of(each, instance.model.layers) for each in family(instance, name)]
-    kept = [plan for plan in plans if keeps_limits(instance, plan)] or plans[:1]
-    worths = []
-    for plan in kept:
-        worths.append(worth_of(instance, plan))
+    """Return the best variant of a published method.
+
+    A baseline always has a plan. If none of its variants is feasible, it returns the first, whose
+    violations the evaluation then reports.
+    """
+    all_plans = [plan_of(variant, instance.model.layers) for variant in family(instance, name)]
+    plans = [plan for plan in all_plans if is_within_limits(instance, plan)]
+    if not plans:
+        plans = all_plans[:1]
+
+    scores = []
+    for plan in plans:
+        scores.append(score_plan(instance, plan))
         if run.stopping() is not None:
             break
-    place = _best(instance, worths)
+
+    best = _best_index(instance, scores)
     return Answer(
-        plan=kept[place or 0],
-        objective=None if place is None else worths[place].value,
+        plan=plans[0] if best is None else plans[best],
+        objective=None if best is None else scores[best].value,
         certificate=capacity_certificate(instance),
-        stopped_by=run.stopping() if len(worths) < len(kept) else None,
+        stopped_by=run.stopping() if len(scores) < len(plans) else None,
     )
 
 
-# The entries of `METHODS`, which says what each of them is.
+# The entry points that `METHODS` names. If the sites have different links, `with_ring` first finds
+# the fastest ring through them, and runs the method at that ring's bandwidth.
 solve = functools.partial(with_ring, _exhaustive)
 dp = functools.partial(with_ring, functools.partial(_published, "dp"))
 diloco = functools.partial(with_ring, functools.partial(_published, "diloco"))
@@ -80,89 +108,80 @@ fp4 = functools.partial(with_ring, functools.partial(_published, "fp4"))
 co2 = functools.partial(with_ring, functools.partial(_published, "co2"))
 
 
-def _enumerated(
-    instance: WanTraining, variants: list[Variant], worths: list[Worth], place: int
+def _enumeration_certificate(
+    instance: WanTraining, variants: list[Variant], scores: list[Score], best: int
 ) -> EnumerationCertificate:
-    """Return the certificate for variants that were all simulated; `place` is the best."""
-    kept = _front(instance, worths)
-    value = worths[place].value
-    assert value is not None
+    """Return the certificate from the scores of all variants; `best` is the index of the best."""
+    best_value = scores[best].value
+    assert best_value is not None
+
+    front = _pareto_front(instance, scores)
+    front_costs = [scores[index].costs for index in front]
     return EnumerationCertificate(
-        value=value,
-        variants=len(worths),
-        front_variant=tuple(str(variants[each]) for each in kept),
-        front_value=np.array([worths[each].value for each in kept], dtype=np.float64),
-        front_memory=np.array([worths[each].memory for each in kept], dtype=np.float64),
-        front_period=np.array([worths[each].period for each in kept], dtype=np.int64),
-        front_staleness=np.array([worths[each].staleness for each in kept], dtype=np.int64),
+        value=best_value,
+        variants=len(scores),
+        front_variant=tuple(str(variants[index]) for index in front),
+        front_value=np.array([scores[index].value for index in front], dtype=np.float64),
+        front_memory=np.array([costs.memory for costs in front_costs], dtype=np.float64),
+        front_period=np.array([costs.period for costs in front_costs], dtype=np.int64),
+        front_staleness=np.array([costs.staleness for costs in front_costs], dtype=np.int64),
     )
 
 
 def capacity_certificate(instance: WanTraining) -> CapacityCertificate | None:
-    """Return the bound that needs no simulation; `None` where no variant keeps the limits."""
+    """Return the bound that needs no simulation; `None` if no variant is within the limits."""
     variants = [variant for variant, _ in candidates(instance)]
     if not variants:
         return None
     return CapacityCertificate(value=capacity_bound(instance, variants))
 
 
-def _better(instance: WanTraining, one: float | None, other: float | None) -> float | None:
-    """Return the better of two objectives, of which either may be unknown."""
-    known = [value for value in (one, other) if value is not None]
-    pick = max if instance.objective == "utilisation" else min
-    return pick(known, default=None)
+def _best_value(instance: WanTraining, values: list[float | None]) -> float | None:
+    """Return the best objective among the values that are not `None`, if there are any."""
+    best_of = max if instance.objective == "utilisation" else min
+    return best_of((value for value in values if value is not None), default=None)
 
 
-def _unfinished(
-    instance: WanTraining,
-    found: list[tuple[Variant, SchedulePlan]],
-    worths: list[Worth],
-    stopped_by: StopReason,
-) -> Answer:
-    place = _best(instance, worths)
-    return Answer(
-        plan=None if place is None else found[place][1],
-        objective=None if place is None else worths[place].value,
-        certificate=capacity_certificate(instance),
-        stopped_by=stopped_by,
-        notes=(f"{len(worths)} of {len(found)} variants were simulated.",),
-    )
+def _best_index(instance: WanTraining, scores: list[Score]) -> int | None:
+    """Return the index of the best score, or `None` if none reaches the target.
 
-
-def _best(instance: WanTraining, worths: list[Worth]) -> int | None:
-    """Return which is best, or `None` if none reaches the target.
-
-    Values within a relative 1e-9 are ties, which go to the smaller memory overhead, then to the
-    shorter period, to the smaller staleness, and to the first.
+    Objectives that agree up to rounding are ties, which go to the lowest costs, then to the first.
     """
-    is_max = instance.objective == "utilisation"
-    values = [worth.value for worth in worths if worth.value is not None]
-    if not values:
+    best_value = _best_value(instance, [score.value for score in scores])
+    if best_value is None:
         return None
-    goal = max(values) if is_max else min(values)
+
     ties = [
-        place
-        for place, worth in enumerate(worths)
-        if worth.value is not None and agrees(worth.value, goal)
+        index
+        for index, score in enumerate(scores)
+        if score.value is not None and agrees(score.value, best_value)
     ]
-    return min(ties, key=lambda place: (worths[place].costs, place))
+    return min(ties, key=lambda index: scores[index].costs)
 
 
-def _front(instance: WanTraining, worths: list[Worth]) -> list[int]:
-    """Return the variants that no other beats in value and every cost, best first.
+def _pareto_front(instance: WanTraining, scores: list[Score]) -> list[int]:
+    """Return the indices of the scores that no other dominates, the best objective first.
 
-    Of several equal ones the first is kept. Figures within a relative 1e-9 count as equal.
+    Numbers that agree up to rounding count as equal, and of equal scores only the first is kept.
     """
+    # A *point* is the objective and the costs, with a sign that makes less better in all four.
     sign = -1.0 if instance.objective == "utilisation" else 1.0
-    known = [place for place, worth in enumerate(worths) if worth.value is not None]
-    rows = [(sign * (worths[place].value or 0.0), *worths[place].costs) for place in known]
-    kept: list[int] = []
-    table = np.array(rows, dtype=np.float64).reshape(-1, 4)
-    slack = COMBINATORIAL * np.abs(table)
-    for row, place in enumerate(known):
-        no_worse = (table <= table[row] + slack[row]).all(axis=1)
-        better = (table < table[row] - slack[row]).any(axis=1)
-        equal_before = no_worse & ~better & (np.arange(len(known)) < row)
-        if not (no_worse & better).any() and not equal_before.any():
-            kept.append(place)
-    return sorted(kept, key=lambda place: (rows[known.index(place)], place))
+    points = {
+        index: (sign * score.value, *score.costs)
+        for index, score in enumerate(scores)
+        if score.value is not None
+    }
+    table = np.array(list(points.values()), dtype=np.float64)
+
+    front = []
+    for row, index in enumerate(points):
+        # Both masks compare every point with this one.
+        tolerance = COMBINATORIAL * np.abs(table[row])
+        is_never_worse = (table <= table[row] + tolerance).all(axis=1)
+        is_better_somewhere = (table < table[row] - tolerance).any(axis=1)
+
+        is_dominated = (is_never_worse & is_better_somewhere).any()
+        has_earlier_equal = (is_never_worse & ~is_better_somewhere)[:row].any()
+        if not is_dominated and not has_earlier_equal:
+            front.append(index)
+    return sorted(front, key=lambda index: points[index])

@@ -5,14 +5,15 @@ from functools import partial
 from planner.models.base.readable import counted
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import RingPlan, SchedulePlan, count_variants
-from planner.models.wan_training.ring import evenly, hops
+from planner.models.wan_training.ring import slowest_hop, with_uniform_link
 from planner.solvers.contract import Run
 from planner.solvers.headline import HIGHER, LESS, Baseline, Headline, Outcome
 from planner.solvers.wan_training import exhaustive
+from planner.solvers.wan_training.ring import as_ring_plan
 
-MOST_SITES = 8
-MOST_VARIANTS = 500
-"""Sizes up to which the baselines are simulated."""
+MAX_SITES = 8
+MAX_VARIANTS = 500
+"""Baselines must be quick, so larger instances are shown without them."""
 
 _NAMES = {
     "dp": "data parallelism",
@@ -25,40 +26,62 @@ _NAMES = {
 
 def headline(instance: WanTraining, plan: SchedulePlan, outcome: Outcome) -> Headline:
     """Return the schedule, and the bandwidth that it needs or the utilisation that it reaches."""
-    every = "step" if plan.inner_steps == 1 else f"{plan.inner_steps:,} steps"
-    fragments = len(plan.send_step)
-    what = f" {counted(fragments, 'fragment')}" if fragments > 1 else ""
-    is_small = (
-        len(instance.link.sites) <= MOST_SITES and count_variants(instance.choices) <= MOST_VARIANTS
-    )
+    # The printer puts the objective in place of the braces.
     is_utilisation = outcome.objective == "utilisation"
     outcome_text = "predicted compute utilisation {}"
-    if not is_utilisation and (target := instance.target_utilisation) is not None:
-        outcome_text = f"predicted {{}} needed for {100 * target:g} % utilisation"
+    if not is_utilisation and instance.target_utilisation is not None:
+        percent = 100 * instance.target_utilisation
+        outcome_text = f"predicted {{}} needed for {percent:g} % utilisation"
+
+    is_too_large = (
+        len(instance.link.sites) > MAX_SITES or count_variants(instance.choices) > MAX_VARIANTS
+    )
     return Headline(
-        decision=f"Train with {_NAMES[plan.schedule]}, synchronising{what} every {every} "
-        f"at {plan.bits:g} bits",
+        decision=_decision(plan),
         outcome=outcome_text,
         is_share=is_utilisation,
-        is_too_large=not is_small,
-        baselines=[
-            Baseline(
-                name=_NAMES[name],
-                method=name,
-                plan=partial(_on_ring, instance, plan, name)
-                if isinstance(plan, RingPlan)
-                else None,
-            )
-            for name in ("dp", "diloco")
-            if is_small and name in instance.choices.schedules and name != plan.schedule
-        ],
+        is_too_large=is_too_large,
+        baselines=[] if is_too_large else _baselines(instance, plan),
         comparative=HIGHER if is_utilisation else LESS,
         failures={"target-missed": "misses that target"},
     )
 
 
-def _on_ring(instance: WanTraining, plan: RingPlan, method: str) -> RingPlan | None:
-    """Return a baseline's schedule on the ring of the plan; finding a ring needs a solver."""
-    rate = min(hops(instance.link, plan.ring))[0]
-    found = getattr(exhaustive, method)(evenly(instance, rate), Run()).plan if rate else None
-    return found and RingPlan(**{**dict(found), "kind": "ring", "ring": plan.ring})
+def _decision(plan: SchedulePlan) -> str:
+    """Return a sentence such as `Train with DiLoCo, synchronising every 100 steps at 4 bits`."""
+    text = f"Train with {_NAMES[plan.schedule]}, synchronising"
+    fragments = len(plan.send_step)
+    if fragments > 1:
+        text += f" {counted(fragments, 'fragment')}"
+
+    if plan.inner_steps == 1:
+        text += " every step"
+    else:
+        text += f" every {plan.inner_steps:,} steps"
+    return f"{text} at {plan.bits:g} bits"
+
+
+def _baselines(instance: WanTraining, plan: SchedulePlan) -> list[Baseline]:
+    """Return data parallelism and DiLoCo, if the choices allow them and the plan differs."""
+    baselines = []
+    for method in ("dp", "diloco"):
+        if method not in instance.choices.schedules or method == plan.schedule:
+            continue
+
+        # A baseline must not call a solver, so it reuses the plan's ring instead of finding one.
+        make_plan = None
+        if isinstance(plan, RingPlan):
+            make_plan = partial(_baseline_on_ring, instance, plan.ring, method)
+        baselines.append(Baseline(name=_NAMES[method], method=method, plan=make_plan))
+    return baselines
+
+
+def _baseline_on_ring(instance: WanTraining, ring: tuple[str, ...], method: str) -> RingPlan | None:
+    """Return a baseline's plan on the given ring; `None` if the ring uses a missing link."""
+    bandwidth = slowest_hop(instance.link, ring).bandwidth
+    if bandwidth == 0:
+        return None
+
+    solve_baseline = getattr(exhaustive, method)
+    answer = solve_baseline(with_uniform_link(instance, bandwidth), Run())
+    return as_ring_plan(answer.plan, ring)

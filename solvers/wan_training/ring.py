@@ -1,4 +1,13 @@
-"""The ring whose slowest link is fastest, and a method's schedule at that bandwidth."""
+"""The fastest ring through sites with different links: a bottleneck travelling salesman problem.
+
+A ring all-reduce runs at the bandwidth of its slowest link, and more bandwidth never harms a
+schedule. So the ring can be chosen first, and the schedule afterwards as for a uniform link:
+
+1. `has_no_ring`, which verification also uses, gives an upper bound on the bandwidth of any ring.
+   It is exact up to `MAX_EXACT_SITES` sites, but yields no ring.
+2. CP-SAT finds the fastest ring, by bisection over the bandwidths of the links.
+3. The given method plans the schedule at the bandwidth of that ring.
+"""
 
 from bisect import bisect_left
 from collections.abc import Callable
@@ -7,69 +16,132 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.wan_training.certificate import NO_RING, RingCertificate
+from planner.models.base.artefacts import Plan
+from planner.models.wan_training.certificate import NO_RING, EnumerationCertificate, RingCertificate
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import RingPlan
-from planner.models.wan_training.ring import TABLE_SITES, evenly, has_no_ring, hops, rates_of
+from planner.models.wan_training.ring import (
+    MAX_EXACT_SITES,
+    bandwidth_matrix,
+    has_no_ring,
+    slowest_hop,
+    with_uniform_link,
+)
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.outcome import Outcome
 
-_ONE_WORKER = {"num_workers": 1, "linearization_level": 2, "cp_model_presolve": False}
-"""The same ring in every run; the full relaxation rules out rings that counting forbids."""
+_CPSAT_OPTIONS = {"num_workers": 1, "linearization_level": 2, "cp_model_presolve": False}
+"""One worker finds the same ring in every run. The full LP relaxation refutes graphs in which a
+counting argument rules out a ring."""
+
+RING_TIME_SHARE = 0.75
+"""The share of the time limit for finding the ring. A tuning value."""
 
 
 def with_ring(
     method: Callable[[WanTraining, Run], Answer], instance: WanTraining, run: Run
 ) -> Answer:
-    """Return the answer of a method on the best ring: no schedule loses by more bandwidth."""
+    """Run a method on the fastest ring, or directly if the instance has a uniform link."""
     if not instance.link.between:
         return method(instance, run)
-    rates = rates_of(instance.link)
-    levels = np.unique(rates).tolist()
-    proved = levels[bisect_left(levels, True, key=lambda level: has_no_ring(rates, level))]
-    if not proved:
+
+    bandwidths = bandwidth_matrix(instance.link)
+    upper_bound = _ring_bandwidth_bound(bandwidths)
+    if upper_bound == 0:
         return Answer(certificate=RingCertificate(bandwidth=0.0), infeasible=True)
-    # Where the check's table decides, the search does without it: that keeps the two independent.
-    capped = np.minimum(rates, proved) if len(rates) > TABLE_SITES else rates
-    order, outcome = _best_ring(capped, run.part(0.75))
-    ring, stopped = tuple(instance.link.sites[at] for at in order), outcome.stopped_by
-    if not (rate := min(hops(instance.link, ring))[0]):
-        none = Answer(infeasible=True, reasons=(NO_RING,), solver="cpsat")
-        return Answer(stopped_by=stopped) if stopped else none
-    rest = run.part()
-    rest.listener = run.relay
-    answer = ceiling = method(evenly(instance, rate), rest)
-    if proved > rate and instance.objective == "utilisation":
-        ceiling = method(evenly(instance, proved), run.part())
-        if not stopped and answer.certificate and answer.certificate.kind == "enumeration":
+
+    # Capping the links at the bound narrows the search. An exact bound is not used for this, so
+    # that the search and the verification stay independent.
+    if len(bandwidths) > MAX_EXACT_SITES:
+        bandwidths = np.minimum(bandwidths, upper_bound)
+    order, ring_search = _fastest_ring(bandwidths, run.part(RING_TIME_SHARE))
+    ring = tuple(instance.link.sites[index] for index in order)
+
+    # Bandwidth 0 means that the search found no ring. That is a proof only if it ran to its end.
+    ring_bandwidth = slowest_hop(instance.link, ring).bandwidth
+    if ring_bandwidth == 0:
+        if ring_search.stopped_by:
+            return Answer(stopped_by=ring_search.stopped_by)
+        return Answer(infeasible=True, reasons=(NO_RING,), solver="cpsat")
+
+    schedule_run = run.part()
+    schedule_run.listener = run.relay
+    answer = method(with_uniform_link(instance, ring_bandwidth), schedule_run)
+    schedule_certificate = answer.certificate
+
+    # The certificate must hold for a ring as fast as the upper bound. A required bandwidth does not
+    # depend on the ring, but a utilisation must be bounded again at that bandwidth.
+    if upper_bound > ring_bandwidth and instance.objective == "utilisation":
+        is_best_schedule = isinstance(answer.certificate, EnumerationCertificate)
+        if is_best_schedule and not ring_search.stopped_by:
+            # CP-SAT has ruled out faster rings, so the plan is optimal by a solver-reported bound.
             answer = replace(answer, solver="cpsat", solver_bound=answer.objective)
-    proof = {"bandwidth": proved, "schedules": ceiling.certificate}
+        at_upper_bound = method(with_uniform_link(instance, upper_bound), run.part())
+        schedule_certificate = at_upper_bound.certificate
+
+    certificate = None
+    if schedule_certificate is not None:
+        fields = {"bandwidth": upper_bound, "schedules": schedule_certificate}
+        certificate = RingCertificate(**fields)
     return replace(
         answer,
-        plan=answer.plan and RingPlan(**{**dict(answer.plan), "kind": "ring", "ring": ring}),
-        certificate=ceiling.certificate and RingCertificate(**proof),
-        stopped_by=answer.stopped_by or stopped,
-        deterministic=not stopped,
-        backends=outcome.backends,
+        plan=as_ring_plan(answer.plan, ring),
+        certificate=certificate,
+        stopped_by=answer.stopped_by or ring_search.stopped_by,
+        deterministic=not ring_search.stopped_by,
+        backends=ring_search.backends,
     )
 
 
-def _best_ring(rates: FloatArray, run: Run) -> tuple[list[int], Outcome]:
-    """Bisect over the bandwidths; return the best ring, or the sites as listed if none is found."""
-    ring, levels = list(range(len(rates))), np.unique(rates[rates > 0])
-    levels = levels[levels <= rates.max(axis=1).min()]  # a circuit skips sites without any arc
+def as_ring_plan(schedule: Plan | None, ring: tuple[str, ...]) -> RingPlan | None:
+    """Add a ring to a `SchedulePlan`, if there is one."""
+    if schedule is None:
+        return None
+    return RingPlan(**{**dict(schedule), "kind": "ring", "ring": ring})
+
+
+def _ring_bandwidth_bound(bandwidths: FloatArray) -> float:
+    """Return the lowest bandwidth that provably no ring exceeds; 0 if there is provably no ring."""
+    levels: list[float] = np.unique(bandwidths).tolist()
+    first_proven = bisect_left(levels, True, key=lambda level: has_no_ring(bandwidths, level))
+    return levels[first_proven]
+
+
+def _fastest_ring(bandwidths: FloatArray, run: Run) -> tuple[list[int], Outcome]:
+    """Return the fastest ring found, as site indices, and the outcome of the last CP-SAT call.
+
+    If no ring is found, the sites are returned in their given order.
+    """
+    # `levels` are the undecided bandwidths. No ring is faster than any site's best link. Higher
+    # levels must be left out, because CP-SAT's circuit would just skip a site without arcs.
+    levels = np.unique(bandwidths[bandwidths > 0])
+    levels = levels[levels <= bandwidths.max(axis=1).min()]
+
+    ring = list(range(len(bandwidths)))
     while len(levels):
+        # Look for a Hamiltonian cycle among the links that reach the middle level.
         level = levels[len(levels) // 2]
-        model, arcs = load_cp_model().CpModel(), np.argwhere(rates >= level)
+        arcs = np.argwhere(bandwidths >= level)
+        model = load_cp_model().CpModel()
         model.add_circuit([(a, b, model.new_bool_var("")) for a, b in arcs.tolist()])
-        outcome = solve_cpsat(model, run=run, options=_ONE_WORKER)
-        if outcome.values is None:
-            levels = levels[levels < (0 if outcome.stopped_by else level)]
-            continue
-        after, ring = dict(arcs[outcome.values > 0].tolist()), [0]
-        while after[ring[-1]]:
-            ring.append(after[ring[-1]])
-        levels = levels[levels > rates[ring, np.roll(ring, 1)].min()]
+        outcome = solve_cpsat(model, run=run, options=_CPSAT_OPTIONS)
+
+        if outcome.values is not None:
+            ring = _follow_cycle(successor=dict(arcs[outcome.values > 0].tolist()))
+            ring_bandwidth = bandwidths[ring, np.roll(ring, 1)].min()
+            levels = levels[levels > ring_bandwidth]
+        elif outcome.stopped_by:
+            break
+        else:
+            levels = levels[levels < level]
     return ring, outcome
+
+
+def _follow_cycle(successor: dict[int, int]) -> list[int]:
+    """Return the sites of a cycle in order, starting with site 0."""
+    cycle = [0]
+    while successor[cycle[-1]] != 0:
+        cycle.append(successor[cycle[-1]])
+    return cycle

@@ -10,7 +10,7 @@ from repeats import repeated
 import planner as pl
 from planner.models.wan_training.bounds import load_of
 from planner.models.wan_training.costs import memory_overhead
-from planner.models.wan_training.metrics import printed
+from planner.models.wan_training.metrics import round_as_published
 from planner.models.wan_training.plan import allowed_variants, family, plan_of
 from planner.models.wan_training.utilisation import (
     co2_utilisation,
@@ -61,17 +61,17 @@ def test_capacity_is_never_below_the_simulation(make: Any) -> None:
     for variant in allowed_variants(instance):
         plan = plan_of(variant, 6)
         load = load_of(instance, plan)
-        bound = np.array([load.utilisation(each) for each in points])
+        bound = np.array([load.max_utilisation(each) for each in points])
         assert (bound >= curve_of(instance, plan)(points)).all()
         assert bound[0] < 0.1
-        least = load.bandwidth(0.9)
-        assert load.utilisation(least) == pytest.approx(0.9, rel=1e-9)
+        least = load.min_bandwidth(0.9)
+        assert load.max_utilisation(least) == pytest.approx(0.9, rel=1e-9)
 
 
 def test_tables_print_as_published() -> None:
     """Two roundings, in floats: 0.954 prints as 0.9 and 323.746 as 323.8 (arXiv 2501.18512)."""
     figures = {0.954: 0.9, 323.746: 323.8, 86.851: 86.8, 6.2506: 6.2}
-    assert {given: printed(given * 1e9 / 8) for given in figures} == figures
+    assert {given: round_as_published(given * 1e9 / 8) for given in figures} == figures
 
 
 def test_memory_is_as_published(make: Any) -> None:

@@ -9,9 +9,9 @@ from repeats import repeated
 import planner as pl
 from planner.models.wan_training import check_certificate
 from planner.models.wan_training.certificate import EnumerationCertificate
-from planner.models.wan_training.costs import candidates, worth_of
+from planner.models.wan_training.costs import candidates, score_plan
 from planner.models.wan_training.samples import draw
-from planner.models.wan_training.verification import every_plan, optimum, price
+from planner.models.wan_training.verification import objective_of, optimum, variants_within_limits
 from planner.solvers.contract import Run
 from planner.solvers.wan_training import exhaustive
 
@@ -20,8 +20,11 @@ from planner.solvers.wan_training import exhaustive
 def test_search_and_recheck_price_all_plans_alike(seed: int) -> None:
     """Same plans, costs and objectives on random instances, and the same optimum."""
     instance = pl.load(draw(np.random.default_rng(seed)))
-    searched = {str(variant): worth_of(instance, plan) for variant, plan in candidates(instance)}
-    checked = {str(plan): (price(instance, plan), costs) for plan, costs in every_plan(instance)}
+    searched = {str(variant): score_plan(instance, plan) for variant, plan in candidates(instance)}
+    checked = {
+        str(plan): (objective_of(instance, plan), costs)
+        for plan, costs in variants_within_limits(instance)
+    }
     assert searched.keys() == checked.keys()
     for name, worth in searched.items():
         value, costs = checked[name]
@@ -44,7 +47,7 @@ def test_an_overlooked_optimum_is_found(make: Any, objective: str) -> None:
     claimed = exhaustive.solve(part, Run()).certificate
     assert isinstance(claimed, EnumerationCertificate)
     assert check_certificate(part, claimed).violations == ()
-    count = sum(1 for _ in every_plan(instance))
+    count = sum(1 for _ in variants_within_limits(instance))
     false = EnumerationCertificate(**{**dict(claimed), "variants": count})
     found = [violation.where for violation in check_certificate(instance, false).violations]
     assert any(where.endswith("is missing") for where in found)

@@ -1,5 +1,11 @@
 """Utilisation against bandwidth as a table, for the plan and each published method."""
 
+# An example, with the numbers shortened:
+#
+#     gbit_s,plan,dp,diloco,streaming,overlap,fp4,co2
+#     0.1000,0.1063,0.0009,0.0274,0.0275,0.0278,0.1073,0.0281
+#     0.1207,0.1269,0.0011,0.0328,0.0330,0.0335,0.1283,0.0339
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -31,15 +37,22 @@ def write(result: "Result", instance: "WanTraining", path: Path, options: Option
     """
     from planner.models.wan_training.metrics import GBIT
     from planner.models.wan_training.plan import SchedulePlan, family, plan_of
-    from planner.models.wan_training.ring import evenly
+    from planner.models.wan_training.ring import with_uniform_link
     from planner.models.wan_training.utilisation import curve_of, grid
 
     if not isinstance(result.plan, SchedulePlan):
         raise CapabilityError("the result holds no plan, so there is nothing to export")
+
+    # The curves vary the bandwidth, so of `link.between` only the number of sites matters.
     if instance.link.between:
-        instance = evenly(instance, instance.search.highest)  # only the number of sites counts
-    points, layers = grid(instance.search), instance.model.layers
-    plans = [result.plan, *(plan_of(family(instance, name)[0], layers) for name in METHODS)]
-    columns = [points / GBIT, *(curve_of(instance, plan)(points) for plan in plans)]
+        instance = with_uniform_link(instance, instance.search.highest)
+
+    plans = [result.plan]
+    for method in METHODS:
+        first_variant = family(instance, method)[0]
+        plans.append(plan_of(first_variant, instance.model.layers))
+
+    bandwidths = grid(instance.search)
+    columns = [bandwidths / GBIT, *(curve_of(instance, plan)(bandwidths) for plan in plans)]
     rows = zip(*(column.tolist() for column in columns), strict=True)
     return write_csv(path, ("gbit_s", "plan", *METHODS), rows)

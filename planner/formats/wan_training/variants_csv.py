@@ -1,5 +1,12 @@
 """The Pareto-optimal variants, one per line."""
 
+# An example, with the numbers shortened. Columns that have a unit are repeated at the end under
+# headings such as `memory_overhead [B]`.
+#
+#     variant,utilisation,memory_overhead,synchronisation_period,staleness,...
+#     overlap H=60 8 bit 1 layers tau=2,0.9866,1333333333.3,60,2,...
+#     overlap H=30 8 bit 1 layers tau=2,0.9631,1333333333.3,30,2,...
+
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -28,26 +35,30 @@ def write(result: "Result", instance: "WanTraining", path: Path, options: Option
     """
     from planner.models.wan_training.certificate import EnumerationCertificate, RingCertificate
 
-    proof = result.certificate
-    if isinstance(proof, RingCertificate):
-        if proof.bandwidth > cast("float", result.metrics.get("ring_bandwidth", proof.bandwidth)):
+    # A ring certificate contains the front for an upper bound on the bandwidth of any ring. That
+    # front describes the plan only if the plan's ring attains the bound.
+    certificate = result.certificate
+    if isinstance(certificate, RingCertificate):
+        ring_bandwidth = cast("float", result.metrics.get("ring_bandwidth", certificate.bandwidth))
+        if certificate.bandwidth > ring_bandwidth:
             raise CapabilityError(
                 "the certificate is for a faster ring; solve with the ring's `link.bandwidth`"
             )
-        proof = proof.schedules
-    if not isinstance(proof, EnumerationCertificate):
+        certificate = certificate.schedules
+    if not isinstance(certificate, EnumerationCertificate):
         message = "the result holds no enumeration; solve with the method `exhaustive`"
         raise CapabilityError(message)
+
     columns = (
-        proof.front_variant,
-        proof.front_value.tolist(),
-        proof.front_memory.tolist(),
-        proof.front_period.tolist(),
-        proof.front_staleness.tolist(),
+        certificate.front_variant,
+        certificate.front_value.tolist(),
+        certificate.front_memory.tolist(),
+        certificate.front_period.tolist(),
+        certificate.front_staleness.tolist(),
     )
     costs = ("memory_overhead", "synchronisation_period", "staleness")
     units = {"memory_overhead": "B", "synchronisation_period": "steps", "staleness": "steps"}
     if instance.objective == "required_bandwidth":
         units[instance.objective] = "B/s"
-    head = ("variant", instance.objective, *costs)
-    return write_csv(path, head, zip(*columns, strict=True), units)
+    header = ("variant", instance.objective, *costs)
+    return write_csv(path, header, zip(*columns, strict=True), units)
