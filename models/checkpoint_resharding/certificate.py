@@ -71,7 +71,8 @@ def check_certificate(
     `certificate-value`.
     """
     view = instance.view
-    shards, devices = view.shard_count, len(view.new_devices)
+    shards = view.shard_count
+    devices = len(view.new_devices)
     if isinstance(certificate, ShortageCertificate):
         return _check_shortage(instance, certificate, shards, devices)
     if shards > devices:

@@ -75,7 +75,8 @@ class View:
 def compile_view(instance: Fields) -> View:
     """Return the arrays of an instance whose fields have been validated."""
     devices = instance.devices
-    old_names, new_names = devices.old_names(), devices.new_names()
+    old_names = devices.old_names()
+    new_names = devices.new_names()
     names = tuple(dict.fromkeys([*old_names, *new_names]))
     number_of = {name: number for number, name in enumerate(names)}
     old_devices = np.array([number_of[name] for name in old_names], dtype=np.int64)

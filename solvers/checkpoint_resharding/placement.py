@@ -39,7 +39,8 @@ MAX_LISTED = 200_000
 def shortage_answer(instance: CheckpointResharding) -> Answer | None:
     """Return the proof of infeasibility if there are more shards than devices, else `None`."""
     view = instance.view
-    shards, devices = view.shard_count, len(view.new_devices)
+    shards = view.shard_count
+    devices = len(view.new_devices)
     if shards <= devices:
         return None
     return Answer(
