@@ -1,4 +1,15 @@
-"""What proves a bound: the load of every split, and a tree of cases where that is too little."""
+"""Lower bounds on the period of a cyclic schedule, and their verification.
+
+A *split* gives the tokens of each part of a batch, such as (128, 128). Its *period* is the time per
+layer, and a *task* is one operation of one part. Each split has two lower bounds on its period:
+
+1. Its *load*: the work of the busiest resource, or the longest chain of operations in a part.
+2. A period that a branch-and-bound tree refutes. The tree branches on the order of two tasks that
+   share a resource. In every leaf, the precedence arcs form a cycle of positive length, which no
+   start times can satisfy.
+
+A batch size is bounded by the lowest bound of its splits, and the objective by the mean of these.
+"""
 
 from statistics import fmean
 from typing import Literal
@@ -11,8 +22,11 @@ from planner.models.base.evaluation import CheckedBound
 from planner.models.base.record import Number, Record
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import lower
-from planner.models.batch_overlap.fields import MOST_TASKS, Fields, Tokens
+from planner.models.batch_overlap.fields import MAX_TASKS, Fields, Tokens
 from planner.models.batch_overlap.layer import TICKS, Layer
+
+MAX_LAYER_OFFSET = 8
+"""Largest |h| in a tree. The limit keeps path lengths, in ticks, exact as floats."""
 
 
 class Refutation(Record):
@@ -41,27 +55,43 @@ CERTIFICATES = (LoadCertificate,)
 
 def check_certificate(instance: Fields, certificate: LoadCertificate) -> CheckedBound:
     """Return the bound on `period`; the trees are replayed in integers, with no search."""
-    least = instance.loads()
+    bounds = instance.loads()
     for proof in certificate.refutations:
-        if proof.tokens not in least or proof.cases.shape[1] != 3:
+        if proof.tokens not in bounds or proof.cases.shape[1] != 3:  # Rows are (a, b, h).
             return refused("certificate-shape", f"refutation of {proof.tokens}")
-        if proof.period > least[proof.tokens]:
+        if proof.period > bounds[proof.tokens]:
             if not _refutes(instance.layer(proof.tokens), proof):
                 return refused("certificate-value", f"a branch of {proof.tokens} is not refuted")
-            least[proof.tokens] = proof.period
-    value = fmean(min(least[each] for each in own) for own in instance.splits.values())
+            bounds[proof.tokens] = proof.period
+
+    value = fmean(min(bounds[split] for split in splits) for splits in instance.splits.values())
     violations = tuple(compare_values("period", certificate.value, value))
-    return CheckedBound(bounds={"period": lower(value, 2 * MOST_TASKS)}, violations=violations)
+    bound = lower(value, operations=2 * MAX_TASKS)
+    return CheckedBound(bounds={"period": bound}, violations=violations)
 
 
 def _refutes(layer: Layer, proof: Refutation) -> bool:
-    time, root = layer.paths(proof.period)
-    rivals, left = set(zip(*layer.rivals(), strict=True)), [root]
-    for a, b, h in proof.cases.tolist():
-        if not left or (a, b) not in rivals or abs(h) > 8:
+    """Return whether every branch of the proof's tree ends in a positive cycle.
+
+    A node of the tree is a matrix of longest paths: paths[a, b] <= start[b] - start[a]. Times are
+    integers, with `TICKS` ticks per period.
+    """
+    ticks, root_paths = layer.longest_paths(proof.period)
+    competing_pairs = set(zip(*layer.competing_pairs(), strict=True))
+    open_nodes = [root_paths]
+
+    for a, b, offset in proof.cases.tolist():
+        # The two branches cover all schedules only if a and b cannot run at the same time.
+        if not open_nodes or (a, b) not in competing_pairs or abs(offset) > MAX_LAYER_OFFSET:
             return False
-        paths = left.pop()
-        for tail, head, length in ((b, a, time[b] + h * TICKS), (a, b, time[a] - h * TICKS)):
+
+        paths = open_nodes.pop()
+        b_before_a = (b, a, ticks[b] + offset * TICKS)
+        a_before_b = (a, b, ticks[a] - offset * TICKS)
+        for tail, head, length in (b_before_a, a_before_b):
+            # The branch stays open unless its arc closes a positive cycle.
             if length + paths[head, tail] <= 0:
-                left.append(np.maximum(paths, paths[:, tail, None] + length + paths[head]))
-    return not left
+                paths_via_arc = paths[:, tail, None] + length + paths[head]
+                open_nodes.append(np.maximum(paths, paths_via_arc))
+
+    return not open_nodes

@@ -1,7 +1,15 @@
-"""What a plan is worth: its intervals are folded into one period, where none may overlap."""
+"""Evaluation of a batch-overlap plan: the mean time per layer, and the scheduling conflicts.
+
+The plan has one cyclic schedule, a `Rhythm`, per batch size. A rhythm splits the batch into parts
+and gives a start time to each *task*, which is one operation of one part. Each further layer
+repeats these starts one *period* later. A rhythm is feasible if every task starts after its
+predecessors have ended, and if the tasks of a resource do not overlap modulo the period.
+
+The metrics compare the plan with the unsplit batch, and with two alternating halves, which is the
+dual-batch overlap of vLLM and SGLang.
+"""
 
 from collections.abc import Iterator, Mapping
-from itertools import takewhile
 from statistics import fmean
 
 import numpy as np
@@ -41,7 +49,9 @@ METRICS = {
         label="dual-batch overlap from",
         is_main=True,
     ),
-    "busy": Measure(meaning="Utilisation of each resource.", names=lambda it: it.resources),
+    "busy": Measure(
+        meaning="Utilisation of each resource.", names=lambda instance: instance.resources
+    ),
     "throughput": Measure(meaning="Estimated tokens/s per GPU.", sense="max", is_main=True),
     "best_throughput": Measure(
         meaning="Estimated ceiling on tokens/s per GPU, at `peak`.", sense="max", is_main=True
@@ -59,71 +69,117 @@ METRICS = {
     ),
 }
 
+TIE_TOLERANCE = 1e-9
+"""Share of the period by which halves must beat the unsplit batch to count as faster."""
+CONFLICT_TOLERANCE = 5e-12
+"""Share of the period up to which two tasks may overlap, as rounding error."""
+
 
 def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
     """Return the mean period in seconds, metrics and violations; no value if the shape is wrong."""
-    if misfits := tuple(_misfits(instance, plan)):
+    if shape_violations := tuple(_shape_violations(instance, plan)):
         unknown = Objective(name="period", value=None, unit="s")
-        return Evaluation(objectives=(unknown,), metrics={}, violations=misfits)
-    period = fmean(each.period for each in plan.rhythms)
-    whole = {batch: instance.layer((batch,)).in_turns()[0] for batch in instance.batches}
-    is_split = {sum(each.tokens): len(each.tokens) > 1 for each in plan.rhythms}
-    halves_win = {
-        batch: instance.layer(halves).in_turns()[0] < whole[batch] * (1 - 1e-9)
-        for batch in instance.batches
-        if (halves := instance.halves(batch))
-    }
-    busy = np.mean([instance.layer(each.tokens).busy for each in plan.rhythms], axis=0)
+        return Evaluation(objectives=(unknown,), metrics={}, violations=shape_violations)
+
+    # The baselines, by batch size. `in_turns` runs the parts in round-robin order.
+    unsplit_period = {}
+    are_halves_faster = {}
+    for batch in instance.batches:
+        unsplit_period[batch] = instance.layer((batch,)).in_turns().period
+        if halves := instance.halves(batch):
+            halves_period = instance.layer(halves).in_turns().period
+            are_halves_faster[batch] = halves_period < unsplit_period[batch] * (1 - TIE_TOLERANCE)
+    halves_from = _threshold(are_halves_faster)
+
+    period = fmean(rhythm.period for rhythm in plan.rhythms)
+    is_split = {sum(rhythm.tokens): len(rhythm.tokens) > 1 for rhythm in plan.rhythms}
+    busy = np.mean([instance.layer(rhythm.tokens).busy for rhythm in plan.rhythms], axis=0)
     metrics: dict[str, Metric] = {
-        "speedup": fmean(whole.values()) / period,
+        "speedup": fmean(unsplit_period.values()) / period,
         "split_from": _threshold(is_split),
-        "halves_from": _threshold(halves_win),
+        "halves_from": halves_from,
         "busy": (busy / period).tolist(),
     }
-    notes = []
-    if not halves_win:
-        notes.append("No batch has times for half its size, so dual-batch overlap was not tried.")
     if estimate := instance.estimate:
-        seconds = period * estimate.model.layers * estimate.gpu.count
-        metrics |= {"throughput": fmean(instance.batches) / seconds, **estimate.figures()}
+        gpu_seconds_per_batch = period * estimate.model.layers * estimate.gpu.count
+        metrics["throughput"] = fmean(instance.batches) / gpu_seconds_per_batch
+        metrics |= estimate.figures()
+
+    notes = []
+    if not are_halves_faster:
+        notes.append("No batch has times for half its size, so dual-batch overlap was not tried.")
+
+    violations: list[Violation] = []
+    for rhythm in plan.rhythms:
+        violations += _conflicts(instance, rhythm)
+
     return Evaluation(
         objectives=(Objective(name="period", value=period, unit="s"),),
         metrics=metrics,
-        violations=tuple(found for each in plan.rhythms for found in _conflicts(instance, each)),
+        violations=tuple(violations),
         notes=tuple(notes),
-        warnings=tuple(warnings(instance, plan, _threshold(halves_win))),
+        warnings=tuple(warnings(instance, plan, halves_from)),
     )
 
 
-def _threshold(holds: Mapping[int, bool]) -> int | None:
-    return min(takewhile(holds.get, sorted(holds, reverse=True)), default=None)
+def _threshold(holds_at: Mapping[int, bool]) -> int | None:
+    """Return the smallest batch size from which a condition always holds, if there is one."""
+    threshold = None
+    for batch in sorted(holds_at, reverse=True):
+        if not holds_at[batch]:
+            break
+        threshold = batch
+    return threshold
 
 
-def _misfits(instance: Fields, plan: RhythmPlan) -> Iterator[Violation]:
+def _shape_violations(instance: Fields, plan: RhythmPlan) -> Iterator[Violation]:
+    """Yield the violations that keep a plan from being evaluated at all."""
     if len(plan.rhythms) != len(instance.batches):
         where = f"{len(plan.rhythms)} schedules for {len(instance.batches)} batch sizes"
         yield Violation(code="plan-shape", constraint="batch", where=where)
         return
-    for batch, each in zip(instance.batches, plan.rhythms, strict=True):
-        where = f"{each} of {batch} tokens"
-        if tuple(sorted(each.tokens, reverse=True)) not in instance.splits[batch]:
+
+    for batch, rhythm in zip(instance.batches, plan.rhythms, strict=True):
+        where = f"{rhythm} of {batch} tokens"
+        split = tuple(sorted(rhythm.tokens, reverse=True))
+        starts_per_part = [len(starts) for starts in rhythm.start]
+        if split not in instance.splits[batch]:
             yield Violation(code="parts-not-offered", constraint="choices.parts", where=where)
-        elif list(map(len, each.start)) != [len(instance.names)] * len(each.tokens):
+        elif starts_per_part != [len(instance.names)] * len(split):
             yield Violation(code="plan-shape", constraint="operations", where=where)
-        elif not (1e-30 <= each.period < 1e60 and np.max(each.start) < 1e3 * each.period):
-            # Far from zero, floats would swallow the times of operations.
+        elif not (1e-30 <= rhythm.period < 1e60 and np.max(rhythm.start) < 1e3 * rhythm.period):
+            # At such magnitudes, rounding would hide the times of operations, and thus conflicts.
             yield Violation(code="start-range", constraint="plan", where=where)
 
 
 def _conflicts(instance: Fields, rhythm: Rhythm) -> Iterator[Violation]:
-    """Yield for each task the worst conflict of either kind."""
-    layer, start, m = instance.layer(rhythm.tokens), np.ravel(rhythm.start), len(instance.names)
-    early = (start + layer.time)[:, None] - start - rhythm.period * layer.precedence()
-    overlap, (a, b) = np.zeros_like(early), layer.rivals()
+    """Yield for each task its worst precedence violation, and its worst resource conflict."""
+    layer = instance.layer(rhythm.tokens)
+    start = np.ravel(rhythm.start)
+
+    # too_early[a, b]: the seconds by which task b starts before its predecessor a has ended.
+    # `precedence` says how many layers later b has to wait for a, and is infinite if it never does.
+    end = start + layer.time
+    too_early = end[:, None] - start - rhythm.period * layer.precedence()
+
+    # overlap[a, b]: the seconds for which a is still running when b next starts on its resource.
+    a, b = layer.competing_pairs()
+    overlap = np.zeros_like(too_early)
     overlap[a, b] = layer.time[a] - (start[b] - start[a]) % rhythm.period
-    for code, excess in (("operation-early", early), ("operations-collide", overlap)):
-        for task in np.flatnonzero(excess.max(axis=0) > 5e-12 * rhythm.period):
+
+    for code, excess in (("operation-early", too_early), ("operations-collide", overlap)):
+        for task in np.flatnonzero(excess.max(axis=0) > CONFLICT_TOLERANCE * rhythm.period):
             other = excess[:, task].argmax()
-            pair = (f"{instance.names[at % m]} of part {at // m + 1}" for at in (task, other))
-            where, by = f"{rhythm} tokens: {' and '.join(pair)}", excess[other, task]
-            yield Violation(code=code, constraint="operations", where=where, amount=by, unit="s")
+            pair = f"{_task_name(instance, int(task))} and {_task_name(instance, int(other))}"
+            yield Violation(
+                code=code,
+                constraint="operations",
+                where=f"{rhythm} tokens: {pair}",
+                amount=excess[other, task],
+                unit="s",
+            )
+
+
+def _task_name(instance: Fields, task: int) -> str:
+    part, operation = divmod(task, len(instance.names))
+    return f"{instance.names[operation]} of part {part + 1}"

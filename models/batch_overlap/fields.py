@@ -1,9 +1,15 @@
-"""What a user writes, and the splits of each batch that follow from it."""
+"""The input of batch overlap, and the enumeration of the ways to split each batch.
+
+The times of a layer's operations are either measured at some token counts (`operations`), or
+estimated for any count by a roofline (`estimate`). A *split* gives the tokens of each part of a
+batch in descending order: (256,) is the unsplit batch, and (128, 128) its halves. Measured times
+are never interpolated, so every part must then have a measured size. `Fields.layer` turns a split
+into a cyclic scheduling problem, whose *period* is the time per layer.
+"""
 
 from collections.abc import Iterator
-from functools import cache, cached_property, reduce
+from functools import cache, cached_property
 from itertools import islice, product
-from operator import or_
 from typing import Annotated, Literal
 
 import numpy as np
@@ -16,12 +22,19 @@ from planner.models.base.record import Name, Record
 from planner.models.batch_overlap.layer import Layer
 from planner.models.batch_overlap.roofline import Estimate
 
-MOST_TOKENS, MOST_SPLITS, MOST_TASKS = 2**20, 5_000, 128
-Tokens = Annotated[int, Field(strict=True, ge=1, le=MOST_TOKENS), WHOLE]
+# Limits on the size of an instance.
+MAX_TOKENS = 2**20
+MAX_SPLITS = 5_000
+"""Splits of all batch sizes together."""
+MAX_TASKS = 128
+"""Operations of all parts of one batch together."""
+
+Tokens = Annotated[int, Field(strict=True, ge=1, le=MAX_TOKENS), WHOLE]
 Parts = Annotated[int, Field(strict=True, ge=1, le=8), WHOLE]
 Time = Annotated[float, Field(gt=0), Quantity(DURATION)]
 Split = tuple[int, ...]
 _LISTED = BeforeValidator(lambda value: value if isinstance(value, list | tuple) else [value])
+"""Accepts a single value in place of a list."""
 
 
 class Operation(Record):
@@ -69,94 +82,147 @@ class Fields(Instance):
 
     @cached_property
     def batches(self) -> list[int]:
-        """The sizes that are planned, rising."""
+        """The batch sizes to plan, in ascending order."""
         if self.estimate is not None and not self.batch:
-            return [min(int(self.estimate.largest_batch), MOST_TOKENS)]
+            return [min(int(self.estimate.largest_batch), MAX_TOKENS)]
         return sorted(set(self.batch or self.operations[0].times))
 
     @cached_property
     def names(self) -> list[str]:
-        """Of the operations."""
-        return [name for name, _, _ in self._rows(self.batches[0])]
+        """The names of the operations, in launch order."""
+        return [name for name, _, _ in self._timed_operations(self.batches[0])]
 
     @cached_property
     def resources(self) -> list[str]:
-        """Their names, in order of first use."""
-        return list(dict.fromkeys(name for _, name, _ in self._rows(self.batches[0])))
+        """The names of the resources, in order of first use."""
+        operations = self._timed_operations(self.batches[0])
+        return list(dict.fromkeys(resource for _, resource, _ in operations))
 
     @cached_property
     def splits(self) -> dict[int, list[Split]]:
-        """By batch the tokens of the parts, falling; few and even parts first, to `MOST_SPLITS`."""
-        found: dict[int, list[Split]] = {batch: [] for batch in self.batches}
-        for split in islice(self._splits(), MOST_SPLITS + 1):
-            found[sum(split)].append(split)
-        return found
+        """The allowed splits of each batch size; those with fewer and more even parts come first.
+
+        The enumeration stops at one split more than `MAX_SPLITS`, which validation then reports.
+        """
+        by_batch: dict[int, list[Split]] = {batch: [] for batch in self.batches}
+        for split in islice(self._all_splits(), MAX_SPLITS + 1):
+            by_batch[sum(split)].append(split)
+        return by_batch
 
     def loads(self) -> dict[Split, float]:
-        """Return `Layer.load` of every split, from one layer per size."""
-        twice = cache(lambda size: self.layer((size, size)))
+        """Return for every split a lower bound on its period in seconds, equal to `Layer.load`.
+
+        The bound is the work of the busiest resource, or the longest chain of operations in a part.
+        """
+        # There are far fewer part sizes than splits, so each size is timed once. Its layer has two
+        # parts, because `slowdown` applies only to a split batch, and so has twice the work.
+        two_parts_of = cache(lambda size: self.layer((size, size)))
 
         def load(split: Split) -> float:
             if len(split) == 1:
                 return self.layer(split).load
-            busy = np.sum([twice(size).busy for size in split], axis=0) / 2
-            return max(float(busy.max()), *(twice(size).chain for size in split))
+            busy = np.sum([two_parts_of(size).busy for size in split], axis=0) / 2
+            critical_paths = [two_parts_of(size).critical_path for size in split]
+            return max(float(busy.max()), *critical_paths)
 
-        return {split: load(split) for own in self.splits.values() for split in own}
+        return {split: load(split) for splits in self.splits.values() for split in splits}
 
     def halves(self, batch: int) -> Split | None:
-        """Return the halves of a batch, where their times are known."""
+        """Return the two halves of a batch, or `None` if their times are not known."""
         split = (batch - batch // 2, batch // 2)
-        is_known = all(set(split) <= each.times.keys() for each in self.operations)
-        return split if batch > 1 and is_known else None
+        has_times = all(set(split) <= operation.times.keys() for operation in self.operations)
+        return split if batch > 1 and has_times else None
 
     def server_period(self, threshold: int | None) -> float:
         """Return the mean seconds per layer if batches from `threshold` tokens on run as halves.
 
-        The halves alternate, as in vLLM. A batch without times for its halves counts as whole.
+        The halves alternate, as in vLLM. A batch without times for its halves counts as unsplit,
+        and so do all batches if `threshold` is `None`.
         """
         periods = []
         for batch in self.batches:
-            halves = self.halves(batch) if threshold is not None and batch >= threshold else None
-            period, _ = self.layer(halves or (batch,)).in_turns()
-            periods.append(period)
+            split: Split = (batch,)
+            if threshold is not None and batch >= threshold:
+                split = self.halves(batch) or split
+            periods.append(self.layer(split).in_turns().period)
         return float(np.mean(periods))
 
     def layer(self, split: Split) -> Layer:
-        """Return the tasks of parts with so many tokens, slowed down if they are several."""
-        rows = [self._rows(tokens, is_part=len(split) > 1) for tokens in split]
-        factors = self.slowdown if len(split) > 1 else {}
-        times = np.array([[time * factors.get(on, 1) for _, on, time in own] for own in rows])
-        after = [[at - 1] if at else [] for at in range(len(self.names))]
-        for at, each in enumerate(self.operations):
-            if each.after is not None:
-                after[at] = [self.names.index(name) for name in each.after]
-        return Layer(times, np.array([self.resources.index(on) for _, on, _ in rows[0]]), after)
+        """Return the scheduling problem of a split; `slowdown` applies if it has several parts."""
+        is_split = len(split) > 1
+        slowdown = self.slowdown if is_split else {}
+        times = []
+        for tokens in split:
+            operations = self._timed_operations(tokens, is_part=is_split)
+            times.append([time * slowdown.get(resource, 1) for _, resource, time in operations])
 
-    def _rows(self, tokens: int, *, is_part: bool = False) -> list[tuple[str, str, float]]:
+        # Operations use the same resources in every part.
+        resource_indices = [self.resources.index(resource) for _, resource, _ in operations]
+
+        # An operation waits for the previous one, unless it names its predecessors.
+        after = [[index - 1] if index else [] for index in range(len(self.names))]
+        for index, operation in enumerate(self.operations):
+            if operation.after is not None:
+                after[index] = [self.names.index(name) for name in operation.after]
+
+        return Layer(np.array(times), np.array(resource_indices), after)
+
+    def _timed_operations(
+        self, tokens: int, *, is_part: bool = False
+    ) -> list[tuple[str, str, float]]:
+        """Return the name, resource and seconds of each operation of a batch, or of a part."""
         if self.estimate is not None:
             return self.estimate.operations(tokens, is_part=is_part)
-        return [(each.name, each.resource, each.times[tokens]) for each in self.operations]
+        return [(op.name, op.resource, op.times[tokens]) for op in self.operations]
 
-    def _splits(self) -> Iterator[Split]:
-        sizes = sorted(self.operations[0].times) if self.operations else []
-        sums = [1]  # bit t of sums[p]: p sizes add up to t
-        for _ in range(max(self.choices.parts) - 1):
-            sums.append(reduce(or_, (sums[-1] << size for size in sizes), 0))
+    def _all_splits(self) -> Iterator[Split]:
+        part_counts = sorted(set(self.choices.parts))
+        batches_and_parts = product(self.batches, part_counts)
+        if self.operations:
+            measured = _MeasuredSplits(sorted(self.operations[0].times), max(part_counts))
+            for batch, parts in batches_and_parts:
+                yield from measured.splits(batch, parts, max_size=batch)
+        else:
+            for batch, parts in batches_and_parts:
+                yield from _estimated_splits(batch, parts)
 
-        def measured(rest: int, parts: int, most: int) -> Iterator[Split]:
-            if not parts:
-                yield ()
+
+class _MeasuredSplits:
+    """Enumerates the ways to write a batch size as a sum of measured sizes."""
+
+    def __init__(self, sizes: list[int], max_parts: int) -> None:
+        self.sizes = sizes
+
+        # Subset sums as bit sets: bit t of reachable[p] is set if p sizes can add up to t tokens.
+        self.reachable = [1]
+        for _ in range(max_parts - 1):
+            totals = 0
             for size in sizes:
-                fits = size <= min(rest, most) and rest <= parts * size
-                if fits and sums[parts - 1] >> (rest - size) & 1:
-                    yield from ((size, *more) for more in measured(rest - size, parts - 1, size))
+                totals |= self.reachable[-1] << size
+            self.reachable.append(totals)
 
-        for batch, parts in product(self.batches, sorted(set(self.choices.parts))):
-            if sizes:
-                yield from measured(batch, parts, batch)
-            elif parts == 2:
-                small = {batch * eighths // 8 for eighths in (1, 2, 3, 4)} - {0}
-                yield from ((batch - size, size) for size in sorted(small, reverse=True))
-            elif parts <= batch:
-                yield tuple((batch + at) // parts for at in reversed(range(parts)))
+    def splits(self, tokens: int, parts: int, max_size: int) -> Iterator[Split]:
+        """Yield the splits of `tokens` into `parts` sizes of at most `max_size`, largest first."""
+        if not parts:
+            yield ()
+            return
+
+        for size in self.sizes:
+            can_be_largest = size <= min(tokens, max_size) and tokens <= parts * size
+            if not can_be_largest:
+                continue
+            is_rest_reachable = (self.reachable[parts - 1] >> (tokens - size)) & 1
+            if is_rest_reachable:
+                for smaller_sizes in self.splits(tokens - size, parts - 1, max_size=size):
+                    yield (size, *smaller_sizes)
+
+
+def _estimated_splits(batch: int, parts: int) -> Iterator[Split]:
+    """Yield a selection of splits: the roofline can time any size, and all would be too many."""
+    if parts == 2:
+        smaller_sizes = {batch * eighths // 8 for eighths in (1, 2, 3, 4)} - {0}
+        for size in sorted(smaller_sizes, reverse=True):
+            yield (batch - size, size)
+    elif parts <= batch:
+        # Only the even split, whose sizes differ by at most one token.
+        yield tuple((batch + part) // parts for part in reversed(range(parts)))

@@ -1,11 +1,16 @@
-"""The instance of batch overlap, and its validation."""
+"""The instance of batch overlap, and the validation that involves several fields.
+
+Validation has two steps. The first checks the source of the times, which is either the measured
+`operations` or a roofline `estimate`. The second needs valid times, and checks the *splits*: the
+ways to divide each batch into parts.
+"""
 
 from collections.abc import Iterator
 from typing import Any
 
 from planner.models.base.errors import Issue, repeated
 from planner.models.base.readable import counted
-from planner.models.batch_overlap.fields import MOST_SPLITS, MOST_TASKS, Fields
+from planner.models.batch_overlap.fields import MAX_SPLITS, MAX_TASKS, Fields
 from planner.models.batch_overlap.roofline import Estimate
 
 INPUT_ERRORS = {
@@ -16,6 +21,9 @@ INPUT_ERRORS = {
     ),
 }
 
+MAX_TIME_RATIO = 1e8
+"""Longest over shortest operation time, above which a wrong unit is assumed."""
+
 
 class BatchOverlap(Fields):
     """Split a batch so that one part computes while another communicates.
@@ -24,6 +32,7 @@ class BatchOverlap(Fields):
     """
 
     def _named_figures(self) -> dict[str, Any]:
+        """Return `estimate` without its GPU preset, whose values are already filled in."""
         if self.estimate is None:
             return {}
         gpu = self.estimate.gpu.model_copy(update={"preset": None})
@@ -38,95 +47,135 @@ class BatchOverlap(Fields):
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors of the times or, if they have none, of the splits."""
         if self.is_normalised:
-            yield _entry("units-physical", "times need physical units", "Remove `units`.", "units")
-        elif bool(self.operations) == bool(self.estimate):
+            yield _issue("units-physical", "times need physical units", "Remove `units`.", "units")
+            return
+        if bool(self.operations) == bool(self.estimate):
             message = "exactly one of `operations` and `estimate` is needed"
-            yield _entry("one-of", message, "Give one of the two.", "operations")
+            yield _issue("one-of", message, "Give one of the two.", "operations")
+            return
+
+        if self.estimate:
+            time_issues = list(_estimate_issues(self.estimate))
         else:
-            issues = list(_estimated(self.estimate) if self.estimate else _measured(self))
-            yield from issues or _splits(self)
+            time_issues = list(_operation_issues(self))
+        yield from time_issues
+
+        if not time_issues:
+            yield from _slowdown_issues(self)
+            yield from _split_issues(self)
 
 
-def _entry(code: str, message: str, fix: str, *loc: str | int) -> Issue:
+def _issue(code: str, message: str, fix: str, *loc: str | int) -> Issue:
     return Issue(code=code, loc=loc, message=message, fix=fix)
 
 
-def _measured(given: Fields) -> Iterator[Issue]:
-    yield from repeated(("operations",), (each.name for each in given.operations))
-    sizes = {size for each in given.operations for size in each.times}
-    above: set[str] = set()
-    spelled: dict[str, str] = {}
-    for at, each in enumerate(given.operations):
-        for name in sorted(set(each.after or ()) - above):
-            message, fix = (
-                f"no operation `{name}` is listed before this one",
-                "List it first, or correct the name.",
-            )
-            yield _entry("not-one-of", message, fix, "operations", at, "after")
-        if missing := sorted(sizes - each.times.keys()):
-            message = f"`{each.name}` has no time for {missing} tokens"
+def _operation_issues(fields: Fields) -> Iterator[Issue]:
+    """Yield repeated names, unknown predecessors, missing times and misspelt resources."""
+    yield from repeated(("operations",), (operation.name for operation in fields.operations))
+
+    sizes = {size for operation in fields.operations for size in operation.times}
+    earlier_names: set[str] = set()
+    first_spellings: dict[str, str] = {}
+    for index, operation in enumerate(fields.operations):
+        for name in sorted(set(operation.after or ()) - earlier_names):
+            message = f"no operation `{name}` is listed before this one"
+            fix = "List it first, or correct the name."
+            yield _issue("not-one-of", message, fix, "operations", index, "after")
+        earlier_names.add(operation.name)
+
+        if missing := sorted(sizes - operation.times.keys()):
+            message = f"`{operation.name}` has no time for {missing} tokens"
             fix = "Give all operations the same sizes."
-            yield _entry("time-unmeasured", message, fix, "operations", at, "times")
-        if (first := spelled.setdefault(each.resource.lower(), each.resource)) != each.resource:
-            message = f"`{each.resource}` differs from the resource `{first}` only in case"
-            yield _entry("not-one-of", message, f"Write `{first}`.", "operations", at, "resource")
-        above.add(each.name)
-    if missing := sorted(set(given.batch) - sizes):
+            yield _issue("time-unmeasured", message, fix, "operations", index, "times")
+
+        # `Compute` and `compute` would be two resources, whose operations could overlap.
+        spelling = first_spellings.setdefault(operation.resource.lower(), operation.resource)
+        if spelling != operation.resource:
+            message = f"`{operation.resource}` differs from the resource `{spelling}` only in case"
+            fix = f"Write `{spelling}`."
+            yield _issue("not-one-of", message, fix, "operations", index, "resource")
+
+    if missing := sorted(set(fields.batch) - sizes):
         fix = f"Measure them, or choose from {sorted(sizes)}."
-        yield _entry("time-unmeasured", f"there are no times for {missing} tokens", fix, "batch")
+        yield _issue("time-unmeasured", f"there are no times for {missing} tokens", fix, "batch")
 
 
-def _estimated(estimate: Estimate) -> Iterator[Issue]:
+def _estimate_issues(estimate: Estimate) -> Iterator[Issue]:
+    """Yield inconsistent parameter counts, missing GPU data, and a model that does not fit."""
+    # The FFN's weights are the active parameters less those of attention, so they can be negative.
     model = estimate.model
     if model.active > model.parameters or min(model.weights) <= 0:
         message = (
             "the active parameters exceed the total, or are fewer than those of attention alone"
         )
         fix = "Count them over all layers, as in `70B`; check `hidden` and `kv_per_token`."
-        yield _entry("out-of-range", message, fix, "estimate", "model")
-    if missing := [key for key, each in estimate.gpu if each == 0 and key != "latency"]:
-        message, fix = f"the GPU has no {', '.join(missing)}", "Give these, or a `preset`."
-        yield _entry("missing-key", message, fix, "estimate", "gpu")
+        yield _issue("out-of-range", message, fix, "estimate", "model")
+
+    # An omitted field of the GPU is zero, which is a valid value only for the latency.
+    missing = [field for field, value in estimate.gpu if value == 0 and field != "latency"]
+    if missing:
+        message = f"the GPU has no {', '.join(missing)}"
+        yield _issue("missing-key", message, "Give these, or a `preset`.", "estimate", "gpu")
     elif estimate.largest_batch < 1:
-        least = (model.value_bytes * model.parameters + estimate.cache) // estimate.gpu.memory + 1
-        replica = counted(estimate.gpu.count, "GPU")
-        message = f"the weights leave no memory for a batch on the {replica} of one replica"
-        enough = estimate.gpu.count
-        while enough < least:
-            enough *= 2
-        fix = (
-            f"A replica needs {least:.0f} GPUs or more, and of a `cluster` it takes at most one "
-            f"NVLink domain. Use larger GPUs, or `--set estimate.gpu.count={enough}`."
-        )
-        yield _entry("out-of-range", message, fix, "estimate", "gpu", "count")
+        yield _too_few_gpus(estimate)
 
 
-def _splits(given: Fields) -> Iterator[Issue]:
-    known = ["compute", "memory", "network"] if given.estimate else given.resources
-    for name in sorted(given.slowdown.keys() - known):
+def _too_few_gpus(estimate: Estimate) -> Issue:
+    """Return the error that the weights and the KV cache of a one-token batch do not fit."""
+    needed_bytes = estimate.model.value_bytes * estimate.model.parameters + estimate.cache
+    min_gpus = needed_bytes // estimate.gpu.memory + 1
+    suggested_gpus = estimate.gpu.count
+    while suggested_gpus < min_gpus:
+        suggested_gpus *= 2
+
+    replica = counted(estimate.gpu.count, "GPU")
+    message = f"the weights leave no memory for a batch on the {replica} of one replica"
+    fix = (
+        f"A replica needs {min_gpus:.0f} GPUs or more, and of a `cluster` it takes at most one "
+        f"NVLink domain. Use larger GPUs, or `--set estimate.gpu.count={suggested_gpus}`."
+    )
+    return _issue("out-of-range", message, fix, "estimate", "gpu", "count")
+
+
+def _slowdown_issues(fields: Fields) -> Iterator[Issue]:
+    """Yield the keys of `slowdown` that name no resource."""
+    # An estimate for one GPU has no network operation, but may still name that resource.
+    known = ["compute", "memory", "network"] if fields.estimate else fields.resources
+    for name in sorted(fields.slowdown.keys() - known):
         message = f"no operation runs on `{name}`"
-        yield _entry("not-one-of", message, f"Use one of {', '.join(known)}.", "slowdown", name)
-    if (tasks := len(given.names) * max(given.choices.parts)) > MOST_TASKS:
-        message = f"operations x parts is {tasks}, above the limit of {MOST_TASKS}"
+        yield _issue("not-one-of", message, f"Use one of {', '.join(known)}.", "slowdown", name)
+
+
+def _split_issues(fields: Fields) -> Iterator[Issue]:
+    """Yield the first reason, if any, why the splits cannot be searched."""
+    tasks = len(fields.names) * max(fields.choices.parts)
+    if tasks > MAX_TASKS:
+        message = f"operations x parts is {tasks}, above the limit of {MAX_TASKS}"
         fix = (
             "Give one layer only, merge consecutive operations on the same resource, or allow "
             "fewer parts."
         )
-        yield _entry("out-of-range", message, fix, "operations")
-    elif sum(map(len, given.splits.values())) > MOST_SPLITS:
-        message = f"there are more than {MOST_SPLITS:,} ways to split the batches"
-        yield _entry("out-of-range", message, "Give fewer batches, sizes or parts.", "choices")
-    elif bare := [batch for batch, splits in given.splits.items() if not splits]:
-        message = f"no {list(given.choices.parts)} known sizes add up to {bare} tokens"
+        yield _issue("out-of-range", message, fix, "operations")
+        return
+
+    all_splits = [split for splits in fields.splits.values() for split in splits]
+    if len(all_splits) > MAX_SPLITS:
+        message = f"there are more than {MAX_SPLITS:,} ways to split the batches"
+        yield _issue("out-of-range", message, "Give fewer batches, sizes or parts.", "choices")
+        return
+
+    if unsplittable := [batch for batch, splits in fields.splits.items() if not splits]:
+        message = f"no {list(fields.choices.parts)} known sizes add up to {unsplittable} tokens"
         fix = "Allow 1 part, or measure the sizes of the parts."
-        yield _entry("time-unmeasured", message, fix, "choices", "parts")
-    else:
-        sizes = {size for splits in given.splits.values() for split in splits for size in split}
-        time = given.layer((*sizes, *given.batches)).time
-        if time.max() > 1e8 * time.min():
-            message = (
-                f"times from {time.min():g} s to {time.max():g} s differ by more than a factor of "
-                "1e8"
-            )
-            field = "estimate" if given.estimate else "operations"
-            yield _entry("out-of-range", message, "Check their units.", field)
+        yield _issue("time-unmeasured", message, fix, "choices", "parts")
+        return
+
+    # A layer with one part of every size holds all the times that the search will use.
+    part_sizes = {size for split in all_splits for size in split}
+    times = fields.layer((*part_sizes, *fields.batches)).time
+    if times.max() > MAX_TIME_RATIO * times.min():
+        message = (
+            f"times from {times.min():g} s to {times.max():g} s differ by more than a factor of 1e8"
+        )
+        field = "estimate" if fields.estimate else "operations"
+        yield _issue("out-of-range", message, "Check their units.", field)

@@ -1,101 +1,193 @@
-"""One layer of a split batch as a cyclic job shop.
+"""One transformer layer of a split batch, as a cyclic job shop.
 
-Task j m + i is operation i of part j. An arc a -> b of height h says that a of any layer ends
-before b starts h layers later: start[b] + h period >= start[a] + time[a]. Heights are a matrix
-(n, n) with infinity where there is no arc.
+A batch is split into p parts (micro-batches), and each part runs the same m operations in every
+layer. That gives n = p m *tasks*: task j m + i is operation i of part j. A resource, such as the
+network, runs one task at a time. The schedule repeats with every layer, one *period* later.
+
+Every constraint is an arc a -> b with an integer *height* h. It says that task a of any layer ends
+before task b starts h layers later:
+
+    start[b] >= start[a] + time[a] - h * period
+
+The arc's *length* is time[a] - h * period. Start times exist if and only if no cycle of arcs has a
+positive length. Heights are stored as a matrix [n, n], with infinity where there is no arc.
 """
 
 from collections.abc import Sequence
-from itertools import product
+from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 
 TICKS = 2.0**44
-"""Ticks to a period in proofs; sums along any path are integers that floats hold exactly."""
+"""Ticks per period in proofs; sums along any path are integers that floats hold exactly."""
+PERIOD_TOLERANCE = 1e-12
+"""Share of the period below which `Layer.earliest_schedule` ignores a delay as rounding error."""
+
+
+class Schedule(NamedTuple):
+    """A cyclic schedule, in seconds."""
+
+    period: float
+    start: FloatArray
+    """[p, m]: the start of each task in one layer."""
 
 
 class Layer:
-    """The n tasks of p parts, from seconds (p, m), resources (m,) and predecessors."""
+    """The tasks of one layer, with their times, resources and precedence constraints.
+
+    Parameters
+    ----------
+    times
+        Seconds [p, m] of each operation in each part.
+    resource
+        The index [m] of each operation's resource.
+    after
+        For each operation, the earlier operations that it depends on.
+    """
 
     def __init__(self, times: FloatArray, resource: IntArray, after: Sequence[list[int]]) -> None:
-        self.times, self.after = times, after
+        self.times = times
+        self.after = after
         self.time = times.ravel()
+        """[n]: seconds of each task."""
         self.resource = np.tile(resource, len(times))
+        """[n]: the resource of each task."""
         self.busy = np.bincount(self.resource, self.time)
-        ends = times.tolist()
-        for end, (at, before) in product(ends, enumerate(after)):
-            end[at] += max([end[each] for each in before], default=0)
-        self.chain: float = max(map(max, ends))
-        self.load = max(float(self.busy.max()), self.chain)
-        """No period is shorter than the work of a resource or the longest chain of a part."""
+        """Seconds of work per period, by resource."""
+        self.critical_path = _critical_path(times, after)
+        self.load = max(float(self.busy.max()), self.critical_path)
+        """A lower bound on the period: the busiest resource, or the longest chain in a part."""
 
-    def rivals(self) -> tuple[IntArray, IntArray]:
-        """Return all ordered pairs of tasks that share a resource."""
-        same = self.resource[:, None] == self.resource
-        a, b = np.nonzero(same & ~np.eye(len(same), dtype=bool))
+    def competing_pairs(self) -> tuple[IntArray, IntArray]:
+        """Return the arrays a and b of all ordered pairs of tasks (a, b) that share a resource."""
+        shares_resource = self.resource[:, None] == self.resource
+        a, b = np.nonzero(shares_resource & ~np.eye(len(self.time), dtype=bool))
         return a, b
 
     def precedence(self) -> FloatArray:
-        """Return the heights within parts: `after`, and a layer ends before the next begins."""
-        heights, m = np.full((len(self.time),) * 2, np.inf), len(self.after)
-        for first in range(0, len(heights), m):
-            own = heights[first : first + m, first : first + m]
-            own[:] = 1
-            for at, before in enumerate(self.after):
-                own[before, at] = 0
+        """Return the heights [n, n] of the arcs within each part."""
+        tasks = len(self.time)
+        operations = len(self.after)
+        heights = np.full((tasks, tasks), np.inf)
+
+        for first_task in range(0, tasks, operations):
+            part = slice(first_task, first_task + operations)
+            part_heights = heights[part, part]
+
+            # A part finishes a layer before it begins the next one.
+            part_heights[:] = 1
+            for operation, predecessors in enumerate(self.after):
+                part_heights[predecessors, operation] = 0
         return heights
 
-    def paths(self, period: float) -> tuple[FloatArray, FloatArray]:
-        """Return times (n,) rounded down and longest paths (n, n), in ticks of a period >= load.
+    def longest_paths(self, period: float) -> tuple[FloatArray, FloatArray]:
+        """Return the task times [n] and the longest paths [n, n], both in ticks of `period`.
 
-        No rhythm is lost by the arcs between first operations: a part may move by whole periods,
-        and equal parts may change places.
+        The path from a to b is a lower bound on start[b] - start[a]. Times are rounded down, so a
+        proof that they admit no schedule also holds for the exact times. `period` must be at least
+        `load`, so that there is no positive cycle.
         """
-        heights, m = self.precedence(), len(self.after)
-        heights[0, m::m], heights[m::m, 0] = 0, 1
-        equal = m * np.flatnonzero((self.times[1:] == self.times[:-1]).all(axis=1))
-        heights[equal, equal + m] = 0
-        time = np.floor(self.time / period * TICKS)
-        paths = time[:, None] - TICKS * heights
+        heights = self.precedence()
+        operations = len(self.after)
+
+        # Break two symmetries. A part may be shifted by whole periods, so every other part can
+        # begin between two consecutive runs of task 0.
+        other_first_tasks = slice(operations, None, operations)
+        heights[0, other_first_tasks] = 0
+        heights[other_first_tasks, 0] = 1
+
+        # Parts with equal times are interchangeable, so they can begin in their listed order.
+        equals_next_part = (self.times[1:] == self.times[:-1]).all(axis=1)
+        first_tasks = operations * np.flatnonzero(equals_next_part)
+        heights[first_tasks, first_tasks + operations] = 0
+
+        # Floyd-Warshall.
+        ticks = np.floor(self.time / period * TICKS)
+        paths = ticks[:, None] - TICKS * heights
         np.fill_diagonal(paths, 0)
-        for via in range(len(time)):
+        for via in range(len(ticks)):
             paths = np.maximum(paths, paths[:, via, None] + paths[via])
-        return time, paths
+        return ticks, paths
 
-    def tighten(self, start: FloatArray, period: float) -> tuple[float, FloatArray]:
-        """Return the least period, and starts (p, m), with the order on resources of a draft.
+    def earliest_schedule(self, draft_start: FloatArray, draft_period: float) -> Schedule:
+        """Return the schedule of the shortest period that keeps a draft's order on every resource.
 
-        That is the largest ratio of time to height of a cycle. Bellman-Ford finds a cycle that
-        is too long for the period, whose ratio is tried next.
+        The draft's starts [n] and period may be in any unit, since only the order is used.
+
+        With the order fixed, the shortest period is the maximum over all cycles of total time /
+        total height. Starting from `load`, Bellman-Ford either finds start times, or a positive
+        cycle whose ratio is the next period to try.
         """
-        heights, (a, b) = self.precedence(), self.rivals()
-        heights[a, b] = np.minimum(heights[a, b], (start[a] - start[b]) // period + 1)
-        period, n = self.load, len(self.time)
-        while True:
-            arcs = np.ascontiguousarray(self.time - period * heights.T)
-            start, parent = np.zeros(n), np.arange(n)
-            for _ in range(2 * n):
-                tail = (start + arcs).argmax(axis=1)
-                reach = start[tail] + arcs[np.arange(n), tail]
-                if not (late := reach > start + 1e-12 * period).any():
-                    return period, start.reshape(self.times.shape)
-                start[late], parent[late] = reach[late], tail[late]
-            walk = [int(late.argmax())]
-            while (task := int(parent[walk[-1]])) not in walk:
-                walk.append(task)
-            cycle = walk[walk.index(task) :]
-            ratio = float(self.time[cycle].sum() / heights[parent[cycle], cycle].sum())
-            period = max(ratio, period * (1 + 1e-12))
+        # Task a must end before the next run of b that the draft starts after a.
+        heights = self.precedence()
+        a, b = self.competing_pairs()
+        draft_heights = (draft_start[a] - draft_start[b]) // draft_period + 1
+        heights[a, b] = np.minimum(heights[a, b], draft_heights)
 
-    def in_turns(self) -> tuple[float, FloatArray]:
-        """Return period and starts where a part yields to the next when it changes resources."""
-        parts, m = self.times.shape
-        own = self.resource[:m]
-        stage = np.r_[0, np.cumsum(own[1:] != own[:-1])]
-        stages = max(1, int(stage[-1]) + int(own[-1] != own[0]))
-        # A last stage on the resource of the first is the head of the next layer's first.
-        place = np.arange(m) - m * (stage == stages)
-        draft = (stage * parts + np.arange(parts)[:, None]) * 2.0 * m + place
-        return self.tighten(draft.ravel(), stages * parts * 2.0 * m)
+        tasks = len(self.time)
+        period = self.load
+        while True:
+            # Row b has the lengths of the arcs into task b.
+            incoming = np.ascontiguousarray(self.time - period * heights.T)
+            start = np.zeros(tasks)
+            parent = np.arange(tasks)
+            for _ in range(2 * tasks):
+                latest_predecessor = (start + incoming).argmax(axis=1)
+                earliest = (
+                    start[latest_predecessor] + incoming[np.arange(tasks), latest_predecessor]
+                )
+                is_delayed = earliest > start + PERIOD_TOLERANCE * period
+                if not is_delayed.any():
+                    return Schedule(period, start.reshape(self.times.shape))
+                start[is_delayed] = earliest[is_delayed]
+                parent[is_delayed] = latest_predecessor[is_delayed]
+
+            # The starts keep growing, so the parents of a delayed task lead into a positive cycle.
+            cycle = _cycle_behind(int(is_delayed.argmax()), parent)
+            cycle_ratio = float(self.time[cycle].sum() / heights[parent[cycle], cycle].sum())
+            period = max(cycle_ratio, period * (1 + PERIOD_TOLERANCE))
+
+    def in_turns(self) -> Schedule:
+        """Return the round-robin schedule, which for two halves is dual-batch overlap.
+
+        A *stage* is a run of consecutive operations on one resource. Every part runs its first
+        stage in turn, then every part its second stage, and so on.
+        """
+        parts, operations = self.times.shape
+        resource = self.resource[:operations]
+        stage = np.r_[0, np.cumsum(resource[1:] != resource[:-1])]
+        last_stage = int(stage[-1])
+        position_in_turn = np.arange(operations)
+
+        # If a layer ends on the resource on which it begins, its last stage shares a turn with the
+        # next layer's first stage, and comes first in that turn.
+        stages_per_period = last_stage + 1
+        if last_stage > 0 and resource[-1] == resource[0]:
+            stages_per_period = last_stage
+            position_in_turn[stage == last_stage] -= operations
+
+        # Positions range from -m to m, so turns that are 2 m apart do not overlap in the draft.
+        turn_length = 2.0 * operations
+        turn = stage * parts + np.arange(parts)[:, None]  # [p, m]
+        draft_start = turn * turn_length + position_in_turn
+        return self.earliest_schedule(draft_start.ravel(), stages_per_period * parts * turn_length)
+
+
+def _critical_path(times: FloatArray, after: Sequence[list[int]]) -> float:
+    """Return the seconds of the longest chain of dependent operations in any part."""
+    finish_times = times.tolist()
+    for finish in finish_times:
+        for operation, predecessors in enumerate(after):
+            finish[operation] += max([finish[before] for before in predecessors], default=0)
+    return float(max(map(max, finish_times)))
+
+
+def _cycle_behind(task: int, parent: IntArray) -> list[int]:
+    """Follow `parent` from a task until a task repeats, and return the tasks of that cycle."""
+    walk: list[int] = []
+    while task not in walk:
+        walk.append(task)
+        task = int(parent[task])
+    return walk[walk.index(task) :]

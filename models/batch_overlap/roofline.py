@@ -1,4 +1,10 @@
-"""Times of a tensor-parallel layer from data sheets (NanoFlow, arXiv 2408.12757, section 3)."""
+"""Roofline times of a tensor-parallel layer (NanoFlow, arXiv 2408.12757, section 3).
+
+A layer has three dense operations: the key, query and value projections (KQV), the output
+projection (O) and the feed-forward network (FFN). Each takes the longer of its compute time and its
+memory time. Decode attention takes the time to read the KV cache, and the collectives take their
+latency plus their bytes over the link bandwidth. All rates are peak rates.
+"""
 
 from collections.abc import Mapping
 from typing import Annotated, Any
@@ -35,11 +41,11 @@ class Gpus(Preset):
 
     @classmethod
     def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the figures of the `preset`."""
+        """Return the catalog's values for the fields that the `preset` supplies."""
         if values.get("preset") is None:
             return {}
-        figures = look_up("gpus", values["preset"], code="not-one-of")
-        return {field: each for field, each in figures.items() if field in cls.model_fields}
+        entry = look_up("gpus", values["preset"], code="not-one-of")
+        return {field: value for field, value in entry.items() if field in cls.model_fields}
 
 
 class ServedModel(Record):
@@ -65,9 +71,13 @@ class ServedModel(Record):
 
     @property
     def weights(self) -> tuple[float, float, float]:
-        """Active parameters of a layer in KQV, in O and, all the rest, in the FFN."""
-        kqv = self.hidden * (self.hidden + self.kv_per_token / self.value_bytes / self.layers)
-        return kqv, self.hidden**2, self.active / self.layers - kqv - self.hidden**2
+        """The active parameters of one layer in KQV, O and the FFN, which has all the rest."""
+        # The key and value projections produce exactly the values that are cached.
+        key_value_width = self.kv_per_token / self.value_bytes / self.layers
+        kqv = self.hidden * (self.hidden + key_value_width)
+        output = self.hidden**2
+        ffn = self.active / self.layers - kqv - output
+        return kqv, output, ffn
 
 
 class Requests(Record):
@@ -91,52 +101,85 @@ class Estimate(Record):
 
     @property
     def cache(self) -> float:
-        """Bytes of KV cache per token of a batch: d of p + d decode, each after p + d/2."""
+        """Bytes of KV cache per token of a batch.
+
+        With p prompt and d output tokens per request, a share d / (p + d) of a batch's tokens are
+        decode tokens. Each of these has a context of p + d / 2 tokens on average.
+        """
         p, d = self.workload.prompt, self.workload.output
         return self.model.kv_per_token * (p + d / 2) * d / (p + d)
 
     @property
     def largest_batch(self) -> float:
         """Tokens of the batch whose KV cache fills the memory beside the weights."""
-        weights = self.model.value_bytes * self.model.parameters
-        return (self.gpu.count * self.gpu.memory - weights) / self.cache
+        weight_bytes = self.model.value_bytes * self.model.parameters
+        return (self.gpu.count * self.gpu.memory - weight_bytes) / self.cache
 
     @property
     def gather(self) -> float:
-        """Seconds per token of an all-gather; a layer sends four times as much."""
-        size = self.model.hidden * self.model.value_bytes
-        return size * (1 - 1 / self.gpu.count) / self.gpu.link_bandwidth
+        """Seconds per token of one all-gather of activations, without latency."""
+        token_bytes = self.model.hidden * self.model.value_bytes
+        return token_bytes * (1 - 1 / self.gpu.count) / self.gpu.link_bandwidth
 
     def figures(self) -> dict[str, float]:
         """Return the metrics of the roofline, which hold for any plan."""
         gpu, model = self.gpu, self.model
-        compute = 2 * model.active / (gpu.count * gpu.peak)
+        flops_per_token = 2 * model.active
+        compute_per_token = flops_per_token / (gpu.count * gpu.peak)
+        # A layer has two all-gathers, and an all-reduce that takes as long as two more.
+        network_per_token = 4 * model.layers * self.gather
+        memory_read_time = gpu.memory / gpu.memory_bandwidth
+
         return {
             "largest_batch": int(self.largest_batch),
-            "network_to_compute": 4 * model.layers * self.gather / compute,
-            "memory_to_compute": gpu.memory / gpu.memory_bandwidth / (self.largest_batch * compute),
-            "best_throughput": gpu.peak / (2 * model.active),
+            "network_to_compute": network_per_token / compute_per_token,
+            "memory_to_compute": memory_read_time / (self.largest_batch * compute_per_token),
+            "best_throughput": gpu.peak / flops_per_token,
         }
 
     def operations(self, tokens: int, *, is_part: bool = False) -> list[tuple[str, str, float]]:
-        """Return name, resource and seconds of the operations of one layer of a batch or a part."""
+        """Return the name, resource and seconds of each operation of one layer.
+
+        `is_part` says that the tokens are one of several parts of a batch that run concurrently.
+        """
         gpu, model = self.gpu, self.model
-        peak, bandwidth = gpu.count * gpu.peak, gpu.count * gpu.memory_bandwidth
-        kqv, o, ffn = model.weights
-        idle = (model.parameters - model.active) / model.layers
-        # Every part reads the weights again, of experts those that even routing touches.
-        read = kqv, o, (ffn + idle) * (1 - (idle / (ffn + idle)) ** tokens)
-        moving = [(n + 2 * tokens * model.hidden) * model.value_bytes / bandwidth for n in read]
-        dense = [max(2 * tokens * n / peak, t) for n, t in zip(model.weights, moving, strict=True)]
-        # Beside dense operations, attention has only the bandwidth that they leave.
-        attention = tokens * self.cache / model.layers / bandwidth + is_part * sum(moving)
-        rows = [
-            ("kqv", "compute", dense[0]),
-            ("attention", "memory", attention),
+        peak = gpu.count * gpu.peak
+        bandwidth = gpu.count * gpu.memory_bandwidth
+        kqv_weights, output_weights, ffn_weights = model.weights
+
+        # With uniform routing, an expert stays unread only if every one of the tokens skips it.
+        inactive_weights = (model.parameters - model.active) / model.layers
+        all_ffn_weights = ffn_weights + inactive_weights
+        unread_share = (inactive_weights / all_ffn_weights) ** tokens
+        ffn_weights_read = all_ffn_weights * (1 - unread_share)
+
+        # A dense operation reads its weights and its input, and writes its output.
+        activations = 2 * tokens * model.hidden
+        memory_times = [
+            (weights + activations) * model.value_bytes / bandwidth
+            for weights in (kqv_weights, output_weights, ffn_weights_read)
+        ]
+        compute_times = [2 * tokens * weights / peak for weights in model.weights]
+        kqv_time, output_time, ffn_time = (
+            max(times) for times in zip(compute_times, memory_times, strict=True)
+        )
+
+        # Beside another part's dense operations, attention has only the bandwidth that they leave.
+        attention_time = tokens * self.cache / model.layers / bandwidth
+        if is_part:
+            attention_time += sum(memory_times)
+
+        operations = [
+            ("kqv", "compute", kqv_time),
+            ("attention", "memory", attention_time),
             ("gather_attention", "network", gpu.latency + tokens * self.gather),
-            ("o", "compute", dense[1]),
+            ("o", "compute", output_time),
             ("gather_o", "network", gpu.latency + tokens * self.gather),
-            ("ffn", "compute", dense[2]),
+            ("ffn", "compute", ffn_time),
             ("all_reduce", "network", gpu.latency + 2 * tokens * self.gather),
         ]
-        return [row for row in rows if gpu.count > 1 or row[1] != "network"]
+        if gpu.count > 1:
+            return operations
+        return [
+            (name, resource, time) for name, resource, time in operations if resource != "network"
+        ]

@@ -1,4 +1,9 @@
-"""Small random instances, and their optimum by trying every height of every pair."""
+"""Small random instances of batch overlap, and their optimum by brute force, for tests.
+
+A *task* is one operation of one part of the batch. An arc a -> b of *height* h says that task a
+ends before task b starts h layers later; its length is time[a] - h * period. A period is feasible
+if the pairs of tasks that share a resource can be given heights without a cycle of positive length.
+"""
 
 from statistics import fmean
 from typing import Any
@@ -9,45 +14,81 @@ from planner.models.base.arrays import FloatArray
 from planner.models.batch_overlap.fields import Fields
 from planner.models.batch_overlap.layer import Layer
 
+MAX_ENUMERATED_TASKS = 10
+BISECTION_STEPS = 45
+
 
 def draw(rng: np.random.Generator) -> dict[str, Any]:
     """Return three or four operations, some on branches, as a user would write them."""
     operations = []
-    for at in range(rng.integers(3, 5)):
+    for index in range(rng.integers(3, 5)):
         times = {str(size): f"{rng.integers(1, 30) * size + 5} us" for size in (1, 2, 3, 4)}
-        after = [f"op{rng.integers(at)}"] if at and rng.random() < 0.3 else None
-        resource = ("compute", "network")[at % 2]
-        operations.append({"name": f"op{at}", "resource": resource, "times": times, "after": after})
-    head = {"problem": "batch_overlap", "schema_version": 1, "name": "sample", "batch": [2, 4]}
-    return {**head, "operations": operations, "slowdown": {"network": rng.uniform(1, 1.3)}}
+        after = None
+        if index > 0 and rng.random() < 0.3:
+            after = [f"op{rng.integers(index)}"]
+        resource = "network" if index % 2 else "compute"
+        operations.append(
+            {"name": f"op{index}", "resource": resource, "times": times, "after": after}
+        )
+
+    return {
+        "problem": "batch_overlap",
+        "schema_version": 1,
+        "name": "sample",
+        "batch": [2, 4],
+        "operations": operations,
+        "slowdown": {"network": rng.uniform(1, 1.3)},
+    }
 
 
 def optimum(instance: Fields) -> float | None:
-    """Return the least mean period; `None` above 10 tasks."""
-    if len(instance.names) * max(instance.choices.parts) > 10:
+    """Return the minimum mean period in seconds, or `None` if there are too many tasks."""
+    if len(instance.names) * max(instance.choices.parts) > MAX_ENUMERATED_TASKS:
         return None
-    return fmean(
-        min(_least(instance.layer(each)) for each in own) for own in instance.splits.values()
-    )
+
+    periods = []
+    for splits in instance.splits.values():
+        periods.append(min(_shortest_period(instance.layer(split)) for split in splits))
+    return fmean(periods)
 
 
-def _least(layer: Layer) -> float:
-    pairs = [(a, b) for a, b in zip(*layer.rivals(), strict=True) if a < b]
+def _shortest_period(layer: Layer) -> float:
+    """Enumerate the task orders of one split, and bisect on the period that any of them allows."""
+    # Running all tasks one after the other is always feasible.
+    low = 0.0
+    high = 1.01 * float(layer.time.sum())
 
-    def fits(heights: FloatArray, period: float) -> FloatArray:
-        """Return those of the heights (cases, n, n) that have no positive cycle."""
-        paths = layer.time[:, None] - period * heights
-        for via in range(len(layer.time)):
-            paths = np.maximum(paths, paths[:, :, via, None] + paths[:, None, via])
-        return heights.compress(paths.diagonal(axis1=1, axis2=2).max(axis=1) <= 0, axis=0)
+    # An order is a matrix of heights. Extend the orders pair by pair, and drop infeasible ones.
+    orders = layer.precedence()[None]
+    for a, b in zip(*layer.competing_pairs(), strict=True):
+        if a > b:
+            continue
 
-    low, high, cases = 0.0, 1.01 * float(layer.time.sum()), layer.precedence()[None]
-    for a, b in pairs:
-        # All starts lie within two periods once each part begins in the first.
-        k, cases = np.tile([-1, 0, 1, 2], len(cases)), cases.repeat(4, axis=0)
-        cases[:, [a, b], [b, a]] = np.minimum(cases[:, [a, b], [b, a]], np.c_[k, 1 - k])
-        cases = fits(cases, high)
-    for _ in range(45):
-        kept = fits(cases, middle := (low + high) / 2)
-        low, high, cases = (low, middle, kept) if len(kept) else (middle, high, cases)
+        # All starts lie within two periods once each part begins in the first, which leaves four
+        # heights. If a precedes b of h layers later, then b precedes a of 1 - h layers later.
+        height = np.tile([-1, 0, 1, 2], len(orders))
+        orders = orders.repeat(4, axis=0)
+        orders[:, a, b] = np.minimum(orders[:, a, b], height)
+        orders[:, b, a] = np.minimum(orders[:, b, a], 1 - height)
+        orders = _feasible_orders(layer, orders, high)
+
+    for _ in range(BISECTION_STEPS):
+        middle = (low + high) / 2
+        feasible = _feasible_orders(layer, orders, middle)
+        if len(feasible):
+            high = middle
+            orders = feasible
+        else:
+            low = middle
     return high
+
+
+def _feasible_orders(layer: Layer, orders: FloatArray, period: float) -> FloatArray:
+    """Return those of the `orders` [count, tasks, tasks] that have no positive cycle."""
+    # Floyd-Warshall, for all orders at once.
+    paths = layer.time[:, None] - period * orders
+    for via in range(len(layer.time)):
+        paths = np.maximum(paths, paths[:, :, via, None] + paths[:, None, via])
+
+    longest_cycle = paths.diagonal(axis1=1, axis2=2).max(axis=1)
+    return orders.compress(longest_cycle <= 0, axis=0)

@@ -1,4 +1,4 @@
-"""Why a layer may take longer on real GPUs than the planned period."""
+"""Warnings that a layer may take longer on real GPUs than the planned time per layer."""
 
 from collections.abc import Iterator
 from statistics import fmean
@@ -39,14 +39,21 @@ WARNINGS = {
 }
 
 NOTABLE_SHARE = 0.1
-"""Omitted compute is named from this share of the counted compute on."""
+"""Prefill attention is mentioned if it would add at least this share to the counted FLOPs."""
+NOTABLE_SLOWDOWN = 1e-3
+"""Share by which vLLM or SGLang must be slower than the plan for a warning. A tuning value."""
 
 
 def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Iterator[PlanWarning]:
-    """Yield the warnings of a well-formed plan; halves win from `halves_from` tokens on."""
-    is_split = any(len(each.tokens) > 1 for each in plan.rhythms)
+    """Yield the warnings of a well-formed plan.
+
+    `halves_from` is the batch size from which two alternating halves are faster than the unsplit
+    batch, or `None` if there is no such size.
+    """
+    is_split = any(len(rhythm.tokens) > 1 for rhythm in plan.rhythms)
     if instance.estimate:
-        yield from _estimated(instance.estimate, instance.batches[-1], is_split=is_split)
+        yield from _roofline_warnings(instance.estimate, instance.batches[-1], is_split=is_split)
+
     if is_split and not instance.slowdown:
         yield PlanWarning(
             code="slowdown-missing",
@@ -54,22 +61,22 @@ def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Ite
             message="The gain is overestimated, because kernels that share a GPU slow each other "
             "down. Set `slowdown`; T3 measured 1.21 for compute and 1.07 for the network.",
         )
-    planned = fmean(each.period for each in plan.rhythms)
+
+    planned = fmean(rhythm.period for rhythm in plan.rhythms)
     served = instance.server_period(halves_from)
-    if not instance.custom_runtime and served > planned * (1 + 1e-3):
+    if not instance.custom_runtime and served > planned * (1 + NOTABLE_SLOWDOWN):
         method = "whole" if halves_from is None else "halves"
         yield PlanWarning(
             code="runtime-assumed",
             field="custom_runtime",
             message="vLLM and SGLang run a batch whole or as alternating halves, which with "
-            "the given "
-            f"times takes {readable(served, DURATION)} per layer instead of "
+            f"the given times takes {readable(served, DURATION)} per layer instead of "
             f"{readable(planned, DURATION)}. Use the method `{method}`, or set "
             "`custom_runtime: true` if your runtime can follow the plan.",
         )
 
 
-def _estimated(estimate: Estimate, batch: int, *, is_split: bool) -> Iterator[PlanWarning]:
+def _roofline_warnings(estimate: Estimate, batch: int, *, is_split: bool) -> Iterator[PlanWarning]:
     """Yield the warnings of a roofline whose largest planned batch has `batch` tokens."""
     if batch > estimate.largest_batch:
         yield PlanWarning(
@@ -78,9 +85,10 @@ def _estimated(estimate: Estimate, batch: int, *, is_split: bool) -> Iterator[Pl
             message=f"A batch of {batch:,} tokens cannot run: after the weights, the KV cache has "
             f"room for only {int(estimate.largest_batch):,}. Lower `batch`, or add GPUs.",
         )
+
+    # Causal attention takes 4 * hidden FLOPs per layer for each of the prompt^2 / 2 token pairs.
     model = estimate.model
     prompt = estimate.workload.prompt
-    # Causal attention takes 4 D FLOPs per layer for each of the p^2 / 2 pairs of prompt tokens.
     attention_flops = 2 * model.hidden * model.layers * prompt**2
     dense_flops = 2 * model.active * (prompt + estimate.workload.output)
     omitted = ""
@@ -92,12 +100,12 @@ def _estimated(estimate: Estimate, batch: int, *, is_split: bool) -> Iterator[Pl
         message=f"Times are estimated at peak rates{omitted}, so the throughput is a ceiling. "
         "For a prediction, replace `estimate` by measured `operations`.",
     )
+
     if is_split and estimate.gpu.count > 1 and not estimate.gpu.latency:
         yield PlanWarning(
             code="overlap-latency-zero",
             field="estimate.gpu.latency",
             message="Every part of a split batch starts its own collectives, whose latency is "
-            "counted "
-            "as zero. Set `estimate.gpu.latency` to the time of the smallest message in "
+            "counted as zero. Set `estimate.gpu.latency` to the time of the smallest message in "
             "nccl-tests.",
         )

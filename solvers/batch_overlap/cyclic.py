@@ -1,130 +1,196 @@
-"""Bisection on the period of every split that its load does not rule out; and the baselines."""
+"""Bisection on the period of every split of a batch, and two baselines.
+
+A *split* gives the tokens of each part of a batch, such as (128, 128). A cyclic schedule of a split
+is a `Rhythm`, and its *period* is the time per layer. The search keeps the best schedule of each
+batch size and a lower bound for each split. The first bound is the split's *load*: the work of its
+busiest resource, or its longest chain of operations.
+
+A split is *open* while its bound is below the best period of its batch size. For an open split,
+branch and bound (`decide_period`) tests a period in between. It finds a better schedule, or refutes
+the period and so raises the bound, or runs out of steps.
+"""
 
 from dataclasses import replace
 from itertools import product
 from statistics import fmean
 
-from planner.models.base.arrays import FloatArray
 from planner.models.batch_overlap.certificate import LoadCertificate, Refutation
 from planner.models.batch_overlap.fields import Fields, Split
+from planner.models.batch_overlap.layer import Schedule
 from planner.models.batch_overlap.plan import Rhythm, RhythmPlan
 from planner.solvers.batch_overlap import SECONDS_PER_CASE, verification_seconds
-from planner.solvers.batch_overlap.tree import branch
+from planner.solvers.batch_overlap.tree import decide_period
 from planner.solvers.contract import Answer, Run
 
-EFFORTS = 2_000, 16_000, 128_000, 512_000
-"""Steps of one tree, round by round, so that no hard split holds up the others."""
-PATIENCE = 250_000
-"""Steps in undecided trees after which a run without a time limit ends."""
+STEP_LIMITS = 2_000, 16_000, 128_000, 512_000
+"""Steps allowed for one tree, round by round, so that no hard split holds up the others."""
+MAX_WASTED_STEPS = 250_000
+"""Steps in undecided trees after which a run without a time limit ends. A tuning value."""
+FALLBACK_BISECTIONS = 3
+"""Attempts to raise the bound of a split whose target could not be decided. A tuning value."""
+REPORT_INTERVAL = 0.2
+"""Minimum seconds between progress reports."""
+
+DEFAULT_GAP = 1e-6
+"""A relative gap up to this size is taken as a request for the optimum."""
+ROUNDING_GAP = 5e-10
+"""The relative gap to which the optimum is then proved."""
+MIN_IMPROVEMENT = 1e-10
+"""Share of the period that a schedule must save to replace the best one."""
 
 
 def whole(instance: Fields, run: Run) -> Answer:
-    """Split no batch."""
+    """Return the baseline that splits no batch."""
     return _Search(instance, run, [(batch,) for batch in instance.batches]).answer()
 
 
 def halves(instance: Fields, run: Run) -> Answer:
-    """Let the halves of every batch take turns."""
+    """Return the baseline of two alternating halves, for each batch whose halves have times."""
     splits = [instance.halves(batch) or (batch,) for batch in instance.batches]
     return _Search(instance, run, splits).answer()
 
 
 def solve(instance: Fields, run: Run) -> Answer:
-    """Return the best rhythms found, with the trees that refute better ones."""
-    search = _Search(instance, run, [own[0] for own in instance.splits.values()])
-    # After the whole batch comes its most even split: in turns, that brings most of the gain.
+    """Return the best schedules found, with the trees that refute shorter periods."""
+    # The splits of a batch are listed with the fewest and the most even parts first.
+    search = _Search(instance, run, [splits[0] for splits in instance.splits.values()])
+
+    # The most even split in round-robin order needs no search, and brings most of the gain.
     for first, *others in reversed(instance.splits.values()):
-        if len(first) == 1 and others and search.is_open(others[0]) and not run.stopping():
-            search.offer(others[0], *instance.layer(others[0]).in_turns())
+        starts_unsplit = len(first) == 1
+        if starts_unsplit and others:
+            most_even = others[0]
+            if search.is_open(most_even) and not run.stopping():
+                search.keep_if_better(most_even, instance.layer(most_even).in_turns())
     search.report()
-    # Few parts first: more must be strictly better to be taken.
+
+    # Splits with fewer parts come first, so that they win ties.
     order = sorted(search.bound, key=lambda split: (len(split), search.bound[split]))
-    for steps, split in product(EFFORTS, order):
+    for max_steps, split in product(STEP_LIMITS, order):
         if search.is_open(split) and not search.stopped_by:
-            search.narrow(split, steps)
+            search.bisect(split, max_steps)
+
     answer = search.answer()
-    if not any(map(search.is_open, order)):
-        is_wide = (answer.objective or 0) > fmean(search.least().values()) * (1 + 1e-6)
-        return replace(answer, stopped_by="gap" if is_wide else None)
-    note = "The search did not finish for some splits; fewer parts or operations make it smaller."
-    return replace(answer, stopped_by=search.stopped_by, notes=(note,))
+    if any(search.is_open(split) for split in order):
+        note = (
+            "The search did not finish for some splits; fewer parts or operations make it smaller."
+        )
+        return replace(answer, stopped_by=search.stopped_by, notes=(note,))
+
+    bound = fmean(search.bound_by_batch().values())
+    has_gap = (answer.objective or 0) > bound * (1 + DEFAULT_GAP)
+    return replace(answer, stopped_by="gap" if has_gap else None)
 
 
 class _Search:
-    """The best rhythm of each batch, at first from splits in turns, and the bound of each split."""
+    """The best schedule of each batch size, and the lower bound of each split.
 
-    def __init__(self, instance: Fields, run: Run, first: list[Split]) -> None:
-        self.instance, self.run, self.stopped_by = instance, run, run.stopping()
+    It starts from the round-robin schedules of `initial_splits`, which has one split per batch.
+    """
+
+    def __init__(self, instance: Fields, run: Run, initial_splits: list[Split]) -> None:
+        self.instance = instance
+        self.run = run
+        self.stopped_by = run.stopping()
+        self.wasted_steps = 0
+        self.verification_time = 0.0
+        self.last_report_time = 0.0
+
         self.loads = instance.loads()
         self.bound = dict(self.loads)
-        self.best: dict[int, Rhythm] = {}
         self.proofs: dict[Split, Refutation] = {}
-        self.wasted, self.verification_time, self.reported = 0, 0.0, 0.0
-        for split in first:
-            self.offer(split, *instance.layer(split).in_turns())
 
-    def offer(self, split: Split, period: float, start: FloatArray) -> None:
-        if sum(split) not in self.best or period < self.best[sum(split)].period * (1 - 1e-10):
-            self.best[sum(split)] = Rhythm(tokens=split, period=period, start=start.tolist())
+        self.best: dict[int, Rhythm] = {}
+        for split in initial_splits:
+            self.keep_if_better(split, instance.layer(split).in_turns())
+
+    def keep_if_better(self, split: Split, schedule: Schedule) -> None:
+        batch = sum(split)
+        best = self.best.get(batch)
+        if best is None or schedule.period < best.period * (1 - MIN_IMPROVEMENT):
+            start = schedule.start.tolist()
+            self.best[batch] = Rhythm(tokens=split, period=schedule.period, start=start)
 
     def target(self, split: Split) -> float:
-        """Return the period to reach or refute; the default gap is closed to rounding."""
-        gap = self.run.budget.gap
-        return self.best[sum(split)].period / (1 + (0.999 * gap if gap > 1e-6 else 5e-10))
+        """Return the period that must be refuted for this split to close the requested gap."""
+        gap = ROUNDING_GAP
+        if self.run.budget.gap > DEFAULT_GAP:
+            gap = 0.999 * self.run.budget.gap  # Stay within the gap despite rounding.
+        return self.best[sum(split)].period / (1 + gap)
 
     def is_open(self, split: Split) -> bool:
         return self.bound[split] < self.target(split)
 
-    def narrow(self, split: Split, steps: int) -> None:
-        """Ask in turn for any better period and for one halfway; if undecided, bisect the bound."""
-        while self.is_open(split) and self.decides(split, self.target(split), steps):
+    def bisect(self, split: Split, max_steps: int) -> None:
+        """Narrow the interval between a split's bound and its target."""
+        # Refuting the target closes the split at once. If a better schedule turns up instead, test
+        # the midpoint, so that the search does not advance by many small improvements.
+        while self.is_open(split):
+            is_decided = self.test_period(split, self.target(split), max_steps)
+            if not is_decided:
+                break
             if self.is_open(split):
-                self.decides(split, (self.bound[split] + self.target(split)) / 2, steps)
-        high = self.target(split)
-        for _ in range(3):
-            middle = (self.bound[split] + min(high, self.target(split))) / 2
-            if self.is_open(split) and not self.decides(split, middle, steps):
-                high = middle
+                self.test_period(split, (self.bound[split] + self.target(split)) / 2, max_steps)
 
-    def decides(self, split: Split, period: float, steps: int) -> bool:
-        """Return whether a period is reached or refuted, and keep the rhythm or the proof."""
+        # If the target stayed undecided, a shorter period may still be refuted within the limit.
+        undecided_period = self.target(split)
+        for _ in range(FALLBACK_BISECTIONS):
+            if not self.is_open(split):
+                break
+            middle = (self.bound[split] + min(undecided_period, self.target(split))) / 2
+            is_decided = self.test_period(split, middle, max_steps)
+            if not is_decided:
+                undecided_period = middle
+
+    def test_period(self, split: Split, period: float, max_steps: int) -> bool:
+        """Keep a schedule of this period or a proof that none exists; `False` if undecided."""
         run = self.run
-        if self.stopped_by or (self.wasted >= PATIENCE and run.budget.time_limit is None):
+        has_given_up = self.wasted_steps >= MAX_WASTED_STEPS and run.budget.time_limit is None
+        if self.stopped_by or has_given_up:
             return False
-        run.reserve, layer = self.verification_time, self.instance.layer(split)
-        verdict = branch(layer, period, steps, run)
+
+        run.reserve = self.verification_time
+        layer = self.instance.layer(split)
+        verdict = decide_period(layer, period, max_steps, run)
         self.stopped_by = run.stopping()
+
         if verdict.start is not None:
-            self.offer(split, *layer.tighten(verdict.start, 1.0))
+            # The starts are in periods. Their order of tasks may allow an even shorter period.
+            self.keep_if_better(split, layer.earliest_schedule(verdict.start, draft_period=1.0))
         elif verdict.cases is not None:
             self.bound[split] = period
             self.proofs[split] = Refutation(tokens=split, period=period, cases=verdict.cases)
             self.verification_time += SECONDS_PER_CASE * len(verdict.cases)
         else:
-            self.wasted += steps
+            self.wasted_steps += max_steps
             return False
-        if run.elapsed() > self.reported + 0.2:
+
+        if run.elapsed() > self.last_report_time + REPORT_INTERVAL:
             self.report()
         return True
 
     def report(self) -> None:
+        """Report the current answer, and estimate again how long it takes to verify."""
         answer = self.answer()
-        self.verification_time, self.reported = (
-            verification_seconds(self.instance, answer),
-            self.run.elapsed(),
-        )
-        self.run.report("search", answer=answer, bound=fmean(self.least().values()))
+        self.verification_time = verification_seconds(self.instance, answer)
+        self.last_report_time = self.run.elapsed()
+        self.run.report("search", answer=answer, bound=fmean(self.bound_by_batch().values()))
 
-    def least(self) -> dict[int, float]:
+    def bound_by_batch(self) -> dict[int, float]:
+        """Return for each batch size the lowest bound of its splits."""
         return {
-            at: min(self.bound[each] for each in own) for at, own in self.instance.splits.items()
+            batch: min(self.bound[split] for split in splits)
+            for batch, splits in self.instance.splits.items()
         }
 
     def answer(self) -> Answer:
-        least = self.least()
-        needed = (each for at, each in self.proofs.items() if self.loads[at] < least[sum(at)])
+        # A split needs no tree if its load alone reaches the bound of its batch size.
+        bounds = self.bound_by_batch()
+        needed_proofs = tuple(
+            proof for split, proof in self.proofs.items() if self.loads[split] < bounds[sum(split)]
+        )
         return Answer(
             plan=RhythmPlan(rhythms=tuple(self.best.values())),
-            objective=fmean(each.period for each in self.best.values()),
-            certificate=LoadCertificate(value=fmean(least.values()), refutations=tuple(needed)),
+            objective=fmean(rhythm.period for rhythm in self.best.values()),
+            certificate=LoadCertificate(value=fmean(bounds.values()), refutations=needed_proofs),
         )

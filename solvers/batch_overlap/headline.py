@@ -4,28 +4,36 @@ from planner.models.batch_overlap.fields import Fields
 from planner.models.batch_overlap.plan import RhythmPlan
 from planner.solvers.headline import Baseline, Headline, Outcome
 
-MOST_OPERATIONS = 2_000
-"""Operations of all batch sizes together up to which the unsplit schedule is made."""
+MAX_OPERATIONS = 2_000
+"""Batch sizes x operations up to which the unsplit baseline is quick enough to compute."""
 
 
 def headline(instance: Fields, plan: RhythmPlan, outcome: Outcome) -> Headline:
     """Return the split and the time per layer."""
-    sizes = len(plan.rhythms)
-    split = [each for each in plan.rhythms if len(each.tokens) > 1]
-    if not split:
-        decision = "Do not split the batch"
-    elif sizes == 1:
-        decision = f"Split the batch into {split[0]} tokens and overlap the parts"
+    batch_sizes = len(plan.rhythms)
+    split_schedules = [rhythm for rhythm in plan.rhythms if len(rhythm.tokens) > 1]
+
+    wording = "predicted {} per layer"
+    if batch_sizes > 1:
+        wording += " on average"
+
+    if not split_schedules:
+        return Headline(decision="Do not split the batch", outcome=wording, baselines=[])
+
+    # A schedule prints as the tokens of its parts: `128 + 128`.
+    smallest = split_schedules[0]
+    if batch_sizes == 1:
+        decision = f"Split the batch into {smallest} tokens and overlap the parts"
     else:
-        first = split[0]
         decision = (
-            f"Split and overlap {len(split)} of {sizes} batch sizes, "
-            f"from {sum(first.tokens)} tokens ({first})"
+            f"Split and overlap {len(split_schedules)} of {batch_sizes} batch sizes, "
+            f"from {sum(smallest.tokens)} tokens ({smallest})"
         )
-    is_compared = bool(split) and sizes * len(instance.names) <= MOST_OPERATIONS
+
+    is_too_large = batch_sizes * len(instance.names) > MAX_OPERATIONS
     return Headline(
         decision=decision,
-        outcome="predicted {} per layer" + " on average" * (sizes > 1),
-        is_too_large=bool(split) and not is_compared,
-        baselines=[Baseline(name="no split", method="whole")] if is_compared else [],
+        outcome=wording,
+        is_too_large=is_too_large,
+        baselines=[] if is_too_large else [Baseline(name="no split", method="whole")],
     )

@@ -97,7 +97,7 @@ def test_forged_trees_prove_nothing(change):
 def test_search_that_ends_early_keeps_a_true_bound(monkeypatch):
     data = drawn(12, 2)
     best, wide = pl.solve(data).value, pl.solve(data, gap=0.2)
-    monkeypatch.setattr(cyclic, "EFFORTS", (5,))
+    monkeypatch.setattr(cyclic, "STEP_LIMITS", (5,))
     short = pl.solve(data)
     assert (wide.stopped_by, short.status) == ("gap", "feasible")
     assert "did not finish" in str(short.provenance.notes)
@@ -110,5 +110,5 @@ def test_missing_slowdown_is_told():
 
 
 def test_batch_without_halves_is_split_before_any_search(monkeypatch):
-    monkeypatch.setattr(cyclic, "EFFORTS", ())
+    monkeypatch.setattr(cyclic, "STEP_LIMITS", ())
     assert pl.solve(INSTANCES / "uneven_parts.yaml").plan.rhythms[0].tokens == (1300, 700)

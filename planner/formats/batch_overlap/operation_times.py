@@ -6,6 +6,14 @@ same name and size is an error, unless `repeats=median` marks it as a repeated m
 that some operation lacks are left out, with a warning.
 """
 
+# An example:
+#
+#     operation,resource,tokens,time_us
+#     attention,compute,64,50
+#     dispatch,network,64,40
+#     attention,compute,128,60
+#     dispatch,network,128,45
+
 from pathlib import Path
 
 from pydantic_core import PydanticCustomError
@@ -35,21 +43,27 @@ FORMAT = Format(
         )
     },
 )
-_KEYS = {
+
+# The name of each column, with the other headings that are accepted for it.
+_KEY_COLUMNS = {
     "operation": ("op", "name", "kernel"),
     "resource": ("stream",),
     "tokens": ("num_tokens", "batch", "batch_size"),
 }
-_TIMES = {
+_TIME_COLUMNS = {
     f"time{unit}": (f"duration{unit}", f"latency{unit}") for unit in ("_us", "_ns", "_ms", "_s", "")
 }
-_FORM = "Write `operation,resource,tokens,time_us`, then rows such as `attention,compute,64,50`."
-_Seconds = dict[int, dict[str, list[float]]]
+_FORMAT_HINT = (
+    "Write `operation,resource,tokens,time_us`, then rows such as `attention,compute,64,50`."
+)
+
+_Measurements = dict[int, dict[str, list[float]]]
+"""The measured seconds, by token count and then by the name of the operation."""
 
 
 def signature(sample: Sample) -> Match:
     """Match a table with operations, resources and token counts."""
-    return Match.of(sample.has_columns(_KEYS))
+    return Match.of(sample.has_columns(_KEY_COLUMNS))
 
 
 def read(source: Path, options: Options) -> InstanceData:
@@ -58,64 +72,101 @@ def read(source: Path, options: Options) -> InstanceData:
 
     file = Source(source)
     may_repeat = options.choice("repeats", ("refuse", "median"), "refuse") == "median"
-    resources, found = _rows(file, may_repeat=may_repeat)
-    common = sorted(size for size, own in found.items() if len(own) == len(resources))
-    notes = lookalike_notes(resources, "operations")
-    notes += lookalike_notes(resources.values(), "resources")
-    if not common:
-        file.stop(
-            "import-syntax", "no size has a time for every operation", " ".join(notes) or _FORM
-        )
-    notes += [
-        f"Left out: {sorted(missing)} tokens, for which `{name}` has no time."
-        for name in resources
-        if (missing := [size for size, own in found.items() if name not in own])
-    ]
-    for each in notes:
-        note(each)
+    resource_of, seconds = _read_rows(file, may_repeat=may_repeat)
+
+    # Names that differ only in spelling are a likely reason for an incomplete size.
+    complete_sizes = sorted(size for size in seconds if len(seconds[size]) == len(resource_of))
+    notes = lookalike_notes(resource_of, "operations")
+    notes += lookalike_notes(resource_of.values(), "resources")
+    if not complete_sizes:
+        fix = " ".join(notes) or _FORMAT_HINT
+        file.stop("import-syntax", "no size has a time for every operation", fix)
+
+    for name in resource_of:
+        if missing := [size for size in seconds if name not in seconds[size]]:
+            notes.append(f"Left out: {sorted(missing)} tokens, for which `{name}` has no time.")
+    for text in notes:
+        note(text)
+
     operations = []
-    for name in found[common[0]]:
-        times = {str(at): f"{median(found[at][name]) * 1e6:.12g} us" for at in common}
-        operations.append({"name": name, "resource": resources[name], "times": times})
-    head = {"problem": "batch_overlap", "schema_version": 1, "name": source.stem}
-    values = {**head, "source": source.name, "operations": operations, "slowdown": {}}
+    for name in seconds[complete_sizes[0]]:
+        times = {
+            str(size): f"{median(seconds[size][name]) * 1e6:.12g} us" for size in complete_sizes
+        }
+        operations.append({"name": name, "resource": resource_of[name], "times": times})
+
+    values = {
+        "problem": "batch_overlap",
+        "schema_version": 1,
+        "name": source.stem,
+        "source": source.name,
+        "operations": operations,
+        "slowdown": {},
+    }
     hint = "Slowdown factors while the batch is split, as in {compute: 1.21, network: 1.07}."
     return InstanceData(values, comments={"slowdown": hint})
 
 
-def _rows(file: Source, *, may_repeat: bool) -> tuple[dict[str, str], _Seconds]:
-    """Return the resource of each operation, and the seconds by tokens and operation."""
+def _read_rows(file: Source, *, may_repeat: bool) -> tuple[dict[str, str], _Measurements]:
+    """Return the resource of each operation, and the measurements."""
+    # Microseconds may be written with the micro sign or with the Greek letter mu.
     file.text = file.text.replace("\u00b5s", "us").replace("\u03bcs", "us")
-    table = file.table({**_KEYS, **_TIMES}, needed=_KEYS, numbers=("tokens", *_TIMES))
-    columns = [name for name in table.columns if name in _TIMES]
-    # Signs are ignored in headers, so that `times` would pass for `time_s`.
-    if len(columns) != 1 or {"times", "durations"} & {each.lower() for each in table.header.cells}:
+    table = file.table(
+        {**_KEY_COLUMNS, **_TIME_COLUMNS}, needed=_KEY_COLUMNS, numbers=("tokens", *_TIME_COLUMNS)
+    )
+
+    # Headings are matched without their punctuation, so the plural `times` would pass for `time_s`.
+    time_columns = [name for name in table.columns if name in _TIME_COLUMNS]
+    plural_headings = {"times", "durations"} & {cell.lower() for cell in table.header.cells}
+    if len(time_columns) != 1 or plural_headings:
         message = "exactly one column of times is needed, with its unit"
-        file.stop("import-syntax", message, _FORM, line=table.header.line)
-    resources: dict[str, str] = {}
-    found: _Seconds = {}
+        file.stop("import-syntax", message, _FORMAT_HINT, line=table.header.line)
+    time_column = time_columns[0]
+    _, _, column_unit = time_column.partition("_")
+
+    resource_of: dict[str, str] = {}
+    seconds: _Measurements = {}
     for line, cells in table.records():
-        name, on = (
-            "_".join(cells[key].replace(",", " ").split()) for key in ("operation", "resource")
-        )
-        tokens, text = whole_cell(cells["tokens"]) or 0, cells[columns[0]]
-        resource = resources.setdefault(name, on.lower())
+        name = _as_name(cells["operation"])
+        resource = _as_name(cells["resource"]).lower()
+        tokens = whole_cell(cells["tokens"]) or 0
+        resource_of.setdefault(name, resource)
+
+        # A cell without a unit of its own has that of the column.
+        time_text = cells[time_column]
+        if time_text[-1:].isdigit():
+            time_text = f"{time_text} {column_unit}"
         try:
-            time = parse(f"{text} {columns[0][5:]}" if text[-1:].isdigit() else text, DURATION)
+            time = parse(time_text, DURATION)
         except PydanticCustomError as error:
-            file.add_error("import-syntax", error.message(), _FORM, line=line)
+            file.add_error("import-syntax", error.message(), _FORMAT_HINT, line=line)
             continue
-        is_given = {"operation": name, "resource": on, "tokens": tokens, columns[0]: time > 0}
-        if bad := [column for column, value in is_given.items() if not value]:
+
+        is_valid = {
+            "operation": name != "",
+            "resource": resource != "",
+            "tokens": tokens != 0,
+            time_column: time > 0,
+        }
+        invalid_columns = [column for column in is_valid if not is_valid[column]]
+        is_repeat = name in seconds.get(tokens, ())
+        if invalid_columns:
+            column = invalid_columns[0]
             fix = "A row needs both names, an integer number of tokens and a time above zero."
-            file.add_error("import-syntax", f"`{bad[0]}` is {quote(cells[bad[0]])}", fix, line=line)
-        elif resource != on.lower() or (name in found.get(tokens, ()) and not may_repeat):
+            file.add_error("import-syntax", f"`{column}` is {quote(cells[column])}", fix, line=line)
+        elif resource != resource_of[name] or (is_repeat and not may_repeat):
             message = f"`{name}` already appears with this size, or with another resource"
             fix = (
                 "Give each operation its own name; for repeated runs add `--option repeats=median`."
             )
             file.add_error("import-syntax", message, fix, line=line)
         else:
-            found.setdefault(tokens, {}).setdefault(name, []).append(time)
+            seconds.setdefault(tokens, {}).setdefault(name, []).append(time)
+
     file.stop_if_faulty()
-    return resources, found
+    return resource_of, seconds
+
+
+def _as_name(cell: str) -> str:
+    """Return the text of a cell with underscores in place of commas and spaces."""
+    return "_".join(cell.replace(",", " ").split())

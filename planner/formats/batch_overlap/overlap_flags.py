@@ -7,6 +7,11 @@ empty. Both reject expert-parallel overlap with their default all-to-all backend
 one.
 """
 
+# An example for SGLang, and the start of one for vLLM:
+#
+#     --enable-two-batch-overlap --moe-a2a-backend deepep
+#     --enable-dbo --dbo-decode-token-threshold 256 --dbo-prefill-token-threshold 256 ...
+
 import logging
 import shlex
 from pathlib import Path
@@ -60,6 +65,8 @@ _VLLM_BACKENDS = (
 )
 _NEVER = 1_000_000_000
 """A threshold that no batch reaches: `--enable-dbo` has no switch for one phase alone."""
+_NOTABLE_SLOWDOWN = 1e-3
+"""Share by which the server must be slower than the plan for a warning. A tuning value."""
 
 log = logging.getLogger(__name__)
 
@@ -68,41 +75,48 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
     """Write the flags; raises `CapabilityError` where the result does not decide them."""
     server = options.choice("server", ("vllm", "sglang"), "vllm")
     phase = options.choice("phase", ("decode", "prefill", "both"), "both")
-    sizes = [batch for batch in instance.batches if instance.halves(batch)]
-    if instance.estimate or not sizes or not result.metrics:
+
+    halvable_sizes = [batch for batch in instance.batches if instance.halves(batch)]
+    if instance.estimate or not halvable_sizes or not result.metrics:
         raise CapabilityError("flags need a plan from measured times of a batch and of its half")
-    if len(instance.resources) > 2:
+    if len(instance.resources) > 2:  # The servers have only compute and communication.
         log.warning("The servers overlap communication only: put all kernels on one resource.")
     if not instance.slowdown:
         log.warning("Without `slowdown` the threshold is underestimated.")
-    least = cast("int | None", result.metrics["halves_from"])
+
+    # The batch size from which two alternating halves are always faster than the unsplit batch.
+    threshold = cast("int | None", result.metrics["halves_from"])
     flags = []
-    if least is None:
-        log.warning("No flags: dual-batch overlap is not faster at %s tokens.", sizes[-1])
+    if threshold is None:
+        log.warning("No flags: dual-batch overlap is not faster at %s tokens.", halvable_sizes[-1])
     elif server == "vllm":
-        flags = _vllm(least, phase, options)
-    elif least == sizes[0]:
-        flags = _sglang(options)
+        flags = _vllm_flags(threshold, phase, options)
+    elif threshold == halvable_sizes[0]:
+        flags = _sglang_flags(options)
     else:
         log.warning(
             "No flags: dual-batch overlap is faster only from %s tokens; set `batch` to your "
             "sizes.",
-            least,
+            threshold,
         )
-    served = instance.server_period(least if flags else None)
-    if result.value is not None and served > result.value * (1 + 1e-3):
+
+    # The plan may use a split or an order that the servers cannot run.
+    server_period = instance.server_period(threshold if flags else None)
+    if result.value is not None and server_period > result.value * (1 + _NOTABLE_SLOWDOWN):
         message = "The server will take %s per layer, not the planned %s."
-        log.warning(message, readable(served, DURATION), readable(result.value, DURATION))
+        log.warning(message, readable(server_period, DURATION), readable(result.value, DURATION))
+
     return write_file(path, " ".join(flags) + "\n")
 
 
-def _vllm(threshold: int, phase: str, options: Options) -> list[str]:
+def _vllm_flags(threshold: int, measured_phase: str, options: Options) -> list[str]:
     flags = ["--enable-dbo"]
-    for each in ("decode", "prefill"):
-        tokens = threshold if phase in (each, "both") else _NEVER
-        flags.append(f"--dbo-{each}-token-threshold {tokens}")
-    usual = "deepep_low_latency" if phase == "decode" else "deepep_high_throughput"
-    backend = options.choice("backend", _VLLM_BACKENDS, usual)
+    for phase in ("decode", "prefill"):
+        tokens = threshold if measured_phase in (phase, "both") else _NEVER
+        flags.append(f"--dbo-{phase}-token-threshold {tokens}")
+
+    default = "deepep_low_latency" if measured_phase == "decode" else "deepep_high_throughput"
+    backend = options.choice("backend", _VLLM_BACKENDS, default)
     if backend == "none":
         log.warning("These flags need `--tensor-parallel-size` above 1 and no other parallelism.")
         return flags
@@ -110,7 +124,7 @@ def _vllm(threshold: int, phase: str, options: Options) -> list[str]:
     return [*flags, _backend_flag("--all2all-backend", backend, options)]
 
 
-def _sglang(options: Options) -> list[str]:
+def _sglang_flags(options: Options) -> list[str]:
     log.warning("SGLang overlaps only MoE layers of the DeepSeek, Qwen3 and MiMo-V2 families.")
     backend = options.text("backend", "deepep")
     if backend == "none":
