@@ -1,4 +1,9 @@
-"""A plan, what it is worth, and how it is shown."""
+"""The plan of gradient compression, with its evaluation, table and explanation.
+
+A plan names one compression choice per layer. The instance's `View` has tables of size, error and
+time, with a row per layer and a column per choice; `of` reads the chosen entry of each row. Sizes
+and errors add up over the layers, and the total error must stay within the budget.
+"""
 
 import math
 from typing import Literal
@@ -13,7 +18,12 @@ from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import readable
 from planner.models.base.table import Column, Table, pick
 from planner.models.gradient_compression.certificate import PricesCertificate
-from planner.models.gradient_compression.instance import GradientCompression, View, ends, of
+from planner.models.gradient_compression.instance import (
+    GradientCompression,
+    View,
+    finish_bounds,
+    of,
+)
 from planner.models.gradient_compression.warnings import warnings
 
 VIOLATIONS = {
@@ -34,6 +44,9 @@ METRICS = {
     "mean_bits": Measure(meaning="Bits sent per parameter."),
 }
 
+MAX_LISTED_LAYERS = 20
+"""Layers without a valid choice that are reported as violations."""
+
 
 class ChoicesPlan(Plan):
     """One choice per layer, both by name, in any order."""
@@ -43,10 +56,12 @@ class ChoicesPlan(Plan):
     choice: tuple[str, ...]
 
     def chosen(self, view: View) -> IntArray:
-        """Return the column of each layer of the view, -1 where it has none."""
-        named = dict(zip(self.layer, self.choice, strict=False))
-        layers = zip(view.layers, view.choices, strict=True)
-        return np.array([own.get(named.get(layer, ""), -1) for layer, own in layers])
+        """Return the column of each layer's choice in the view, or -1 if it has no valid choice."""
+        choice_of = dict(zip(self.layer, self.choice, strict=False))
+        columns = []
+        for layer, column_of in zip(view.layers, view.choices, strict=True):
+            columns.append(column_of.get(choice_of.get(layer, ""), -1))
+        return np.array(columns)
 
 
 PLANS = (ChoicesPlan,)
@@ -54,62 +69,90 @@ PLANS = (ChoicesPlan,)
 
 def evaluate(instance: GradientCompression, plan: ChoicesPlan) -> Evaluation:
     """Return size, error and, with a link, the finish time."""
-    view, name = instance.view, instance.objective
-    chosen, metrics = plan.chosen(view), {}
-    broken = [
-        Violation(code="choice-not-offered", constraint="choices", where=view.layers[at])
-        for at in np.flatnonzero(chosen < 0)[:20]
-    ]
-    if not len(plan.layer) == len(plan.choice) == len(chosen):
-        where = f"{len(plan.layer)} layers and {len(plan.choice)} choices, not {len(chosen)}"
-        broken.append(Violation(code="plan-shape", constraint="plan", where=where))
-    if not broken:
-        size, error = math.fsum(of(view.size, chosen)), math.fsum(of(view.error, chosen))
-        metrics = {"size": size, "error": error, "error_budget": instance.error_budget}
-        if instance.link is not None:
-            metrics["finish_time"] = float(ends(view.ready, of(view.time, chosen)).max())
-        if instance.uniform is not None and metrics[name]:
-            metrics["gain"] = view.value(view.uniform(instance.uniform)) / metrics[name]
-        if instance.parameters is not None:
-            metrics["mean_bits"] = 8 * size / instance.parameters
-        if error > instance.error_limit:
-            code, over = "error-over-budget", error - instance.error_budget
-            broken.append(
-                Violation(code=code, constraint="budget", where="total error", amount=over)
+    chosen = plan.chosen(instance.view)
+    violations = _shape_violations(instance.view, plan, chosen)
+
+    metrics: dict[str, float] = {}
+    if not violations:
+        metrics = _metrics(instance, chosen)
+        if metrics["error"] > instance.error_limit:
+            over_budget = Violation(
+                code="error-over-budget",
+                constraint="budget",
+                where="total error",
+                amount=metrics["error"] - instance.error_budget,
             )
+            violations.append(over_budget)
+
+    name = instance.objective
     objective = Objective(name=name, value=metrics.get(name), unit=unit_name(METRICS[name].unit))
     return Evaluation(
         objectives=(objective,),
         metrics=metrics,
-        violations=tuple(broken),
+        violations=tuple(violations),
         notes=tuple(instance.view.lookalikes()),
         warnings=tuple(warnings(instance, chosen)) if metrics else (),
     )
 
 
+def _shape_violations(view: View, plan: ChoicesPlan, chosen: IntArray) -> list[Violation]:
+    """Return the violations of the rule that every layer has exactly one of its choices."""
+    violations = [
+        Violation(code="choice-not-offered", constraint="choices", where=view.layers[layer])
+        for layer in np.flatnonzero(chosen < 0)[:MAX_LISTED_LAYERS]
+    ]
+    if not len(plan.layer) == len(plan.choice) == len(chosen):
+        where = f"{len(plan.layer)} layers and {len(plan.choice)} choices, not {len(chosen)}"
+        violations.append(Violation(code="plan-shape", constraint="plan", where=where))
+    return violations
+
+
+def _metrics(instance: GradientCompression, chosen: IntArray) -> dict[str, float]:
+    """Return the metrics of a column per layer; the objective is one of them."""
+    view = instance.view
+    size = math.fsum(of(view.size, chosen))
+    error = math.fsum(of(view.error, chosen))
+    metrics = {"size": size, "error": error, "error_budget": instance.error_budget}
+    if instance.link is not None:
+        metrics["finish_time"] = float(finish_bounds(view.ready, of(view.time, chosen)).max())
+
+    value = metrics[instance.objective]
+    if instance.uniform is not None and value:
+        metrics["gain"] = view.value(view.uniform(instance.uniform)) / value
+    if instance.parameters is not None:
+        metrics["mean_bits"] = 8 * size / instance.parameters
+    return metrics
+
+
 def table(instance: GradientCompression, plan: ChoicesPlan) -> Table:
     """Return a row per layer, in the order of sending."""
-    view, chosen = instance.view, plan.chosen(instance.view)
+    view = instance.view
+    chosen = plan.chosen(view)
 
-    def make(rows: IntArray) -> list[Column]:
+    def columns(rows: IntArray) -> list[Column]:
+        choice_names = [list(view.choices[layer])[chosen[layer]] for layer in rows]
         return [
             Column("layer", pick(view.layers, rows)),
-            Column("choice", np.array([list(view.choices[at])[chosen[at]] for at in rows], object)),
+            Column("choice", np.array(choice_names, object)),
             Column("size", view.size[rows, chosen[rows]], SIZE),
             Column("error", view.error[rows, chosen[rows]]),
         ]
 
-    return Table("layers", len(chosen), make)
+    return Table("layers", len(chosen), columns)
 
 
 def explain(
     instance: GradientCompression, plan: ChoicesPlan, certificate: Certificate | None
 ) -> list[Reason]:
-    """Return the price of error."""
+    """Return what more error would save, which is the Lagrange multiplier of the budget."""
     if not isinstance(certificate, PricesCertificate):
         return []
-    message = "A larger error budget would save nothing, even if layers could mix their choices."
+
     if certificate.price:
         saved = readable(certificate.price, SIZE if instance.objective == "size" else DURATION)
         message = f"Near this budget, each extra unit of error saves about {saved}."
+    else:
+        message = (
+            "A larger error budget would save nothing, even if layers could mix their choices."
+        )
     return [Reason(code="error-price", constraint="budget", where="all layers", message=message)]

@@ -1,4 +1,9 @@
-"""What a user writes, and the same as arrays."""
+"""The input of per-layer gradient compression, its validation, and its arrays (`View`).
+
+Each layer has several compression choices, each with a size and an error. A plan takes one choice
+per layer, and is passed around as `chosen`: the column of each layer's choice in the view's tables.
+The layers are sent one at a time, in the order in which their gradients become ready.
+"""
 
 import functools
 import logging
@@ -30,7 +35,8 @@ INPUT_ERRORS = {
         "Name an existing choice.",
     ),
 }
-MOST_CELLS = 1_000_000
+MAX_CELLS = 1_000_000
+"""Limit on layers x choices."""
 
 log = logging.getLogger(__name__)
 
@@ -65,7 +71,10 @@ class Link(Record):
 
 @dataclass(frozen=True, eq=False, slots=True)
 class View:
-    """L layers in the order of sending; tables are L x O, infinite beyond a layer's choices."""
+    """The layers in sending order, and tables [layers, choices] in bytes and seconds.
+
+    The row of a layer with fewer choices than the others is padded with infinity.
+    """
 
     layers: list[str]
     choices: list[dict[str, int]]
@@ -74,25 +83,31 @@ class View:
     error: FloatArray
     encode_time: FloatArray
     time: FloatArray
+    """How long a choice occupies the link: encoding, latency and transfer."""
     ready: FloatArray
+    """[layers]: when each gradient is ready."""
+
+    # Both objectives are a finish time: the total size is that of layers that are all ready at 0,
+    # and take their size as their time.
     cost: FloatArray
-    """`size` or `time`, by the objective."""
+    """`size` or `time`, depending on the objective."""
     release: FloatArray
-    """`ready`, or zeros: the size is the finish time of layers that are all ready at 0."""
+    """[layers]: zeros or `ready`, depending on the objective."""
 
     def lookalikes(self) -> list[str]:
         """Return notes on layers and choices whose names differ only in spelling."""
-        choices = (name for own in self.choices for name in own)
+        choices = (name for layer_choices in self.choices for name in layer_choices)
         return lookalike_notes(self.layers, "layers") + lookalike_notes(choices, "choices")
 
     def value(self, chosen: IntArray) -> float:
-        """Return the objective of a column per layer."""
-        return float(ends(self.release, of(self.cost, chosen)).max())
+        """Return the objective of a plan."""
+        return float(finish_bounds(self.release, of(self.cost, chosen)).max())
 
     def uniform(self, name: str) -> IntArray:
-        """Return one choice everywhere; a layer without it takes its most exact one."""
-        exact = self.error.argmin(axis=1).tolist()
-        return np.array([own.get(name, at) for own, at in zip(self.choices, exact, strict=True)])
+        """Return the plan with one choice everywhere; a layer without it takes its most exact."""
+        most_exact = self.error.argmin(axis=1).tolist()
+        layers = zip(self.choices, most_exact, strict=True)
+        return np.array([column_of.get(name, fallback) for column_of, fallback in layers])
 
 
 def of(table: FloatArray, chosen: IntArray) -> FloatArray:
@@ -100,8 +115,12 @@ def of(table: FloatArray, chosen: IntArray) -> FloatArray:
     return table[np.arange(len(table)), chosen]
 
 
-def ends(ready: FloatArray, time: FloatArray) -> FloatArray:
-    """Return per layer the finish time if the link never rests from it on; the largest is true."""
+def finish_bounds(ready: FloatArray, time: FloatArray) -> FloatArray:
+    """Return for each layer its ready time plus the times of it and all later layers.
+
+    Each is a lower bound on the time at which the last layer has been sent. The largest equals that
+    time, because from some layer on the link is never idle.
+    """
     return ready + np.cumsum(time[::-1])[::-1]
 
 
@@ -129,74 +148,110 @@ class GradientCompression(Instance):
     @functools.cached_property
     def view(self) -> View:
         """Everything as arrays."""
-        # Without a link the plan is the same whatever bare sizes count.
-        rows = Rows(self.choices, Choice, "choices", None if self.link else "B")
-        found, ready = _by_layer(rows)
-        layers, width = sorted(found, key=ready.__getitem__), max(map(len, found.values()))
-        if len(layers) * width > MOST_CELLS:
-            message = (
-                f"{len(layers):,} layers x {width:,} choices exceed the limit of {MOST_CELLS:,}"
-            )
-            raise rows.error("out-of-range", None, message, "List fewer choices.")
-        at = np.array([[*found[name].values(), *[-1] * width][:width] for name in layers])
-        size, error, encode_time = (
-            np.append(rows.columns[name], np.inf)[at] for name in ("size", "error", "encode_time")
-        )
-        time = encode_time.copy()
-        if self.link is not None:
-            time += self.link.latency + size / self.link.bandwidth
-        start = np.array([ready[name] for name in layers])
-        goal = (size, 0 * start) if self.objective == "size" else (time, start)
-        choices = [{choice: o for o, choice in enumerate(found[name])} for name in layers]
-        return View(layers, choices, size, error, encode_time, time, start, *goal)
+        return _compile_view(self)
 
     @functools.cached_property
     def error_budget(self) -> float:
-        """The budget, be it given or that of `uniform`."""
+        """The given `budget`, or else the total error of the `uniform` choice."""
         if self.budget is not None:
             return self.budget
         return math.fsum(of(self.view.error, self.view.uniform(str(self.uniform))))
 
     @property
     def error_limit(self) -> float:
-        """The budget with a rounding tolerance: errors of 0.1 and 0.2 keep one of 0.3."""
+        """The budget with a rounding tolerance: errors of 0.1 and 0.2 fit a budget of 0.3."""
         return self.error_budget * (1 + COMBINATORIAL)
 
     def summary(self) -> str:
         """Return one line that counts layers and choices."""
-        own = self.view.choices
-        return f"{counted(len(own), 'layer')}, {counted(sum(map(len, own)), 'choice')}"
+        layers = len(self.view.layers)
+        choices = sum(len(layer_choices) for layer_choices in self.view.choices)
+        return f"{counted(layers, 'layer')}, {counted(choices, 'choice')}"
 
     def cross_check(self) -> Iterator[Issue]:
-        """Yield what is missing, and the first error of the rows."""
+        """Yield the missing fields, the first error in the rows, and an unknown `uniform`."""
         if self.budget is None and self.uniform is None:
             fix = "Give `budget`, or a baseline choice as `uniform`."
             yield Issue(code="missing-key", loc=(), message="there is no error budget", fix=fix)
         if self.objective == "finish_time" and self.link is None:
-            message, fix = "the finish time needs a link", "Add `link: {bandwidth: 10 Gbit/s}`."
+            message = "the finish time needs a link"
+            fix = "Add `link: {bandwidth: 10 Gbit/s}`."
             yield Issue(code="bandwidth-missing", loc=("objective",), message=message, fix=fix)
+
+        # Building the view reads and validates the rows.
         try:
-            known = list(dict.fromkeys(name for own in self.view.choices for name in own))
+            view = self.view
         except RowError as error:
             yield error.issue
             return
-        for note in self.view.lookalikes():
+        for note in view.lookalikes():
             log.warning("%s", note)
-        if self.uniform not in (None, *known):
-            message, fix = f"no layer has `{self.uniform}`", f"Use one of {', '.join(known[:9])}."
+
+        known = list(dict.fromkeys(name for choices in view.choices for name in choices))
+        if self.uniform is not None and self.uniform not in known:
+            message = f"no layer has `{self.uniform}`"
+            fix = f"Use one of {', '.join(known[:9])}."
             yield Issue(code="uniform-unknown", loc=("uniform",), message=message, fix=fix)
 
 
-def _by_layer(rows: Rows) -> tuple[dict[str, dict[str, int]], dict[str, float]]:
+def _compile_view(instance: GradientCompression) -> View:
+    """Arrange the rows of `choices` as tables; raises `RowError`."""
+    # Sizes may omit their unit if there is no link, since the plan then does not depend on it.
+    default_unit = None if instance.link else "B"
+    rows = Rows(instance.choices, Choice, "choices", default_unit)
+    rows_by_layer, ready_by_layer = _group_by_layer(rows)
+
+    layers = sorted(rows_by_layer, key=lambda layer: ready_by_layer[layer])
+    width = max(map(len, rows_by_layer.values()))
+    if len(layers) * width > MAX_CELLS:
+        message = f"{len(layers):,} layers x {width:,} choices exceed the limit of {MAX_CELLS:,}"
+        raise rows.error("out-of-range", None, message, "List fewer choices.")
+
+    # The input row of each cell of a table. Padding has -1, which selects an appended infinity.
+    row_of_cell = np.full((len(layers), width), -1)
+    choices = []
+    for index, layer in enumerate(layers):
+        row_of_choice = rows_by_layer[layer]
+        row_of_cell[index, : len(row_of_choice)] = list(row_of_choice.values())
+        choices.append({choice: column for column, choice in enumerate(row_of_choice)})
+
+    def table(field: str) -> FloatArray:
+        return np.append(rows.columns[field], np.inf)[row_of_cell]
+
+    size = table("size")
+    time = table("encode_time")
+    if instance.link is not None:
+        time += instance.link.latency + size / instance.link.bandwidth
+
+    ready = np.array([ready_by_layer[layer] for layer in layers])
+    minimises_size = instance.objective == "size"
+    return View(
+        layers=layers,
+        choices=choices,
+        size=size,
+        error=table("error"),
+        encode_time=table("encode_time"),
+        time=time,
+        ready=ready,
+        cost=size if minimises_size else time,
+        release=np.zeros_like(ready) if minimises_size else ready,
+    )
+
+
+def _group_by_layer(rows: Rows) -> tuple[dict[str, dict[str, int]], dict[str, float]]:
     """Return the row of each choice of each layer, and when each layer is ready."""
-    found: dict[str, dict[str, int]] = {}
+    rows_by_layer: dict[str, dict[str, int]] = {}
     ready: dict[str, float] = {}
     columns = (rows.columns[name] for name in ("layer", "choice", "ready"))
     for row, (layer, choice, time) in enumerate(zip(*columns, strict=True)):
-        if found.setdefault(layer, {}).setdefault(choice, row) != row:
+        row_of_choice = rows_by_layer.setdefault(layer, {})
+        if choice in row_of_choice:
             raise rows.error("name-repeated", row, f"`{layer}` has `{choice}` twice", "Keep one.")
+        row_of_choice[choice] = row
+
+        # A time of zero means that this row does not give one.
         ready[layer] = ready.get(layer) or time
         if time not in (0, ready[layer]):
             message = f"`{layer}` is ready at {time} s here and at {ready[layer]} s above"
             raise rows.error("ready-differs", row, message, "Give one time per layer.")
-    return found, ready
+    return rows_by_layer, ready

@@ -1,4 +1,9 @@
-"""Why a training step may gain less from a plan than its objective suggests."""
+"""Warnings that a training step may gain less from a plan than its objective suggests.
+
+The objective is either the bytes sent, or the time at which the last gradient has been sent. A plan
+is given as `chosen`, the column of each layer's choice in the tables of the instance's view, and
+`of` reads these entries from a table.
+"""
 
 from collections.abc import Iterator
 
@@ -8,7 +13,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
-from planner.models.gradient_compression.instance import GradientCompression, ends, of
+from planner.models.gradient_compression.instance import GradientCompression, finish_bounds, of
 
 WARNINGS = {
     "encode-time-zero": (
@@ -33,33 +38,39 @@ WARNINGS = {
     ),
 }
 
+NOTABLE_SLOWDOWN = 1e-3
+"""Share by which a plan must finish later than `uniform` for a warning. A tuning value."""
+
 
 def warnings(instance: GradientCompression, chosen: IntArray) -> Iterator[PlanWarning]:
-    """Yield the warnings of a plan, given as the column of each layer's choice."""
+    """Yield the warnings of a plan. All concern times, so there are none without a link."""
     view = instance.view
     if instance.link is None:
         return
     if instance.objective == "size":
         yield from _slower_than_uniform(instance, chosen)
         return
+
+    # A choice with an error does compress, which cannot be free.
     is_untimed = (of(view.error, chosen) > 0) & (of(view.encode_time, chosen) == 0)
     if untimed := int(is_untimed.sum()):
         yield PlanWarning(
             code="encode-time-zero",
             field="choices",
             message=f"Compression is assumed to take no time for {counted(untimed, 'layer')}, "
-            f"such as "
-            f"`{view.layers[is_untimed.argmax()]}`. Give `encode_time` in `choices`.",
+            f"such as `{view.layers[is_untimed.argmax()]}`. Give `encode_time` in `choices`.",
         )
+
     # The clock may start with the first gradient, so one layer at time 0 is expected.
-    if (early := np.count_nonzero(view.ready == 0)) > 1:
+    ready_at_zero = np.count_nonzero(view.ready == 0)
+    if ready_at_zero > 1:
         yield PlanWarning(
             code="ready-time-zero",
             field="choices",
-            message=f"{early:,} gradients are assumed to be ready at time 0, as if the "
-            f"backward pass "
-            "had produced them already. Give `ready` in `choices`.",
+            message=f"{ready_at_zero:,} gradients are assumed to be ready at time 0, as if the "
+            "backward pass had produced them already. Give `ready` in `choices`.",
         )
+
     if not instance.link.latency:
         yield PlanWarning(
             code="layer-latency-zero",
@@ -70,17 +81,20 @@ def warnings(instance: GradientCompression, chosen: IntArray) -> Iterator[PlanWa
 
 
 def _slower_than_uniform(instance: GradientCompression, chosen: IntArray) -> Iterator[PlanWarning]:
+    """Warn if a plan that minimises the size finishes later than the uniform baseline."""
     if instance.uniform is None:
         return
+
     view = instance.view
     uniform = view.uniform(instance.uniform)
-    planned = ends(view.ready, of(view.time, chosen)).max()
-    today = ends(view.ready, of(view.time, uniform)).max()
-    if view.value(chosen) < view.value(uniform) and planned > today * (1 + 1e-3):
+    finish = finish_bounds(view.ready, of(view.time, chosen)).max()
+    uniform_finish = finish_bounds(view.ready, of(view.time, uniform)).max()
+    is_smaller = view.value(chosen) < view.value(uniform)
+    if is_smaller and finish > uniform_finish * (1 + NOTABLE_SLOWDOWN):
         yield PlanWarning(
             code="smaller-but-slower",
             field="objective",
             message=f"The plan sends less than `{instance.uniform}` but finishes later, after "
-            f"{readable(planned, DURATION)} instead of {readable(today, DURATION)}. "
+            f"{readable(finish, DURATION)} instead of {readable(uniform_finish, DURATION)}. "
             "Set `objective: finish_time`.",
         )

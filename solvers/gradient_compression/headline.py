@@ -7,24 +7,33 @@ from planner.models.gradient_compression.evaluate import ChoicesPlan
 from planner.models.gradient_compression.instance import GradientCompression
 from planner.solvers.headline import FASTER, LESS, NAMED, Baseline, Headline, Outcome, joined
 
-MOST_CHOICES = 50_000
-"""Choices of all layers together up to which the baseline is looked for."""
+MAX_CHOICES = 50_000
+"""Layers x choices up to which the uniform baseline is quick enough to compute."""
 
 
 def headline(instance: GradientCompression, plan: ChoicesPlan, outcome: Outcome) -> Headline:
     """Return the most frequent settings, and the size or time of the gradients."""
-    counts = Counter(plan.choice).most_common()
-    uses = [f"`{choice}` for {counted(layers, 'layer')}" for choice, layers in counts[:NAMED]]
-    if rest := sum(layers for _, layers in counts[NAMED:]):
-        uses.append(f"other settings for {rest:,}")
-    name = f"`{instance.uniform}` everywhere" if instance.uniform else "the best uniform setting"
+    by_frequency = Counter(plan.choice).most_common()
+    phrases = [
+        f"`{choice}` for {counted(layers, 'layer')}" for choice, layers in by_frequency[:NAMED]
+    ]
+    if other_layers := sum(layers for _, layers in by_frequency[NAMED:]):
+        phrases.append(f"other settings for {other_layers:,}")
+
+    is_too_large = instance.view.size.size > MAX_CHOICES
+    baselines = []
+    if not is_too_large:
+        name = (
+            f"`{instance.uniform}` everywhere" if instance.uniform else "the best uniform setting"
+        )
+        baselines.append(Baseline(name=name, method="uniform"))
+
     is_size = outcome.objective == "size"
-    is_small = instance.view.size.size <= MOST_CHOICES
     return Headline(
-        decision=f"Compress with {joined(uses)}",
+        decision=f"Compress with {joined(phrases)}",
         outcome="{} sent per step" if is_size else "all gradients sent after a predicted {}",
-        is_too_large=not is_small,
-        baselines=[Baseline(name=name, method="uniform")] if is_small else [],
+        is_too_large=is_too_large,
+        baselines=baselines,
         comparative=LESS if is_size else FASTER,
         failures={"error-over-budget": "exceeds the error budget"},
     )

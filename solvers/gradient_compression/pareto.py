@@ -1,89 +1,153 @@
-"""Lists of undominated (error, finish time), layer by layer, in ever wider beams."""
+"""Beam search over Pareto sets of (error, finish time), with Lagrangian pruning.
+
+Each layer takes one compression choice, and the errors must stay within a budget. The objective is
+the time at which the link has sent all layers. If it is the total size instead, costs are bytes and
+all release times are zero. A plan is an array `chosen` with the column of each layer's choice.
+
+1. The Lagrangian relaxation gives a lower bound and a first plan.
+2. Dynamic programming extends partial plans layer by layer. It drops those that are dominated, or
+   whose bound cannot beat the best plan. It keeps a limited number, which grows with each pass.
+3. If a gap to the bound remains, the enumeration `can_beat` tries to prove the plan optimal.
+"""
 
 from dataclasses import replace
+from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
-from planner.models.gradient_compression.certificate import Lagrangian, Rest, can_beat
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gradient_compression.certificate import Lagrangian, RemainderBounds, can_beat
 from planner.models.gradient_compression.instance import GradientCompression
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import is_closed
 from planner.solvers.gradient_compression.prices import (
-    allowance,
-    answer,
     improve,
-    infeasible,
+    infeasible_answer,
+    make_answer,
     relax,
+    usable_budget,
 )
 
-MOST_SUMS = 50_000_000
-"""That a beam may form: some seconds, and 400 MB to trace its plan back."""
+BEAM_WIDTHS = (128, 1024, 8192, 65536)
+"""Partial plans that each pass keeps for their bound. These are tuning values."""
+MAX_PARTIAL_PLANS = 50_000_000
+"""Partial plans that one pass may form: some seconds, and 400 MB to trace its plan back."""
+
+
+class _BeamResult(NamedTuple):
+    chosen: IntArray | None
+    """The best plan found below the target, if any."""
+    is_final: bool
+    """Whether a wider beam is useless, because this one dropped nothing or ran into a limit."""
 
 
 def solve(instance: GradientCompression, run: Run) -> Answer:
-    """Return the optimum or, where the lists grow too long, a plan with the bound of prices."""
-    if (none := infeasible(instance)) is not None:
-        return none
-    view, budget = instance.view, allowance(instance)
+    """Return the optimum, or a plan with the Lagrangian bound if the Pareto sets grow too large."""
+    if (no_plan := infeasible_answer(instance)) is not None:
+        return no_plan
+
+    view = instance.view
+    budget = usable_budget(instance)
     chosen, proof = relax(instance, run)
-    dual, is_final, began = Lagrangian(instance, proof), False, run.elapsed()
-    for width in (128, 1024, 8192, 65536):
-        run.report("lists", answer=answer(view, run, chosen, proof), bound=dual.bound)
+    relaxation = Lagrangian(instance, proof)
+
+    search_start = run.elapsed()
+    is_final = False
+    for width in BEAM_WIDTHS:
+        run.report("lists", answer=make_answer(view, run, chosen, proof), bound=relaxation.bound)
         value = view.value(chosen)
-        if is_final or run.stopping() or is_closed(value, dual.bound, run.budget.gap):
+        if is_final or run.stopping() or is_closed(value, relaxation.bound, run.budget.gap):
             break
-        better, is_final = _beam(dual, value, budget, width, run)
-        chosen = chosen if better is None else improve(view, better, budget, run)
-    found, value = answer(view, run, chosen, proof), view.value(chosen)
-    if found.stopped_by or is_closed(value, dual.bound, run.budget.gap):
-        return found
-    # The proof cannot be stopped, takes about as long as the beams, and is checked once more.
-    if (left := run.remaining()) is not None and left < 2 * (run.elapsed() - began):
-        return replace(found, stopped_by="time")
-    if can_beat(dual, value) is False:
-        return replace(found, certificate=proof.model_copy(update={"optimum": value}))
-    return replace(
-        found,
-        notes=(
-            "The Pareto sets are too large to prove optimality; the bound is the Lagrangian one.",
-        ),
-    )
+        better, is_final = _beam_search(relaxation, value, budget, width, run)
+        if better is not None:
+            chosen = improve(view, better, budget, run)
+
+    answer = make_answer(view, run, chosen, proof)
+    value = view.value(chosen)
+    if answer.stopped_by or is_closed(value, relaxation.bound, run.budget.gap):
+        return answer
+
+    # The enumeration cannot be stopped, and takes about as long as the search. It runs twice: here,
+    # and when the answer is verified.
+    time_left = run.remaining()
+    if time_left is not None and time_left < 2 * (run.elapsed() - search_start):
+        return replace(answer, stopped_by="time")
+
+    if can_beat(relaxation, value) is False:  # It returns `None` if there are too many plans.
+        return replace(answer, certificate=proof.model_copy(update={"optimum": value}))
+    note = "The Pareto sets are too large to prove optimality; the bound is the Lagrangian one."
+    return replace(answer, notes=(note,))
 
 
-def _beam(
-    dual: Lagrangian, target: float, budget: float, width: int, run: Run
-) -> tuple[IntArray | None, bool]:
-    """Return the best plan found below the target, and whether no wider beam is worth a try."""
-    view, options = dual.view, dual.options(target)
-    order = dual.order(np.arange(len(options)), options)
-    rest, release = Rest(dual, order), np.append(view.release[order], 0)
-    error, finish, trail, is_final, formed = np.zeros(1), release[:1], [], True, 0
+def _beam_search(
+    relaxation: Lagrangian, target: float, budget: float, width: int, run: Run
+) -> _BeamResult:
+    """Search for a plan with an objective below `target` and an error within `budget`."""
+    view = relaxation.view
+    choices = relaxation.viable_choices(target)
+    order = relaxation.enumeration_order(np.arange(len(choices)), choices)
+    remainder_bounds = RemainderBounds(relaxation, order)
+
+    # By step, with one more entry for the end, where no layer is left to wait for.
+    release = np.append(view.release[order], 0)
+    weight = np.append(relaxation.weights[order], relaxation.weights[order[-1]])
+
+    # For each partial plan: its error, and the time at which the next layer can start.
+    error = np.zeros(1)
+    next_start = release[:1]
+    history = []
+    plans_formed = 0
+    is_exhaustive = True
+
     for step, layer in enumerate(order):
-        before, own = len(error), options[layer]
-        formed += before * len(own)
-        if formed > MOST_SUMS or run.stopping():
-            return None, True
-        error = np.add.outer(dual.error[layer, own], error).ravel()
-        finish = np.add.outer(view.cost[layer, own], finish).ravel().clip(release[step + 1])
-        # The next layer's weight rests on its true start, not on when it is ready.
-        now, then = dual.weights[layer], dual.weights[order[min(step + 1, len(order) - 1)]]
-        bound = then * finish - (then - now) * release[step + 1]
-        bound += rest.at_least(step, budget - error)
-        keep = np.flatnonzero(np.maximum(bound, finish) < target)
-        if not len(keep):
-            return None, is_final
-        keep = keep[np.argsort(error[keep], kind="stable")]
-        keep = keep[finish[keep] < np.append(np.inf, np.minimum.accumulate(finish[keep])[:-1])]
-        if len(keep) > width:
-            # Bounds do not see a coarse layer ahead, so some are kept from all along the list.
-            best = np.argpartition(bound[keep], width)[:width]
-            spread = np.linspace(0, len(keep) - 1, width // 2).astype(int)
-            keep, is_final = keep[np.union1d(best, spread)], False
-        error, finish = error[keep], finish[keep]
-        trail.append((layer, before, keep))
-    chosen, state = np.zeros_like(order), finish.argmin()
-    for layer, before, keep in reversed(trail):
-        option, state = divmod(keep[state], before)
-        chosen[layer] = options[layer][option]
-    return chosen, is_final
+        parents = len(error)
+        plans_formed += parents * len(choices[layer])
+        if plans_formed > MAX_PARTIAL_PLANS or run.stopping():
+            return _BeamResult(None, is_final=True)
+
+        # Extend every plan by every choice. A new plan has the index choice * parents + parent.
+        error = np.add.outer(relaxation.error[layer, choices[layer]], error).ravel()
+        finish = np.add.outer(view.cost[layer, choices[layer]], next_start).ravel()
+        next_start = finish.clip(release[step + 1])
+
+        # The bound on the remaining layers counts the next one's release time, times the increase
+        # in weight. Its start time is now known, and replaces that term with the full weight.
+        release_term = (weight[step + 1] - weight[step]) * release[step + 1]
+        bound = weight[step + 1] * next_start - release_term
+        bound += remainder_bounds.after(step, budget - error)
+        viable = np.flatnonzero(np.maximum(bound, next_start) < target)
+        if not len(viable):
+            return _BeamResult(None, is_final=is_exhaustive)
+
+        survivors = _pareto_set(viable, error, next_start)
+        if len(survivors) > width:
+            survivors = _thin_out(survivors, bound, width)
+            is_exhaustive = False
+
+        error = error[survivors]
+        next_start = next_start[survivors]
+        history.append((layer, parents, survivors))
+
+    # Trace the plan that finishes first back through its parents.
+    chosen = np.zeros_like(order)
+    plan = next_start.argmin()
+    for layer, parents, survivors in reversed(history):
+        choice, plan = divmod(survivors[plan], parents)
+        chosen[layer] = choices[layer][choice]
+    return _BeamResult(chosen, is_final=is_exhaustive)
+
+
+def _pareto_set(plans: IntArray, error: FloatArray, time: FloatArray) -> IntArray:
+    """Return, by ascending error, those of the plans that are faster than all before them."""
+    by_error = plans[np.argsort(error[plans], kind="stable")]
+    fastest_before = np.append(np.inf, np.minimum.accumulate(time[by_error])[:-1])
+    return np.asarray(by_error[time[by_error] < fastest_before])
+
+
+def _thin_out(pareto_set: IntArray, bound: FloatArray, width: int) -> IntArray:
+    """Return the `width` plans with the lowest bounds, and half as many from across the set."""
+    # The bound lets later layers mix their choices, so it can misjudge how much error to leave for
+    # a layer whose choices lie far apart. The evenly spaced plans guard against that.
+    best = np.argpartition(bound[pareto_set], width)[:width]
+    evenly_spaced = np.linspace(0, len(pareto_set) - 1, width // 2).astype(int)
+    return pareto_set[np.union1d(best, evenly_spaced)]

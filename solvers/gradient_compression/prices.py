@@ -1,4 +1,14 @@
-"""The linear relaxation by bisection, and a plan near it."""
+"""Lagrangian relaxation of gradient compression by bisection, and a plan rounded from it.
+
+Each layer takes one choice, with a cost and an error. A plan is an array `chosen` with the column
+of each layer's choice, and `of` reads these entries from a table. With a multiplier (*price*) p on
+the error budget, each layer minimises cost + p * error on its own. A lower price compresses more,
+and bisection finds the lowest price whose plan is within the budget.
+
+If costs are times and the layers are released at different times, compressing an early layer helps
+only until the link falls idle, waiting for a later layer. The price at which that happens is the
+layer's *idle price*. The layer is then priced at the higher of p and its idle price.
+"""
 
 import math
 
@@ -13,106 +23,171 @@ from planner.models.gradient_compression.certificate import (
     check_certificate,
 )
 from planner.models.gradient_compression.evaluate import ChoicesPlan
-from planner.models.gradient_compression.instance import GradientCompression, View, ends, of
+from planner.models.gradient_compression.instance import (
+    GradientCompression,
+    View,
+    finish_bounds,
+    of,
+)
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.prices import best_price, least_price
 
+RELATIVE_TOLERANCE = 1e-12
+"""Relative differences of prices or objectives up to this size are treated as rounding error."""
 
-def infeasible(instance: GradientCompression) -> Answer | None:
-    """Return the proof that there is no plan, if there is none."""
+
+def infeasible_answer(instance: GradientCompression) -> Answer | None:
+    """Return the proof that even the smallest errors exceed the budget, if they do."""
     proof = BudgetCertificate()
-    holds = check_certificate(instance, proof).infeasible
-    return Answer(certificate=proof, infeasible=True) if holds else None
+    if check_certificate(instance, proof).infeasible:
+        return Answer(certificate=proof, infeasible=True)
+    return None
 
 
-def answer(view: View, run: Run, chosen: IntArray, proof: PricesCertificate | None) -> Answer:
-    """Return the answer that names a column per layer."""
-    names = tuple(list(own)[at] for own, at in zip(view.choices, chosen, strict=True))
-    plan, value = ChoicesPlan(layer=tuple(view.layers), choice=names), view.value(chosen)
-    return Answer(plan=plan, objective=value, certificate=proof, stopped_by=run.stopping())
+def make_answer(view: View, run: Run, chosen: IntArray, proof: PricesCertificate | None) -> Answer:
+    """Return the answer for a plan, with the names of its choices."""
+    layers = zip(view.choices, chosen, strict=True)
+    names = tuple(list(choices)[column] for choices, column in layers)
+    return Answer(
+        plan=ChoicesPlan(layer=tuple(view.layers), choice=names),
+        objective=view.value(chosen),
+        certificate=proof,
+        stopped_by=run.stopping(),
+    )
 
 
-def allowance(instance: GradientCompression) -> float:
-    """Return the error that methods spend: within the limit in whatever order it is added up."""
+def usable_budget(instance: GradientCompression) -> float:
+    """Return the error that a search may use: within the limit in any order of summation."""
     # Proofs cover every plan up to the limit, so a wider margin would leave gaps that cannot close.
     rounding = 2 * (len(instance.view.layers) + 8) * math.ulp(1.0)
     return instance.error_limit * (1 - rounding)
 
 
 def relax(instance: GradientCompression, run: Run) -> tuple[IntArray, PricesCertificate]:
-    """Return a column per layer of a feasible instance, and the best multipliers."""
-    view, budget = instance.view, allowance(instance)
-    cost, error = view.cost, np.where(np.isfinite(view.error), view.error, 0)
-    floor = _floors(view, run) if np.ptp(view.release) else None
-    if floor is not None:
-        cost = np.where(error <= of(error, _cheapest(view, floor[:, None]))[:, None], cost, np.inf)
+    """Return a plan and the optimal multipliers; the instance must be feasible."""
+    view = instance.view
+    budget = usable_budget(instance)
+    cost = view.cost
+    error = np.where(np.isfinite(view.error), view.error, 0)  # Padding keeps its infinite cost.
+
+    # No layer needs more error than its choice at its idle price has.
+    idle_prices = None
+    if np.ptp(view.release) > 0:
+        idle_prices = _idle_prices(view, run)
+        max_useful_error = of(error, _cheapest(view, idle_prices[:, None]))
+        cost = np.where(error <= max_useful_error[:, None], cost, np.inf)
+
     price = best_price(Knapsack(cost, error[:, :, None], np.array([budget])))
-    chosen = (cost + price * error).argmin(axis=1)
-    # Equal layers tie at the price, and a coarse one leaves error unspent: go on where it fits.
-    for discount in np.geomspace(1e-9, 0.9, 40):
-        cheaper = (cost + price * (1 - discount) * error).argmin(axis=1)
-        more, spare = of(error, cheaper) - of(error, chosen), budget - of(error, chosen).sum()
-        fits = more <= spare
-        chosen = np.where(fits & (np.cumsum(more.clip(0) * fits) <= spare), cheaper, chosen)
-    proof = PricesCertificate(price=price) if floor is None else _weighted(view, floor, budget)
+    chosen = _round_relaxation(cost, error, price, budget)
+
+    if idle_prices is None:
+        proof = PricesCertificate(price=price)
+    else:
+        proof = _finish_time_multipliers(view, idle_prices, budget)
     return improve(view, chosen, budget, run), proof
 
 
+def _round_relaxation(cost: FloatArray, error: FloatArray, price: float, budget: float) -> IntArray:
+    """Return the cheapest choices at the price, with the error that they leave used greedily."""
+    chosen = (cost + price * error).argmin(axis=1)
+
+    # Just below the price, a large layer or many equal ones switch at once and exceed the budget.
+    # So lower the price gradually, and accept only the switches that fit. These are tuning values.
+    for discount in np.geomspace(1e-9, 0.9, 40):
+        cheaper = (cost + price * (1 - discount) * error).argmin(axis=1)
+        extra_error = of(error, cheaper) - of(error, chosen)
+        error_left = budget - of(error, chosen).sum()
+        fits_alone = extra_error <= error_left
+        extra_error_so_far = np.cumsum(np.where(fits_alone, extra_error.clip(0), 0))
+        chosen = np.where(fits_alone & (extra_error_so_far <= error_left), cheaper, chosen)
+    return np.asarray(chosen)
+
+
 def _cheapest(view: View, price: FloatArray | float, layers: slice = slice(None)) -> IntArray:
+    """Return the choice that minimises cost + price * error for each of the layers."""
     return np.asarray((view.cost[layers] + price * view.error[layers]).argmin(axis=1))
 
 
-def _floors(view: View, run: Run) -> FloatArray:
-    """Return the price per layer below which its compression only lets the link wait.
+def _idle_prices(view: View, run: Run) -> FloatArray:
+    """Return for each layer the price below which more compression only leaves the link idle.
 
-    The dual is separable and concave in prices that fall from layer to layer, as in isotonic
-    regression: at any one price, the layers before the link's last rest belong above it.
+    These prices fall from layer to layer, so divide and conquer finds them, as in isotonic
+    regression. Try one price on a block of consecutive layers. The layers before the link's last
+    idle period are already compressed enough, so their idle price is higher; the others' is lower.
     """
-    floor, release = np.full(len(view.layers), TINY), np.append(view.release, -np.inf)
-    blocks = [(0, len(floor), TINY, HUGE)]
+    idle_prices = np.full(len(view.layers), TINY)
+    release = np.append(view.release, -np.inf)
+
+    # The layers first to end - 1 of a block have their idle prices between low and high.
+    blocks = [(0, len(idle_prices), TINY, HUGE)]
     while blocks and not run.stopping():
-        first, last, low, high = blocks.pop()
-        if first < last and high > low * (1 + 1e-12):
-            price, layers = (low * high) ** 0.5, slice(first, last)
-            time = of(view.cost[layers], _cheapest(view, price, layers))
-            rest = first + int(ends(release[first : last + 1], np.append(time, 0)).argmax())
-            floor[first:rest] = price
-            blocks += [(first, rest, price, high), (rest, last, low, price)]
-    return floor
+        first, end, low, high = blocks.pop()
+        if first == end or high <= low * (1 + RELATIVE_TOLERANCE):
+            continue
+
+        price = (low * high) ** 0.5
+        layers = slice(first, end)
+        time = of(view.cost[layers], _cheapest(view, price, layers))
+
+        # The link is busy from the layer whose release determines the finish time. That may be the
+        # layer after the block, which is included with a time of zero.
+        finish_by_layer = finish_bounds(release[first : end + 1], np.append(time, 0))
+        busy_from = first + int(finish_by_layer.argmax())
+        idle_prices[first:busy_from] = price
+        blocks += [(first, busy_from, price, high), (busy_from, end, low, price)]
+    return idle_prices
 
 
-def _weighted(view: View, floor: FloatArray, budget: float) -> PricesCertificate:
-    """Return the multipliers of the finish time: a layer pays the price, or its floor if higher."""
-    chosen, intervals = (
-        _cheapest(view, floor[:, None]),
-        np.diff(view.release, append=view.release[-1]),
-    )
-    # A block at its floor mixes choices until it just fills the time up to the next block.
-    mixed = of(view.error, chosen) + (of(view.cost, chosen) - intervals) / floor
+def _finish_time_multipliers(
+    view: View, idle_prices: FloatArray, budget: float
+) -> PricesCertificate:
+    """Return the optimal price of error, and the weight of each layer's time in the bound."""
+    # Consecutive layers at one idle price mix their choices so that they exactly fill the time to
+    # the next release. At that price, saving one second adds an error of 1 / price.
+    idle_choices = _cheapest(view, idle_prices[:, None])
+    time_to_next_release = np.diff(view.release, append=view.release[-1])
+    excess_time = of(view.cost, idle_choices) - time_to_next_release
+    error_at_idle_price = of(view.error, idle_choices) + excess_time / idle_prices
 
-    def fits(price: float) -> bool:
-        used = np.where(floor > price, mixed, of(view.error, _cheapest(view, price)))
-        return bool(used.sum() <= budget)
+    def is_within_budget(price: float) -> bool:
+        error_at_price = of(view.error, _cheapest(view, price))
+        error = np.where(idle_prices > price, error_at_idle_price, error_at_price)
+        return bool(error.sum() <= budget)
 
-    price = least_price(fits)
-    weights = np.minimum(1, price / floor)
+    # The bound minimises weight * cost + price * error, so this weight raises a layer's effective
+    # price to its idle price.
+    price = least_price(is_within_budget)
+    weights = np.minimum(1, price / idle_prices)
+
+    # Negligible multipliers become zero, because verification rejects any that could underflow.
     weights[weights < 1e-30] = 0
     return PricesCertificate(price=price if price > 1e-100 else 0, weights=weights)
 
 
 def improve(view: View, chosen: IntArray, budget: float, run: Run) -> IntArray:
-    """Change single layers as long as that lowers the objective, or the error at no cost."""
+    """Change one layer at a time in `chosen` while that lowers the objective, or else the error."""
     while not run.stopping():
-        cost, error = of(view.cost, chosen), of(view.error, chosen)
-        longer, worse = view.cost - cost[:, None], view.error - error[:, None]
-        end = ends(view.release, cost)
-        slack = end.max() - np.maximum.accumulate(end)
-        most = end.max() - np.append(np.maximum.accumulate(end[:0:-1])[::-1], 0)
-        gain = np.where(worse <= budget - error.sum(), np.minimum(-longer, most[:, None]), 0)
-        if gain.max() <= 1e-12 * end.max():
-            gain = np.where(longer <= slack[:, None], -worse, 0)
+        cost = of(view.cost, chosen)
+        error = of(view.error, chosen)
+        extra_cost = view.cost - cost[:, None]  # [layers, choices]
+        extra_error = view.error - error[:, None]
+
+        # The objective is the largest of the terms release + costs from that layer on. A layer's
+        # cost enters its own term and the earlier ones, and leaves the later ones unchanged.
+        terms = finish_bounds(view.release, cost)
+        objective = terms.max()
+        max_later_term = np.append(np.maximum.accumulate(terms[:0:-1])[::-1], 0)
+        max_saving = objective - max_later_term
+        slack = objective - np.maximum.accumulate(terms)
+
+        # Prefer the largest saving within the budget. Failing that, reduce the error for free.
+        is_within_budget = extra_error <= budget - error.sum()
+        gain = np.where(is_within_budget, np.minimum(-extra_cost, max_saving[:, None]), 0)
+        if gain.max() <= RELATIVE_TOLERANCE * objective:
+            gain = np.where(extra_cost <= slack[:, None], -extra_error, 0)
             if gain.max() <= 0:
                 break
-        layer, option = np.unravel_index(gain.argmax(), gain.shape)
-        chosen[layer] = option
+
+        layer, choice = np.unravel_index(gain.argmax(), gain.shape)
+        chosen[layer] = choice
     return chosen

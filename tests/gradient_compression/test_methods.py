@@ -86,7 +86,7 @@ def test_equal_layers_are_proved():
 
 
 def test_lists_that_are_too_long_prove_nothing(monkeypatch):
-    monkeypatch.setattr(certificate, "MOST_SUMS", 3)
+    monkeypatch.setattr(certificate, "MAX_PARTIAL_PLANS", 3)
     result = pl.solve(FOLDER / "transformer.yaml")
     assert (result.status, result.bound_source) == ("feasible", "certificate")
 

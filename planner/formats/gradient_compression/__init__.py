@@ -1,1 +1,1 @@
-"""Formats that only this problem has."""
+"""Formats of gradient compression."""

@@ -1,5 +1,9 @@
 """Measure the size and error (Euclidean norm) of each compression choice on saved gradients."""
 
+# The file has one array per parameter, for example:
+#
+#     numpy.savez("grads.npz", **{"block.weight": weight_grad, "block.bias": bias_grad})
+
 import math
 import re
 from collections.abc import Iterator, Mapping
@@ -10,15 +14,19 @@ import numpy as np
 
 from planner.formats.accounting import note
 from planner.formats.format import Format
-from planner.formats.gradient_compression.layer_settings import setting
+from planner.formats.gradient_compression.layer_settings import parse_choice
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.loading.limits import ARRAY_BYTES
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import refuse
 
-_CHOICES = "rank2,rank3,rank4,rank5,rank6,rank8"
-_BUCKET = 1024
+_DEFAULT_CHOICES = "rank2,rank3,rank4,rank5,rank6,rank8"
+_VALUE_BYTES = 4
+"""Bytes of an uncompressed value, and of an index."""
+_BUCKET_SIZE = 1024
+"""Consecutive values that are quantised with one minimum and maximum."""
+
 FORMAT = Format(
     name="gradients",
     summary="Saved gradients (`numpy.savez`), on which compressed sizes and errors are measured.",
@@ -28,7 +36,8 @@ FORMAT = Format(
     signature="planner.formats.gradient_compression.gradients:signature",
     options={
         "choices": (
-            f"compression settings to measure, such as `bits4,bits8,top1%` (default: `{_CHOICES}`)"
+            "compression settings to measure, such as `bits4,bits8,top1%` "
+            f"(default: `{_DEFAULT_CHOICES}`)"
         ),
         "uniform": (
             "the current uniform setting, whose error is the budget (default: the middle choice)"
@@ -38,7 +47,7 @@ FORMAT = Format(
 
 
 def signature(sample: Sample) -> Match:
-    """Match a NumPy archive, surely if its arrays are named like parameters."""
+    """Match a NumPy archive; the match is certain if its arrays are named like parameters."""
     names = sample.members
     is_archive = names and all(name.endswith(".npy") for name in names)
     has_parameters = any(name.endswith(("weight.npy", "bias.npy")) for name in names)
@@ -47,31 +56,47 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> dict[str, Any]:
     """Return the instance, a row per layer and choice."""
-    names = re.findall(r"[^\s,\[\]']+", options.text("choices", _CHOICES)) or [""]
+    # The option may be written as a list: `[rank2, rank4]`. An empty one is refused as unknown.
+    names = re.findall(r"[^\s,\[\]']+", options.text("choices", _DEFAULT_CHOICES)) or [""]
     uniform = options.text("uniform", names[(len(names) - 1) // 2])
-    offered = {name: setting(name) or {} for name in (*names, uniform)}
-    if odd := [name for name, meant in offered.items() if not meant]:
-        option = "choices" if odd[0] in names else "uniform"
-        raise options.refuse(option, f"`{odd[0]}` is unknown", "Write `rank4`, `bits8` or `top1%`.")
+
+    settings = {}
+    for name in (*names, uniform):
+        setting = parse_choice(name)
+        if setting is None:
+            option = "choices" if name in names else "uniform"
+            fix = "Write `rank4`, `bits8` or `top1%`."
+            raise options.refuse(option, f"`{name}` is unknown", fix)
+        settings[name] = setting
     if "uniform" not in options:
         note(f"The error of `{uniform}` is the budget; `uniform` sets another.", is_warning=False)
-    rows, parameters = [], 0
+
+    rows = []
+    parameters = 0
     for layer, gradient in _arrays(source):
         parameters += gradient.size
         rows += [
             {"layer": layer, "choice": name, "size": f"{size} B", "error": float(f"{error:.6g}")}
-            for name, size, error in _measured(gradient, offered)
+            for name, size, error in _measure_choices(gradient, settings)
         ]
-    head = {"problem": "gradient_compression", "schema_version": 1, "name": source.stem}
-    return head | {"uniform": uniform, "parameters": parameters, "choices": rows}
+
+    return {
+        "problem": "gradient_compression",
+        "schema_version": 1,
+        "name": source.stem,
+        "uniform": uniform,
+        "parameters": parameters,
+        "choices": rows,
+    }
 
 
 def _arrays(source: Path) -> Iterator[tuple[str, FloatArray]]:
-    """Yield one array at a time: a model has more, and larger ones, than a side-car may."""
+    """Yield each array with its name, one at a time, because all together may be very large."""
     try:
         with source.open("rb") as file, np.lib.npyio.NpzFile(file) as archive:
-            if archive.zip and any(each.file_size > ARRAY_BYTES for each in archive.zip.filelist):
+            if archive.zip and any(npy.file_size > ARRAY_BYTES for npy in archive.zip.filelist):
                 raise ValueError(f"an array has more than {ARRAY_BYTES >> 20} MiB")
+
             for name, array in archive.items():
                 if getattr(array, "dtype", None) not in ("f2", "f4", "f8"):
                     raise ValueError(f"`{name}` is not a numpy array of floats")
@@ -83,29 +108,61 @@ def _arrays(source: Path) -> Iterator[tuple[str, FloatArray]]:
         raise refuse("import-syntax", f"`{source.name}` cannot be read: {error}", fix) from None
 
 
-def _measured(gradient: FloatArray, offered: Mapping[str, Any]) -> Iterator[tuple[str, int, float]]:
-    """Yield name, bytes and error; values and indices have 4 bytes, and vectors stay dense."""
-    yield "dense", 4 * gradient.size, 0.0
+def _measure_choices(
+    gradient: FloatArray, settings: Mapping[str, Any]
+) -> Iterator[tuple[str, int, float]]:
+    """Yield the name, bytes and error of `dense`, and of each setting that is smaller than that."""
+    dense_size = _VALUE_BYTES * gradient.size
+    yield "dense", dense_size, 0.0
+
+    # Vectors, such as biases, are not compressed.
     if gradient.ndim < 2 or not gradient.size:
         return
-    matrix, flat, squares = gradient.reshape(len(gradient), -1), gradient.ravel(), None
-    for name, meant in offered.items():
-        if rank := meant.get("rank"):
-            if squares is None:
-                wide = matrix if len(matrix) < len(matrix.T) else matrix.T
-                squares = np.linalg.eigvalsh(wide @ wide.T).clip(0)
-            size, lost = 4 * rank * sum(matrix.shape), squares[:-rank].sum()
-        elif density := meant.get("density"):
-            kept = max(1, round(density * flat.size))
-            size, lost = 8 * kept, np.partition(flat**2, -kept)[:-kept].sum()
-        elif bits := meant.get("bits"):
-            # Expected error of stochastic rounding between each bucket's least and largest value.
-            buckets = np.pad(flat, (0, -flat.size % _BUCKET), "edge").reshape(-1, _BUCKET)
-            step = np.ptp(buckets, axis=1, keepdims=True) / (2**bits - 1)
-            above = (buckets - buckets.min(axis=1, keepdims=True)) % np.where(step, step, 1)
-            size = math.ceil(bits * flat.size / 8) + 8 * len(buckets)
-            lost = (above * (step - above)).ravel()[: flat.size].sum()
+
+    matrix = gradient.reshape(len(gradient), -1)
+    values = gradient.ravel()
+    spectrum = None  # It is expensive, so all ranks share it.
+    for name, setting in settings.items():
+        if rank := setting.get("rank"):
+            # Two factors are sent. The best approximation keeps the largest singular values.
+            if spectrum is None:
+                spectrum = _squared_singular_values(matrix)
+            size = _VALUE_BYTES * rank * sum(matrix.shape)
+            squared_error = spectrum[:-rank].sum()
+        elif density := setting.get("density"):
+            # The entries of the largest magnitude are sent, each as a value and an index.
+            entries = max(1, round(density * values.size))
+            size = 2 * _VALUE_BYTES * entries
+            squared_error = np.partition(values**2, -entries)[:-entries].sum()
+        elif bits := setting.get("bits"):
+            size, squared_error = _quantise(values, bits)
         else:
             continue
-        if size < 4 * flat.size:
-            yield name, size, math.sqrt(lost)
+
+        if size < dense_size:
+            yield name, size, math.sqrt(squared_error)
+
+
+def _squared_singular_values(matrix: FloatArray) -> FloatArray:
+    """Return them in ascending order, as the eigenvalues of the smaller Gram matrix."""
+    rows, columns = matrix.shape
+    wide = matrix if rows < columns else matrix.T
+    return np.asarray(np.linalg.eigvalsh(wide @ wide.T).clip(0))
+
+
+def _quantise(values: FloatArray, bits: int) -> tuple[int, float]:
+    """Return the bytes and the expected squared error of quantisation with stochastic rounding."""
+    # Repeating the last value fills the last bucket without changing its range.
+    padding = -values.size % _BUCKET_SIZE
+    buckets = np.pad(values, (0, padding), "edge").reshape(-1, _BUCKET_SIZE)
+
+    # The levels are evenly spaced from a bucket's minimum to its maximum. A value that lies x above
+    # a level has the variance x (step - x).
+    step = np.ptp(buckets, axis=1, keepdims=True) / (2**bits - 1)
+    nonzero_step = np.where(step > 0, step, 1)
+    above_level = (buckets - buckets.min(axis=1, keepdims=True)) % nonzero_step
+    variance = above_level * (step - above_level)
+
+    # Each bucket also sends its minimum and maximum.
+    size = math.ceil(bits * values.size / 8) + 2 * _VALUE_BYTES * len(buckets)
+    return size, float(variance.ravel()[: values.size].sum())

@@ -1,5 +1,9 @@
 """The plan for a communication hook: method and setting by the name of each parameter."""
 
+# An example:
+#
+#     {"block.weight": {"method": "low_rank", "rank": 4}, "block.bias": {"method": "dense"}}
+
 import re
 from pathlib import Path
 from typing import Any
@@ -24,16 +28,28 @@ FORMAT = Format(
     },
 )
 
+_CHOICE_NAME = re.compile(
+    r"(?P<prefix>[a-z_]*)[=-]?(?P<number>\d*\.?\d+(?:e-\d+)?)(?P<percent>%?)[_-]?(?P<suffix>[a-z]*)"
+)
+"""A number with a word before or after it, such as `rank4`, `top_k=1%` or `8-bit`."""
 
-def setting(choice: str, numbers: str = "") -> dict[str, Any] | None:
-    """Return what a name such as `rank4`, `8bit` or `top1%` means, `None` if nothing."""
+
+def parse_choice(choice: str, plain_numbers: str = "") -> dict[str, Any] | None:
+    """Return the method and the setting that a choice's name stands for, or `None` if unknown.
+
+    `plain_numbers` is the word to assume if the name is only a number, such as `rank`.
+    """
     if choice.lower() in ("dense", "none", "uncompressed"):
         return {"method": "dense"}
-    match = re.fullmatch(r"([a-z_]*)[=-]?(\d*\.?\d+(?:e-\d+)?)(%?)[_-]?([a-z]*)", choice.lower())
+    match = _CHOICE_NAME.fullmatch(choice.lower())
     if match is None:
         return None
-    word = (match[1] + match[4]).replace("_", "") or numbers
-    number = float(match[2]) / (100 if match[3] else 1)
+
+    word = (match["prefix"] + match["suffix"]).replace("_", "") or plain_numbers
+    number = float(match["number"])
+    if match["percent"]:
+        number /= 100
+
     if word in ("top", "topk", "density") and 0 < number <= 1:
         return {"method": "top_k", "density": number}
     if word in ("rank", "r") and number.is_integer() and number >= 1:
@@ -43,22 +59,24 @@ def setting(choice: str, numbers: str = "") -> dict[str, Any] | None:
     return None
 
 
-def settings(result: Any, numbers: str) -> dict[str, dict[str, Any]]:
-    """Return the setting of each layer; raises `CapabilityError`."""
+def layer_settings(result: Any, plain_numbers: str) -> dict[str, dict[str, Any]]:
+    """Return the setting of each layer in a result's plan; raises `CapabilityError`."""
     if result.value is None or result.violations:
         raise CapabilityError("the result holds no plan within the error budget")
-    found = {}
+
+    settings = {}
     for layer, choice in zip(result.plan.layer, result.plan.choice, strict=True):
-        if (meant := setting(choice, numbers)) is None:
+        setting = parse_choice(choice, plain_numbers)
+        if setting is None:
             raise CapabilityError(
                 f"the choice `{choice}` of `{layer}` names no method; write `rank4`, `bits8`, "
                 "`top1%` or `dense`, or set the option `numbers` to say what plain numbers mean"
             )
-        found[layer] = meant
-    return found
+        settings[layer] = setting
+    return settings
 
 
 def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path]:
-    """Write the settings."""
-    found = settings(result, options.text("numbers", ""))
-    return write_file(path, json_text(found) + "\n")
+    """Write the settings of all layers as JSON."""
+    settings = layer_settings(result, options.text("numbers", ""))
+    return write_file(path, json_text(settings) + "\n")
