@@ -1,4 +1,8 @@
-"""Model placement: which models stay loaded on which node, and who serves their requests."""
+"""Model placement: which models stay loaded on which node, and which node serves each request.
+
+Read `instance.py` and `plan.py` first. `evaluate.py` computes a plan's cold-start latency, which
+`replay.py` also simulates. `certificate.py` has the lower bounds.
+"""
 
 from planner.models.base.problem_model import ProblemModel
 from planner.models.model_placement.certificate import CERTIFICATES, check_certificate, explain

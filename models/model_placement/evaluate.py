@@ -1,10 +1,20 @@
-"""What a placement is worth, as planned and with requests replayed, and which limits it breaks."""
+"""Evaluation of a model placement: cold-start latency, nodes in use, and violated limits.
+
+A plan lists *copies*: a model on a node, with the share of the model's requests that it serves. A
+copy is either resident in GPU memory or loaded on demand. The first objective, `waiting`, is the
+mean load time per request, if every request to an on-demand copy loads the model again.
+
+The metrics add a *replay*, which simulates each node as a cache under three eviction rules: `plan`
+(residents are evicted last), `lru` and `belady`. If the plan's policy is LRU instead of static, its
+resident models change over time, and its objective is taken from the replay.
+"""
 
 from collections.abc import Iterator
 from functools import partial
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
@@ -17,7 +27,7 @@ from planner.models.model_placement.instance import (
     View,
 )
 from planner.models.model_placement.plan import Placement
-from planner.models.model_placement.replay import replay, routed
+from planner.models.model_placement.replay import replay, route_requests
 from planner.models.model_placement.warnings import warnings
 
 VIOLATIONS = {
@@ -74,81 +84,121 @@ METRICS = {
     ),
 }
 
+# The violation code and the unit of each resource, in the order of `LIMITS`.
+_RESOURCE_CODES = ("node-memory", "node-slots", "node-host-memory", "node-busy")
+_RESOURCE_UNITS = ("B", "1", "B", "1")
+
+SHARE_TOLERANCE = 1e-11
+"""By how much the shares of a model's copies may miss a total of 1."""
+
 
 def evaluate(instance: ModelPlacement, plan: Placement) -> Evaluation:
-    """Return waiting and nodes in use; neither has a value if requests go nowhere."""
-    view, nodes = instance.view, len(instance.view.nodes)
-    if broken := tuple(malformed(view, plan)):
-        return Evaluation(objectives=_objectives(None, None), metrics={}, violations=broken)
-    traffic = plan.traffic(view)
-    asked = routed(view, plan)
-    loads = replay(view, plan, asked)
-    replayed: dict[str, float] = {"requests": len(asked)}
-    for rule, copies in loads.items():
-        replayed[f"{rule}_misses"] = len(copies)
-        replayed[f"{rule}_waiting"] = float(plan.load_times(view)[copies].sum() / len(asked))
-    local = traffic / np.bincount(plan.node, traffic)[plan.node].clip(1e-300)
-    in_batch = 1 - (1 - local) ** instance.batch
-    is_static = plan.policy == "static"
-    waiting, missed = float(plan.waiting(view).sum()), float(traffic @ (1 - plan.resident))
-    if not is_static:
-        waiting, missed = replayed["lru_waiting"], replayed["lru_misses"] / replayed["requests"]
+    """Return the waiting in seconds and the nodes in use; a malformed plan has neither."""
+    view = instance.view
+    if violations := tuple(malformed(view, plan)):
+        return Evaluation(objectives=_objectives(None, None), metrics={}, violations=violations)
+
+    # Requests and loads are both given as indices of copies.
+    requests = route_requests(view, plan)
+    loads_by_rule = replay(view, plan, requests)
+    replayed: dict[str, float] = {"requests": len(requests)}
+    for rule, loads in loads_by_rule.items():
+        replayed[f"{rule}_misses"] = len(loads)
+        replayed[f"{rule}_waiting"] = float(plan.load_times(view)[loads].sum() / len(requests))
+
+    if plan.policy == "static":
+        scope = STATIC
+        plan_loads = loads_by_rule["plan"]
+        waiting = float(plan.waiting(view).sum())
+        miss_rate = float(plan.traffic(view) @ (1 - plan.resident))
+    else:
+        scope = "eviction by LRU"
+        plan_loads = loads_by_rule["lru"]
+        waiting = replayed["lru_waiting"]
+        miss_rate = len(plan_loads) / len(requests)
+
     metrics: dict[str, Metric] = {
-        "hit_rate": max(0.0, 1 - missed),
+        "hit_rate": max(0.0, 1 - miss_rate),
         "busy": plan.used(view)[:, TIME].tolist(),
-        "models_per_batch": np.bincount(plan.node, in_batch, nodes).tolist(),
+        "models_per_batch": _models_per_batch(view, plan, instance.batch).tolist(),
+        **replayed,
     }
     return Evaluation(
         objectives=_objectives(waiting, len(set(plan.node))),
-        metrics={**metrics, **replayed},
+        metrics=metrics,
         violations=tuple(exceeded(view, plan)),
-        scope=STATIC if is_static else "eviction by LRU",
-        warnings=tuple(warnings(instance, plan, loads["plan" if is_static else "lru"], len(asked))),
+        scope=scope,
+        warnings=tuple(warnings(instance, plan, plan_loads, len(requests))),
     )
 
 
 def _objectives(waiting: float | None, nodes: int | None) -> tuple[Objective, ...]:
-    first = Objective(name="waiting", value=waiting, unit="s")
-    return first, Objective(name="nodes_used", value=nodes, unit="1")
+    return (
+        Objective(name="waiting", value=waiting, unit="s"),
+        Objective(name="nodes_used", value=nodes, unit="1"),
+    )
+
+
+def _models_per_batch(view: View, plan: Placement, batch: int) -> FloatArray:
+    """Return for each node the expected number of models among `batch` independent requests."""
+    traffic = plan.traffic(view)
+    node_traffic = np.bincount(plan.node, weights=traffic).clip(1e-300)  # An idle node has none.
+    share_of_node = traffic / node_traffic[plan.node]
+    chance_in_batch = 1 - (1 - share_of_node) ** batch
+    return np.asarray(np.bincount(plan.node, weights=chance_in_batch, minlength=len(view.nodes)))
 
 
 def malformed(view: View, plan: Placement) -> Iterator[Violation]:
-    """Yield what keeps a plan from serving every request once."""
-    shape = partial(Violation, code="plan-shape", constraint="plan")
-    ends = {"model": len(view.models) - 1, "node": len(view.nodes) - 1, "resident": 1, "share": 1}
-    for name, end in ends.items():
+    """Yield the violations that keep a plan from serving every request exactly once."""
+    shape_violation = partial(Violation, code="plan-shape", constraint="plan")
+    copies = len(plan.model)
+    maxima = {"model": len(view.models) - 1, "node": len(view.nodes) - 1, "resident": 1, "share": 1}
+    for name, maximum in maxima.items():
         column = getattr(plan, name)
-        if len(column) != len(plan.model) or ((column < 0) | (column > end * SLACK)).any():
-            yield shape(where=f"`{name}` needs {len(plan.model)} entries from 0 to {end}")
+        if len(column) != copies or ((column < 0) | (column > maximum * SLACK)).any():
+            yield shape_violation(where=f"`{name}` needs {copies} entries from 0 to {maximum}")
             return
-    if len(set(zip(plan.model, plan.node, strict=True))) < len(plan.model):
-        yield shape(where="a model has two copies on one node")
-    lost = 1 - np.bincount(plan.model, plan.share, len(view.models))
-    unserved = partial(Violation, code="share-without-copy", constraint="models")
-    for at in np.flatnonzero(abs(lost) > 1e-11):
-        yield unserved(where=view.models[at], amount=lost[at])
+
+    if len(set(zip(plan.model, plan.node, strict=True))) < copies:
+        yield shape_violation(where="a model has two copies on one node")
+
+    unserved = 1 - np.bincount(plan.model, weights=plan.share, minlength=len(view.models))
+    for model in np.flatnonzero(abs(unserved) > SHARE_TOLERANCE):
+        yield Violation(
+            code="share-without-copy",
+            constraint="models",
+            where=view.models[model],
+            amount=unserved[model],
+        )
 
 
 def exceeded(view: View, plan: Placement) -> Iterator[Violation]:
-    """Yield the limits that a well-formed plan breaks."""
+    """Yield the limits that a well-formed plan breaks; `SLACK` is the tolerance for rounding."""
     used = plan.used(view)
     for node, resource in np.argwhere(used > view.capacity * SLACK):
         yield Violation(
-            code=("node-memory", "node-slots", "node-host-memory", "node-busy")[resource],
+            code=_RESOURCE_CODES[resource],
             constraint=LIMITS[resource],
             where=view.nodes[node],
             amount=used[node, resource] - view.capacity[node, resource],
-            unit=("B", "1", "B", "1")[resource],
+            unit=_RESOURCE_UNITS[resource],
         )
-    for at in np.flatnonzero(np.bincount(plan.model, plan.resident) < view.replicas):
-        yield Violation(code="replicas-missing", constraint="models", where=view.models[at])
-    is_met = view.pins[plan.model, plan.node] & (plan.resident == 1)
-    if is_met.sum() < np.count_nonzero(view.pins):
-        missing = view.pins.copy()
-        missing[plan.model[is_met], plan.node[is_met]] = False
-        for model, node in np.argwhere(missing):
+
+    resident_copies = np.bincount(plan.model, weights=plan.resident)
+    for model in np.flatnonzero(resident_copies < view.replicas):
+        yield Violation(code="replicas-missing", constraint="models", where=view.models[model])
+
+    # `view.pins` [models, nodes] says where a model must be resident.
+    meets_pin = view.pins[plan.model, plan.node] & (plan.resident == 1)
+    if meets_pin.sum() < np.count_nonzero(view.pins):
+        unmet_pins = view.pins.copy()
+        unmet_pins[plan.model[meets_pin], plan.node[meets_pin]] = False
+        for model, node in np.argwhere(unmet_pins):
             where = f"{view.models[model]} on {view.nodes[node]}"
             yield Violation(code="pin-not-resident", constraint="pin", where=where)
-    for at in np.flatnonzero(np.isinf(view.cold[plan.model, view.kind[plan.node]]) > plan.resident):
-        where = f"{view.models[plan.model[at]]} on {view.nodes[plan.node[at]]}"
+
+    # The view marks with infinity where a model may not be loaded on demand.
+    must_be_resident = np.isinf(view.on_demand_waiting[plan.model, view.kind[plan.node]])
+    for copy in np.flatnonzero(must_be_resident & (plan.resident == 0)):
+        where = f"{view.models[plan.model[copy]]} on {view.nodes[plan.node[copy]]}"
         yield Violation(code="not-loadable", constraint="models", where=where)

@@ -1,9 +1,15 @@
-"""The instance of model placement: as a user writes it, its validation, and as arrays."""
+"""The input of model placement, its validation, and its arrays (`View`).
+
+A *copy* of a model on a node serves a share of the model's requests. A *resident* copy stays in GPU
+memory and takes a slot. An *on-demand* copy is kept in host memory, and each request waits for it
+to load. The objective, `waiting`, is the mean of that time over all requests. Nodes with the same
+limits and load bandwidth are of one *kind*.
+"""
 
 import functools
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -29,13 +35,23 @@ from planner.models.base.sidecar import Sidecar
 from planner.models.model_placement.pins import pin_matrix, unknown_names
 from planner.models.model_placement.trace import read_trace
 
-MOST_NODES, MOST_OPTIONS = 1_024, 200_000
-MEMORY, SLOTS, HOST, TIME = range(4)
+MAX_NODES = 1_024
+MAX_OPTIONS = 200_000
+"""Limit on copies x kinds of node, to which the size of the LP relaxation is proportional."""
+
+# The resources of a node, as columns of arrays. Only resident copies use the two `ON_GPU`.
+RESOURCES = 4
+MEMORY, SLOTS, HOST, TIME = range(RESOURCES)
+ON_GPU = slice(MEMORY, SLOTS + 1)
 LIMITS = ("nodes.memory", "nodes.slots", "nodes.host_memory", "limits.busy")
-"""The field behind each of the four resources."""
+"""The input field that limits each resource."""
+
 SLACK = 1 + 1e-9
-"""Factor by which a plan may pass a limit; bounds allow for it."""
+"""Factor by which a plan may exceed a limit, as rounding error; bounds allow for it."""
 STATIC = "fixed resident models"
+"""The class of plans for which the bounds hold, in the words shown to the user."""
+MAX_TRACE_SECONDS = 1e11
+"""A later time stamp, after the year 5000, must be in a smaller unit than seconds."""
 
 
 class Model(Record):
@@ -112,7 +128,13 @@ class ModelPlacement(Instance):
 
     def node_names(self) -> list[str]:
         """Return the name of every single node."""
-        return [f"{n.name}{at if n.count > 1 else ''}" for n in self.nodes for at in range(n.count)]
+        names = []
+        for node in self.nodes:
+            if node.count > 1:
+                names += [f"{node.name}{index}" for index in range(node.count)]
+            else:
+                names.append(node.name)
+        return names
 
     @functools.cached_property
     def view(self) -> "View":
@@ -121,161 +143,254 @@ class ModelPlacement(Instance):
 
     def summary(self) -> str:
         """Return one line: models, nodes and load."""
-        view, nodes = self.view, len(self.view.nodes)
+        view = self.view
+        nodes = len(view.nodes)
         load = f"{view.rate.sum():.3g} requests per second, {view.work.sum() / nodes:.0%} busy"
         return f"{counted(len(view.models), 'model')} on {counted(nodes, 'node')}; {load}"
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors of models, nodes and trace."""
-        yield from (issues := [*_models(self), *_nodes(self)] or list(_pins(self)))
+        issues = [*_model_issues(self), *_node_issues(self)]
+        if not issues:
+            issues = _pin_issues(self)
+        if issues:
+            yield from issues
+            return
+
+        # Building the view reads the trace, whose rows or `unit` may be invalid.
         try:
-            if not issues and not self.view.rate.any():
-                yield _issue(
-                    "out-of-range",
-                    "every rate is zero",
-                    "Give at least one model a positive rate.",
-                    "models",
-                )
+            view = self.view
         except RowError as error:
             yield error.issue
+            return
         except PydanticCustomError as error:
             yield _issue(error.type, error.message(), "Write `s` or `ms`.", "trace", "unit")
+            return
+
+        if not view.rate.any():
+            fix = "Give at least one model a positive rate."
+            yield _issue("out-of-range", "every rate is zero", fix, "models")
 
 
 def _issue(code: str, message: str, fix: str, *loc: str | int) -> Issue:
     return Issue(code=code, loc=loc, message=message, fix=fix)
 
 
-def _models(fields: ModelPlacement) -> Iterator[Issue]:
-    is_sized = any(node.memory or node.host_memory is not None for node in fields.nodes)
-    has_bandwidth = all(node.load_bandwidth for node in fields.nodes)
-    for at, model in enumerate(fields.models):
-        for key, is_needed, other in (
-            ("size", is_sized, "limit the nodes by `slots` alone"),
-            ("rate", fields.trace is None, "a `trace`"),
-            ("load_time", not (model.size and has_bandwidth), "`size` and every `load_bandwidth`"),
-        ):
-            if is_needed and getattr(model, key) is None:
-                message = f"`{model.name}` has no `{key}`"
-                yield _issue("missing-key", message, f"Give it, or {other}.", "models", at)
-    yield from repeated(("models",), (each.name for each in fields.models))
+def _model_issues(instance: ModelPlacement) -> Iterator[Issue]:
+    """Yield the optional fields that a model needs in this instance, and repeated names."""
+    limits_bytes = any(node.memory or node.host_memory is not None for node in instance.nodes)
+    has_bandwidths = all(node.load_bandwidth for node in instance.nodes)
+
+    for index, model in enumerate(instance.models):
+        # Each missing field, with the alternative to giving it.
+        missing = {}
+        if model.size is None and limits_bytes:
+            missing["size"] = "limit the nodes by `slots` alone"
+        if model.rate is None and instance.trace is None:
+            missing["rate"] = "a `trace`"
+        if model.load_time is None and not (model.size and has_bandwidths):
+            missing["load_time"] = "`size` and every `load_bandwidth`"
+
+        for field, alternative in missing.items():
+            message = f"`{model.name}` has no `{field}`"
+            yield _issue("missing-key", message, f"Give it, or {alternative}.", "models", index)
+
+    yield from repeated(("models",), (model.name for model in instance.models))
 
 
-def _nodes(fields: ModelPlacement) -> Iterator[Issue]:
-    for at, node in enumerate(fields.nodes):
-        memory, slots = node.memory or 0, node.slots or 0
+def _node_issues(instance: ModelPlacement) -> Iterator[Issue]:
+    """Yield missing or inconsistent limits, an instance that is too large, and repeated names."""
+    for index, node in enumerate(instance.nodes):
+        memory = node.memory or 0
+        slots = node.slots or 0
         if not (memory or slots):
             message = f"`{node.name}` has neither `memory` nor `slots`"
-            yield _issue("missing-key", message, "Give one or both.", "nodes", at)
+            yield _issue("missing-key", message, "Give one or both.", "nodes", index)
         elif node.reserved + node.spare > memory or node.spare_slots > slots:
             message = f"`{node.name}` reserves more than its `memory` or `slots`"
             fix = "Lower `reserved`, `spare` or `spare_slots`."
-            yield _issue("out-of-range", message, fix, "nodes", at)
-    nodes, kinds = sum(n.count for n in fields.nodes), len({*map(figures, fields.nodes)})
-    copies = sum(each.replicas or 1 for each in fields.models)
-    if nodes > MOST_NODES or copies * kinds > MOST_OPTIONS:
+            yield _issue("out-of-range", message, fix, "nodes", index)
+
+    nodes = sum(node.count for node in instance.nodes)
+    kinds = _count_kinds(instance)
+    copies = sum(model.replicas or 1 for model in instance.models)
+    if nodes > MAX_NODES or copies * kinds > MAX_OPTIONS:
         message = f"{copies:,} copies on {nodes:,} nodes of {counted(kinds, 'kind')} are too many"
         fix = (
-            f"Split the instance: the limits are {MOST_NODES:,} nodes and {MOST_OPTIONS:,} copies "
+            f"Split the instance: the limits are {MAX_NODES:,} nodes and {MAX_OPTIONS:,} copies "
             "x node kinds."
         )
         yield _issue("out-of-range", message, fix, "nodes")
-    else:
-        yield from (replace(e, loc=("nodes",)) for e in repeated(("nodes",), fields.node_names()))
-
-
-def _pins(fields: ModelPlacement) -> Iterator[Issue]:
-    if not fields.pin:
         return
-    names = [each.name for each in fields.models], fields.node_names()
-    yield from (issues := list(unknown_names(fields.pin, *names)))
-    if not issues:
-        pinned = pin_matrix(fields.pin, *names).sum(axis=1)
-        copies = np.maximum(pinned, [each.replicas or 1 for each in fields.models]).sum()
-        if copies * len({*map(figures, fields.nodes)}) > MOST_OPTIONS:
-            fix = f"Pin fewer: the limit is {MOST_OPTIONS:,} copies x node kinds."
-            yield _issue("out-of-range", f"{copies:,} copies are too many", fix, "pin")
+
+    # An entry may stand for several nodes, so the position of a repeated name is not reported.
+    for issue in repeated(("nodes",), instance.node_names()):
+        yield replace(issue, loc=("nodes",))
+
+
+def _pin_issues(instance: ModelPlacement) -> list[Issue]:
+    """Return the unknown names in `pin`, or else whether it requires too many copies."""
+    if not instance.pin:
+        return []
+
+    model_names = [model.name for model in instance.models]
+    node_names = instance.node_names()
+    if issues := list(unknown_names(instance.pin, model_names, node_names)):
+        return issues
+
+    pinned_copies = pin_matrix(instance.pin, model_names, node_names).sum(axis=1)
+    copies = np.maximum(pinned_copies, [model.replicas or 1 for model in instance.models]).sum()
+    if copies * _count_kinds(instance) > MAX_OPTIONS:
+        fix = f"Pin fewer: the limit is {MAX_OPTIONS:,} copies x node kinds."
+        return [_issue("out-of-range", f"{copies:,} copies are too many", fix, "pin")]
+    return []
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class View:
-    """M models on N nodes of K kinds, in bytes and seconds; what does not limit is infinite."""
+    """M models on N nodes of K kinds, in bytes and seconds; an absent limit is infinite."""
 
     models: list[str]
     nodes: list[str]
     size: FloatArray
+    """[M]: the memory of each model."""
     rate: FloatArray
+    """[M]: requests per second."""
     work: FloatArray
-    """M: the nodes' worth of time that a model takes."""
+    """[M]: rate x run time, the number of nodes that the model's requests would keep busy."""
     replicas: IntArray
-    """M: at least one for pinned models, and at least the nodes that `pin` names."""
+    """[M]: the required resident copies; a model that has any is never loaded on demand."""
     kind: IntArray
-    """N."""
+    """[N]: the kind of each node."""
     capacity: FloatArray
-    """N x 4: memory and slots for residents, host memory, busy share."""
+    """[N, 4]: memory and slots for resident copies, host memory, and the limit on busy time."""
     available: FloatArray
-    """N x 2: memory and slots, the spare ones included."""
+    """[N, 2]: memory and slots, including the spare ones that are kept for on-demand copies."""
     load_time: FloatArray
-    """M x K."""
-    cold: FloatArray
-    """M x K: what the mean waiting grows by if all requests load there; infinite if forbidden."""
+    """[M, K]: the time of one load."""
+    on_demand_waiting: FloatArray
+    """[M, K]: the model's part of the objective if it is served on demand on this kind of node.
+    It is infinite where that is not allowed."""
     trace: IntArray | None
     """The model of each request, in the order of time."""
     pins: NDArray[np.bool_]
-    """M x N: where `pin` requires a resident copy."""
+    """[M, N]: where `pin` requires a resident copy."""
 
     def uses(self, model: IntArray, share: FloatArray, resident: IntArray | int) -> FloatArray:
-        """Return what copies take of the four resources, copies x 4."""
-        size, hot = self.size[model], np.broadcast_to(resident, model.shape)
-        return np.column_stack([size * hot, hot, size * (1 - hot), self.work[model] * share])
+        """Return the resources [copies, 4] that copies take; `resident` is 1 or 0."""
+        size = self.size[model]
+        slots = np.broadcast_to(resident, model.shape)
+        memory = size * slots
+        host_memory = size * (1 - slots)
+        return np.column_stack([memory, slots, host_memory, self.work[model] * share])
 
 
-def figures(node: Node) -> tuple[float, ...]:
-    """Return memory and slots, the spare part of both, host memory and bandwidth."""
-    available = (node.memory or np.inf) - node.reserved, node.slots or np.inf
-    host = np.inf if node.host_memory is None else node.host_memory
-    return *available, node.spare, node.spare_slots, host, node.load_bandwidth or np.inf
+class _NodeKind(NamedTuple):
+    """What distinguishes nodes from each other; an absent limit is infinite."""
+
+    memory: float
+    """GPU memory without the reserved part."""
+    slots: float
+    spare_memory: float
+    spare_slots: float
+    host_memory: float
+    load_bandwidth: float
 
 
-def compile_view(fields: ModelPlacement) -> View:
+def _kind_of(node: Node) -> _NodeKind:
+    return _NodeKind(
+        memory=(node.memory or np.inf) - node.reserved,
+        slots=node.slots or np.inf,
+        spare_memory=node.spare,
+        spare_slots=node.spare_slots,
+        host_memory=np.inf if node.host_memory is None else node.host_memory,
+        load_bandwidth=node.load_bandwidth or np.inf,
+    )
+
+
+def _count_kinds(instance: ModelPlacement) -> int:
+    return len({_kind_of(node) for node in instance.nodes})
+
+
+def compile_view(instance: ModelPlacement) -> View:
     """Return the arrays of a valid instance."""
-    models, names = fields.models, [each.name for each in fields.models]
-    size, rate, measured, run_time = np.array(
-        [(each.size or 0, each.rate, each.load_time, each.run_time) for each in models], float
+    # An omitted rate or load time becomes NaN.
+    models = instance.models
+    model_names = [model.name for model in models]
+    size, rate, measured_load_time, run_time = np.array(
+        [(model.size or 0, model.rate, model.load_time, model.run_time) for model in models], float
     ).T
     trace = None
-    if fields.trace is not None:
-        trace, rate = _requests(fields.trace, names, rate)
-    nodes = np.repeat([*map(figures, fields.nodes)], [n.count for n in fields.nodes], axis=0)
-    kinds, kind = np.unique(nodes, axis=0, return_inverse=True)
-    available, busy = nodes[:, :2], np.full(len(nodes), fields.limits.busy)
-    capacity = np.column_stack([available - nodes[:, 2:4], nodes[:, 4], busy])
-    load = np.where(np.isnan(measured)[:, None], size[:, None] / kinds[:, 5], measured[:, None])
-    replicas = np.array([max(each.replicas, int(each.pinned)) for each in models])
-    node_names = fields.node_names()
-    pins = pin_matrix(fields.pin, names, node_names)
+    if instance.trace is not None:
+        trace, rate = _read_requests(instance.trace, model_names, rate)
+
+    # The nodes, and their distinct kinds in sorted order.
+    node_names = instance.node_names()
+    nodes = [_kind_of(node) for node in instance.nodes for _ in range(node.count)]
+    kinds = sorted(set(nodes))
+    index_of_kind = {kind: index for index, kind in enumerate(kinds)}
+    capacity = [
+        (n.memory - n.spare_memory, n.slots - n.spare_slots, n.host_memory, instance.limits.busy)
+        for n in nodes
+    ]
+
+    pins = pin_matrix(instance.pin, model_names, node_names)
+    replicas = np.array([max(model.replicas, 1 if model.pinned else 0) for model in models])
     replicas = np.maximum(replicas, pins.sum(axis=1))
-    fits = size[:, None] <= kinds[:, 0] * SLACK
-    fits[~fits.any(axis=1)] = True  # It has to be streamed, which any node can do.
-    fits[replicas > 0] = False
-    cold = np.where(fits, rate[:, None] * load / (rate.sum() or 1.0), np.inf)
-    of_models = size, rate, rate * run_time, replicas
-    return View(names, node_names, *of_models, kind, capacity, available, load, cold, trace, pins)
+
+    transfer_time = size[:, None] / np.array([kind.load_bandwidth for kind in kinds])
+    is_unmeasured = np.isnan(measured_load_time)
+    load_time = np.where(is_unmeasured[:, None], transfer_time, measured_load_time[:, None])
+
+    # A model can be loaded where it fits. One that fits nowhere is streamed, which any node can do.
+    is_loadable = size[:, None] <= np.array([kind.memory for kind in kinds]) * SLACK
+    is_loadable[~is_loadable.any(axis=1)] = True
+    is_loadable[replicas > 0] = False
+    waiting = rate[:, None] * load_time / (rate.sum() or 1.0)
+
+    return View(
+        models=model_names,
+        nodes=node_names,
+        size=size,
+        rate=rate,
+        work=rate * run_time,
+        replicas=replicas,
+        kind=np.array([index_of_kind[node] for node in nodes]),
+        capacity=np.array(capacity, float),
+        available=np.array([(node.memory, node.slots) for node in nodes], float),
+        load_time=load_time,
+        on_demand_waiting=np.where(is_loadable, waiting, np.inf),
+        trace=trace,
+        pins=pins,
+    )
 
 
-def _requests(trace: Sidecar, names: list[str], rate: FloatArray) -> tuple[IntArray, FloatArray]:
-    """Return the model of each request by time, and `rate` with NaN counted; raises `RowError`."""
+def _read_requests(
+    trace: Sidecar, model_names: list[str], given_rate: FloatArray
+) -> tuple[IntArray, FloatArray]:
+    """Return the model of each request in time order, and the rates; raises `RowError`.
+
+    A rate that is NaN in `given_rate` is counted in the trace.
+    """
     rows, time = read_trace(trace)
-    place = {name: at for at, name in enumerate(names)}
-    models = rows.columns["model"]
-    asked = np.array([place.get(name, -1) for name in models])
-    if asked[row := int(asked.argmin())] < 0:
+    index_of = {name: index for index, name in enumerate(model_names)}
+    requested_names = rows.columns["model"]
+    requested = np.array([index_of.get(name, -1) for name in requested_names])
+
+    if requested.min() < 0:
+        row = int(requested.argmin())
         fix = "Add it to `models`, or remove its requests."
-        raise rows.error("sidecar-table", row, f"there is no model `{models[row]}`", fix)
-    if time[row := int(time.argmax())] > 1e11:
+        raise rows.error("sidecar-table", row, f"there is no model `{requested_names[row]}`", fix)
+    if time.max() > MAX_TRACE_SECONDS:
+        row = int(time.argmax())
         fix = "Give the `unit` of the times next to `file`, such as `ms`."
         raise rows.error("sidecar-table", row, "the time is after the year 5000", fix)
-    if not np.ptp(time) and np.isnan(rate).any():
+
+    duration = np.ptp(time)
+    lacks_rate = np.isnan(given_rate)
+    if not duration and lacks_rate.any():
         raise rows.error("missing-key", None, "the trace spans no time", "Give every `rate`.")
-    seen = np.bincount(asked, minlength=len(names)) / (np.ptp(time) or 1.0)
-    return asked[np.argsort(time, kind="stable")], np.where(np.isnan(rate), seen, rate)
+
+    counted_rate = np.bincount(requested, minlength=len(model_names)) / (duration or 1.0)
+    rate = np.where(lacks_rate, counted_rate, given_rate)
+    return requested[np.argsort(time, kind="stable")], rate

@@ -29,15 +29,15 @@ class Placement(Plan):
         return np.asarray(view.rate[self.model] * self.share / view.rate.sum())
 
     def load_times(self, view: View) -> FloatArray:
-        """Return the seconds in which each copy is loaded."""
+        """Return the seconds that one load of each copy takes."""
         return view.load_time[self.model, view.kind[self.node]]
 
     def waiting(self, view: View) -> FloatArray:
-        """Return the seconds that each copy adds to the mean waiting time."""
+        """Return the seconds that each copy adds to the mean load time; residents add none."""
         return self.traffic(view) * self.load_times(view) * (1 - self.resident)
 
     def used(self, view: View) -> FloatArray:
-        """Return what is taken of each resource, nodes x 4."""
+        """Return the GPU memory, slots, host memory and busy time [nodes, 4] that are used."""
         used = np.zeros_like(view.capacity)
         np.add.at(used, self.node, view.uses(self.model, self.share, self.resident))
         return used
@@ -48,17 +48,20 @@ PLANS = (Placement,)
 
 def table(instance: ModelPlacement, plan: Placement) -> Table:
     """Return the copies node by node, residents first."""
-    view, order = instance.view, np.lexsort((plan.model, -plan.resident, plan.node))
+    view = instance.view
+    order = np.lexsort((plan.model, -plan.resident, plan.node))
 
-    def make(rows: IntArray) -> list[Column]:
-        at = order[rows]
-        return [
-            Column("node", pick(view.nodes, plan.node[at])),
-            Column("model", pick(view.models, plan.model[at])),
-            Column("kept", pick(("on demand", "resident"), plan.resident[at])),
-            Column("share", plan.share[at]),
-            Column("load_time", plan.load_times(view)[at], DURATION),
-            *([Column("policy", np.full(len(at), "lru", object))] if plan.policy == "lru" else []),
+    def make_columns(rows: IntArray) -> list[Column]:
+        copies = order[rows]
+        columns = [
+            Column("node", pick(view.nodes, plan.node[copies])),
+            Column("model", pick(view.models, plan.model[copies])),
+            Column("kept", pick(("on demand", "resident"), plan.resident[copies])),
+            Column("share", plan.share[copies]),
+            Column("load_time", plan.load_times(view)[copies], DURATION),
         ]
+        if plan.policy == "lru":
+            columns.append(Column("policy", np.full(len(copies), "lru", object)))
+        return columns
 
-    return Table("copies", len(order), make)
+    return Table("copies", len(order), make_columns)

@@ -1,4 +1,16 @@
-"""Requests replayed one by one against a placement, under three eviction rules."""
+"""Cache simulation of a model placement, under three eviction rules.
+
+A plan lists *copies*: a model on a node, with the share of the model's requests that it serves.
+Each node is a cache of its copies, limited by memory and slots, and starts with the plan's resident
+copies. Models that require `replicas` are *pinned*, and never evicted. The rules evict:
+
+- `plan`: the least recently used on-demand copy, or else the resident with the least traffic;
+- `lru`: the least recently used copy;
+- `belady`: the copy whose next use is furthest away (Belady 1966).
+
+One simulation serves all three. Every access gives its copy a priority, and the copy with the
+lowest priority is evicted.
+"""
 
 import heapq
 
@@ -6,71 +18,106 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.model_placement.instance import SLACK, View
+from planner.models.model_placement.instance import ON_GPU, SLACK, View
 from planner.models.model_placement.plan import Placement
 
-
-def replay(view: View, plan: Placement, asked: IntArray) -> dict[str, list[int]]:
-    """Return, by eviction rule, the copy of every load; `asked` is the copy of each request.
-
-    All start from the plan's residents. `plan` evicts these last, the least asked for first; `lru`
-    evicts the least recently used copy, `belady` the one whose next use is furthest (Belady 1966).
-    """
-    start = np.flatnonzero(plan.resident)
-    copies = np.r_[start, asked]
-    now, order = np.arange(len(copies), dtype=float), np.argsort(copies, kind="stable")
-    again = np.diff(copies[order]) == 0
-    following = now + len(now)
-    following[order[:-1][again]] = order[1:][again]
-    kept = np.where(plan.resident[copies], len(now) + plan.traffic(view)[copies], now)
-    ranks = {"plan": kept, "lru": now, "belady": -following}
-    return {rule: _misses(view, plan, copies, rank, len(start)) for rule, rank in ranks.items()}
+# Without a trace, this many requests are drawn. These are tuning values.
+DRAWS_PER_MODEL = 20
+MIN_DRAWS = 5_000
+MAX_DRAWS = 50_000
 
 
-def routed(view: View, plan: Placement) -> IntArray:
-    """Return the copy that serves each request of the trace, or of independent draws."""
-    rng, asked = np.random.RandomState(0), view.trace  # Its stream is the same in every numpy.
-    if asked is None:
-        count = min(max(5_000, 20 * len(view.rate)), 50_000)
-        asked = rng.choice(len(view.rate), count, p=view.rate / view.rate.sum())
-    order = np.lexsort((plan.node, plan.model))
-    # Shares of model i fill the interval from i to i + 1.
-    drawn = asked + rng.uniform(1e-6, 1 - 1e-6, len(asked))
-    return np.asarray(order[np.searchsorted(plan.share[order].cumsum(), drawn)])
+def route_requests(view: View, plan: Placement) -> IntArray:
+    """Return the copy that serves each request of the trace, or of a sample drawn by rate."""
+    rng = np.random.RandomState(0)  # Its stream is the same in every version of numpy.
+    requested_models = view.trace
+    if requested_models is None:
+        models = len(view.rate)
+        draws = min(max(MIN_DRAWS, DRAWS_PER_MODEL * models), MAX_DRAWS)
+        requested_models = rng.choice(models, draws, p=view.rate / view.rate.sum())
+
+    # Laid end to end by model, the shares of model i fill the interval from i to i + 1. A request
+    # draws a point in that interval, away from its ends, which are subject to rounding.
+    by_model = np.lexsort((plan.node, plan.model))
+    share_ends = plan.share[by_model].cumsum()
+    points = requested_models + rng.uniform(1e-6, 1 - 1e-6, len(requested_models))
+    return np.asarray(by_model[np.searchsorted(share_ends, points)])
+
+
+def replay(view: View, plan: Placement, requests: IntArray) -> dict[str, list[int]]:
+    """Return for each eviction rule the copy of every load; `requests` has the copy of each."""
+    # One access to each resident copy warms the caches up.
+    residents = np.flatnonzero(plan.resident)
+    accesses = np.r_[residents, requests]
+    clock = np.arange(len(accesses), dtype=float)
+
+    # Sorting by copy makes each access the neighbour of the next access to the same copy. A last
+    # access gets a time beyond the end.
+    by_copy = np.argsort(accesses, kind="stable")
+    is_used_again = np.diff(accesses[by_copy]) == 0
+    next_use = clock + len(accesses)
+    next_use[by_copy[:-1][is_used_again]] = by_copy[1:][is_used_again]
+
+    # This priority exceeds every time on the clock, so that residents are evicted last.
+    resident_priority = len(accesses) + plan.traffic(view)[accesses]
+    priorities = {
+        "plan": np.where(plan.resident[accesses], resident_priority, clock),
+        "lru": clock,
+        "belady": -next_use,
+    }
+    return {
+        rule: _simulate_caches(view, plan, accesses, priority, warm_up=len(residents))
+        for rule, priority in priorities.items()
+    }
 
 
 def beside_pinned(view: View, plan: Placement) -> tuple[FloatArray, NDArray[np.bool_]]:
-    """Return the memory and slots that pinned models leave (N x 2), and which copies fit there."""
-    pinned, available = view.replicas[plan.model] > 0, view.available * SLACK
-    need = view.uses(plan.model, plan.share, 1)[:, :2]
-    np.subtract.at(available, plan.node[pinned], need[pinned])
+    """Return the memory and slots [nodes, 2] left by pinned models, and which copies fit there."""
+    is_pinned = view.replicas[plan.model] > 0
+    need = view.uses(plan.model, plan.share, resident=1)[:, ON_GPU]
+    available = view.available * SLACK
+    np.subtract.at(available, plan.node[is_pinned], need[is_pinned])
     return available, np.asarray((need <= available[plan.node]).all(axis=1))
 
 
-def _misses(
-    view: View, plan: Placement, copies: IntArray, rank: FloatArray, warm: int
+def _simulate_caches(
+    view: View, plan: Placement, accesses: IntArray, priorities: FloatArray, warm_up: int
 ) -> list[int]:
-    """Return the copies loaded from request `warm` on; the one of the lowest rank is evicted."""
-    pinned, (available, fits) = view.replicas[plan.model] > 0, beside_pinned(view, plan)
-    size, nodes = view.size[plan.model].tolist(), plan.node.tolist()
-    memory, slots = available.T.tolist()
+    """Return the copy of every load, except during the first `warm_up` accesses."""
+    available, fits = beside_pinned(view, plan)
+    free_memory, free_slots = available.T.tolist()
+    size = view.size[plan.model].tolist()
+    node_of = plan.node.tolist()
+
+    # The priority of each loaded copy, and a heap of (priority, copy) for each node. A heap keeps
+    # outdated entries, which are skipped when they come to the top.
+    loaded: dict[int, float] = {}
     heaps: list[list[tuple[float, int]]] = [[] for _ in view.nodes]
-    held: dict[int, float] = {}
-    missed, steps = [], np.flatnonzero(~pinned[copies])
-    for at, copy, key in zip(steps, copies[steps].tolist(), rank[steps].tolist(), strict=True):
-        node = nodes[copy]
-        if copy not in held:
-            if at >= warm:
-                missed.append(copy)
+
+    # Accesses to pinned models always hit, and are left out.
+    is_pinned = view.replicas[plan.model] > 0
+    steps = np.flatnonzero(~is_pinned[accesses])
+    events = zip(steps, accesses[steps].tolist(), priorities[steps].tolist(), strict=True)
+
+    loads = []
+    for step, copy, priority in events:
+        node = node_of[copy]
+        if copy not in loaded:
+            if step >= warm_up:
+                loads.append(copy)
             if not fits[copy]:
-                continue
-            memory[node], slots[node] = memory[node] - size[copy], slots[node] - 1
-            while (memory[node] < 0 or slots[node] < 0) and heaps[node]:
-                old, victim = heapq.heappop(heaps[node])
-                if held.get(victim) == old:
-                    del held[victim]
-                    memory[node], slots[node] = memory[node] + size[victim], slots[node] + 1
-        if held.get(copy) != key:
-            held[copy] = key
-            heapq.heappush(heaps[node], (key, copy))
-    return missed
+                continue  # It can never stay loaded, so it evicts nothing.
+
+            free_memory[node] -= size[copy]
+            free_slots[node] -= 1
+            while (free_memory[node] < 0 or free_slots[node] < 0) and heaps[node]:
+                victim_priority, victim = heapq.heappop(heaps[node])
+                if loaded.get(victim) == victim_priority:
+                    del loaded[victim]
+                    free_memory[node] += size[victim]
+                    free_slots[node] += 1
+
+        if loaded.get(copy) != priority:
+            loaded[copy] = priority
+            heapq.heappush(heaps[node], (priority, copy))
+    return loads

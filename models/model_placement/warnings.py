@@ -1,4 +1,9 @@
-"""Why requests may wait longer on real servers than a placement states."""
+"""Warnings that requests may wait longer on real servers than a placement predicts.
+
+A plan lists *copies* of models on nodes. The objective assumes that a resident copy always stays in
+GPU memory, and that an on-demand copy is loaded for each request. Several warnings compare this
+with the *replay*, which simulates each node as a cache. `SLACK` is the tolerance for rounding.
+"""
 
 import math
 from collections.abc import Iterator
@@ -72,55 +77,57 @@ def warnings(
     `loads` holds the copy of every load when `requests` requests are replayed under its policy.
     """
     view = instance.view
-    waiting = np.bincount(loads, minlength=len(plan.model)) * plan.load_times(view) / requests
-    yield from _unloadable(instance, plan)
-    if plan.policy == "static" and waiting.sum() > plan.waiting(view).sum() * SLACK:
-        yield from _evictions(instance, plan, waiting)
+    yield from _streamed_models(view)
+    yield from _blocked_loads(instance, plan)
+
+    # Each copy's part of the mean waiting time in the replay, in seconds.
+    load_counts = np.bincount(loads, minlength=len(plan.model))
+    replayed_waiting = load_counts * plan.load_times(view) / requests
+    if plan.policy == "static" and replayed_waiting.sum() > plan.waiting(view).sum() * SLACK:
+        yield from _evictions(instance, plan, replayed_waiting)
         yield from _contradicted_rates(instance, plan)
-    yield from _saturation(instance, plan, waiting)
+
+    yield from _saturation(instance, plan, replayed_waiting)
     yield from _unreserved_cache(instance, plan)
-    untimed = np.flatnonzero((view.rate > 0) & (view.work == 0))
-    if len(untimed) and len(view.nodes) > 1:
-        yield PlanWarning(
-            code="run-time-zero",
-            field=f"models[{untimed[0]}].run_time",
-            message=f"Requests for {_named(view, untimed)} are assumed to take no time, so a "
-            f"node may "
-            f"get more than it can serve. Set `models[{untimed[0]}].run_time` to 1 / "
-            "throughput.",
-        )
+    yield from _missing_run_times(view)
 
 
 def _named(view: View, models: IntArray) -> str:
-    others = len(np.unique(models)) - 1
-    return f"`{view.models[models[0]]}`" + (f" and {counted(others, 'other')}" if others else "")
+    """Return the name of the first model, and the number of the others."""
+    text = f"`{view.models[models[0]]}`"
+    if others := len(np.unique(models)) - 1:
+        text += f" and {counted(others, 'other')}"
+    return text
 
 
-def _entries(instance: ModelPlacement) -> IntArray:
-    """Return the index in `nodes` of every single node."""
+def _entry_of_node(instance: ModelPlacement) -> IntArray:
+    """Return for each node its entry in the input's `nodes`, where one entry may have a `count`."""
     return np.repeat(np.arange(len(instance.nodes)), [node.count for node in instance.nodes])
 
 
-def _reserve_needed(
+def _suggested_spare(
     instance: ModelPlacement, plan: Placement, node: int, free_slots: float
 ) -> tuple[str, str]:
-    """Return the field that reserves memory for loads on a node, and the value that it needs."""
-    entry = f"nodes[{_entries(instance)[node]}]"
+    """Return the field, and its value, that would keep a slot or memory free for a node's loads."""
+    entry = f"nodes[{_entry_of_node(instance)[node]}]"
     if free_slots < 1:
         return f"{entry}.spare_slots", "1"
+
     view = instance.view
-    sizes = view.size[plan.model[(plan.node == node) & (plan.resident == 0)]]
-    loadable = sizes[sizes <= view.available[node, MEMORY] * SLACK]
-    largest = float(loadable.max(initial=1))
-    last_digit = 10 ** (math.floor(math.log10(largest)) - 2)  # Three are shown; round them up.
+    on_demand_sizes = view.size[plan.model[(plan.node == node) & (plan.resident == 0)]]
+    loadable_sizes = on_demand_sizes[on_demand_sizes <= view.available[node, MEMORY] * SLACK]
+    largest = float(loadable_sizes.max(initial=1))
+
+    # The message shows three digits, which are rounded up so that the value is enough.
+    last_digit = 10 ** (math.floor(math.log10(largest)) - 2)
     return f"{entry}.spare", readable(math.ceil(largest / last_digit) * last_digit, SIZE)
 
 
-def _unloadable(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarning]:
-    view = instance.view
+def _streamed_models(view: View) -> Iterator[PlanWarning]:
+    """Warn of models that are larger than every node."""
     largest_node = view.available[:, MEMORY].max()
-    is_too_large = view.size > largest_node * SLACK
-    if len(streamed := np.flatnonzero(is_too_large)):
+    streamed = np.flatnonzero(view.size > largest_node * SLACK)
+    if len(streamed):
         yield PlanWarning(
             code="model-streamed",
             field=f"models[{streamed[0]}].size",
@@ -128,11 +135,19 @@ def _unloadable(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarni
             f"{readable(largest_node, SIZE)}); the weights are assumed to be streamed once "
             "per request. Quantise them, or describe several GPUs as one node.",
         )
+
+
+def _blocked_loads(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarning]:
+    """Warn of on-demand copies that do not fit beside their node's pinned models."""
+    view = instance.view
+    is_streamed = view.size[plan.model] > view.available[:, MEMORY].max() * SLACK
+    needs_loading = (plan.resident == 0) & (plan.traffic(view) > 0) & ~is_streamed
+
     available, fits = beside_pinned(view, plan)
-    is_loaded = (plan.resident == 0) & (plan.traffic(view) > 0) & ~is_too_large[plan.model]
-    if len(blocked := np.flatnonzero(is_loaded & ~fits)):
+    blocked = np.flatnonzero(needs_loading & ~fits)
+    if len(blocked):
         node = plan.node[blocked[0]]
-        field, needed = _reserve_needed(instance, plan, node, available[node, SLOTS])
+        field, needed = _suggested_spare(instance, plan, node, available[node, SLOTS])
         yield PlanWarning(
             code="load-blocked",
             field=field,
@@ -142,17 +157,19 @@ def _unloadable(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarni
 
 
 def _evictions(
-    instance: ModelPlacement, plan: Placement, waiting: FloatArray
+    instance: ModelPlacement, plan: Placement, replayed_waiting: FloatArray
 ) -> Iterator[PlanWarning]:
-    """Report reloaded residents; `waiting` is each copy's part of the replayed mean, in seconds."""
+    """Warn if the replay had to load resident copies, and advise on the worst node."""
     view = instance.view
-    reloading = np.bincount(plan.node, waiting * plan.resident)
-    if not reloading.any():
+    resident_waiting = np.where(plan.resident, replayed_waiting, 0.0)
+    reload_time_by_node = np.bincount(plan.node, weights=resident_waiting)
+    if not reload_time_by_node.any():
         return
-    node = int(reloading.argmax())
+
+    node = int(reload_time_by_node.argmax())
     free_slots = view.available[node, SLOTS] - plan.used(view)[node, SLOTS]
-    field, needed = _reserve_needed(instance, plan, node, free_slots)
-    replayed = readable(waiting.sum(), DURATION)
+    field, needed = _suggested_spare(instance, plan, node, free_slots)
+    replayed = readable(replayed_waiting.sum(), DURATION)
     planned = readable(plan.waiting(view).sum(), DURATION)
     yield PlanWarning(
         code="residents-evicted",
@@ -164,60 +181,87 @@ def _evictions(
 
 
 def _contradicted_rates(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarning]:
+    """Warn if the plan waits longer at the trace's mix of models than at the given rates."""
     view = instance.view
     if view.trace is None:
         return
-    traced = np.bincount(view.trace, minlength=len(view.models)) / len(view.trace)
-    given = view.rate / view.rate.sum()
-    per_request = np.bincount(plan.model, plan.share * plan.load_times(view) * (1 - plan.resident))
-    if traced @ per_request > TRACE_MARGIN * (given @ per_request):
+
+    # By model: the share of all requests, and the mean load time of one request.
+    traced_share = np.bincount(view.trace, minlength=len(view.models)) / len(view.trace)
+    given_share = view.rate / view.rate.sum()
+    on_demand_time = plan.share * plan.load_times(view) * (1 - plan.resident)
+    time_per_request = np.bincount(plan.model, weights=on_demand_time)
+
+    traced_waiting = float(traced_share @ time_per_request)
+    if traced_waiting > TRACE_MARGIN * (given_share @ time_per_request):
+        # Name the model whose `rate` differs most from the trace, among those that have one.
         has_rate = [model.rate is not None for model in instance.models]
-        at = int(np.where(has_rate, abs(traced - given), -1).argmax())
+        worst = int(np.where(has_rate, abs(traced_share - given_share), -1).argmax())
         yield PlanWarning(
             code="rates-contradict-trace",
-            field=f"models[{at}].rate",
-            message=f"`{view.models[at]}` has {given[at]:.1%} of the requests by its rate but "
-            f"{traced[at]:.1%} in the trace. At the trace's rates, requests wait "
-            f"{readable(float(traced @ per_request), DURATION)} under this plan. Remove the "
-            "rates to plan for the trace.",
+            field=f"models[{worst}].rate",
+            message=f"`{view.models[worst]}` has {given_share[worst]:.1%} of the requests by its "
+            f"rate but {traced_share[worst]:.1%} in the trace. At the trace's rates, requests wait "
+            f"{readable(traced_waiting, DURATION)} under this plan. Remove the rates to plan for "
+            "the trace.",
         )
 
 
 def _saturation(
-    instance: ModelPlacement, plan: Placement, waiting: FloatArray
+    instance: ModelPlacement, plan: Placement, replayed_waiting: FloatArray
 ) -> Iterator[PlanWarning]:
+    """Warn if loading, which the limit on busy time ignores, overloads the busiest node."""
+    # The fractions of time that each node spends on loading models and on running requests.
     view = instance.view
-    loading = np.bincount(plan.node, waiting, len(view.nodes)) * view.rate.sum()
+    waiting_by_node = np.bincount(plan.node, weights=replayed_waiting, minlength=len(view.nodes))
+    loading = waiting_by_node * view.rate.sum()
     running = plan.used(view)[:, TIME]
+
     node = int((loading + running).argmax())
-    if loading[node] and loading[node] + running[node] > SLACK:
-        field = f"nodes[{_entries(instance)[node]}].count"
+    if loading[node] > 0 and loading[node] + running[node] > SLACK:
+        field = f"nodes[{_entry_of_node(instance)[node]}].count"
         yield PlanWarning(
             code="node-saturated",
             field=field,
-            message=f"`{view.nodes[node]}` would load models for {loading[node]:.0%} of its "
-            f"time and "
-            f"run requests for {running[node]:.0%}; queueing time is not counted. Raise "
+            message=f"`{view.nodes[node]}` would load models for {loading[node]:.0%} of its time "
+            f"and run requests for {running[node]:.0%}; queueing time is not counted. Raise "
             f"`{field}` or the memory.",
         )
 
 
 def _unreserved_cache(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarning]:
+    """Warn of the first node that models nearly fill, and that reserves nothing for KV cache."""
     view = instance.view
-    residents = plan.used(view)[:, MEMORY]
-    # The peak is reached with the largest model on demand that fits, beside the residents or alone.
-    size = view.size[plan.model] * (1 - plan.resident)
-    peak = residents.copy()
-    for taken in (size + residents[plan.node], size):
-        np.maximum.at(peak, plan.node, taken * (taken <= view.available[plan.node, MEMORY] * SLACK))
-    for at, entry in enumerate(_entries(instance)):
+    resident_memory = plan.used(view)[:, MEMORY]
+    on_demand_size = view.size[plan.model] * (1 - plan.resident)
+
+    # An on-demand copy is loaded beside the residents if it fits there, or else alone.
+    peak_memory = resident_memory.copy()
+    for memory in (on_demand_size + resident_memory[plan.node], on_demand_size):
+        fits = memory <= view.available[plan.node, MEMORY] * SLACK
+        np.maximum.at(peak_memory, plan.node[fits], memory[fits])
+
+    for name, entry, peak in zip(view.nodes, _entry_of_node(instance), peak_memory, strict=True):
         node = instance.nodes[entry]
-        if node.memory and not node.reserved and peak[at] > NEARLY_FULL * node.memory:
+        if node.memory and not node.reserved and peak > NEARLY_FULL * node.memory:
             yield PlanWarning(
                 code="cache-not-reserved",
                 field=f"nodes[{entry}].reserved",
-                message=f"Models take {readable(peak[at], SIZE)} of the "
-                f"{readable(node.memory, SIZE)} of `{view.nodes[at]}`. Set "
+                message=f"Models take {readable(peak, SIZE)} of the "
+                f"{readable(node.memory, SIZE)} of `{name}`. Set "
                 f"`nodes[{entry}].reserved` to what the KV cache and the runtime need.",
             )
             return
+
+
+def _missing_run_times(view: View) -> Iterator[PlanWarning]:
+    """Warn of models without a run time, which is needed to balance several nodes."""
+    untimed = np.flatnonzero((view.rate > 0) & (view.work == 0))
+    if len(untimed) and len(view.nodes) > 1:
+        field = f"models[{untimed[0]}].run_time"
+        yield PlanWarning(
+            code="run-time-zero",
+            field=field,
+            message=f"Requests for {_named(view, untimed)} are assumed to take no time, so a node "
+            f"may get more than it can serve. Set `{field}` to 1 / throughput.",
+        )

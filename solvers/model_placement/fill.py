@@ -1,4 +1,18 @@
-"""Choose residents at the prices of the bound, pack them, and swap until the gaps are used."""
+"""Model placement by vector bin packing, guided by the dual values of the LP relaxation.
+
+A *copy* of a model on a node serves a share of the model's requests. A resident copy takes GPU
+memory, a slot and node time. An on-demand copy takes host memory and node time, and its requests
+wait for a load. The objective is the mean waiting, and among plans without any, the nodes in use.
+
+The LP relaxation pools the nodes of each kind. Its dual values, the *prices* of the four resources,
+give a lower bound. Each round of the search then builds one plan:
+
+1. Divide the models into copies, and pack those that save most waiting per unit of capacity.
+2. Swap copies to save more waiting, and to merge the nodes' unused capacity into usable gaps.
+3. Route the remaining requests greedily, to copies on demand where necessary.
+
+If a plan has no waiting, the same rounds are repeated on fewer nodes.
+"""
 
 from dataclasses import replace
 
@@ -9,219 +23,411 @@ from planner.models.base.prices import Knapsack
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.model_placement.certificate import PricesCertificate, fewest_nodes, relaxation
-from planner.models.model_placement.instance import HOST, MEMORY, SLOTS, TIME, ModelPlacement, View
+from planner.models.model_placement.instance import (
+    HOST,
+    MEMORY,
+    ON_GPU,
+    RESOURCES,
+    SLOTS,
+    TIME,
+    ModelPlacement,
+    View,
+)
 from planner.models.model_placement.plan import Placement
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import is_closed
-from planner.solvers.engines.prices import best_prices
+from planner.solvers.engines.prices import Relaxation, best_prices
 from planner.solvers.model_placement.greedy import (
-    NOISE,
+    INFEASIBLE,
+    ROUNDING,
     by_popularity,
     complete,
     pinned_copies,
-    rank,
+    score,
 )
 
-CUTS = (0.95, 1.0, 0.9, 0.8)
-"""Most of a node's time for one copy: fewer copies save memory, but leave no time to use it."""
-MARGINS = (1.1, 0.0, 1.5, 1.0, 0.5)
-"""Time kept free of residents, as a multiple of what the relaxation spends on demand."""
-CRUMBS = (0.05, 0.3, 2.0, 1e4)
-"""Stages of the swaps: the gap, in mean copies, that is worth half its price."""
+# All of these are tuning values. Successive rounds cycle through the first two.
+COPY_TIME_SHARES = (0.95, 1.0, 0.9, 0.8)
+"""The share of a node's time that one copy may take. Larger copies are fewer and save memory, but
+leave their nodes no time for other models."""
+ON_DEMAND_MARGINS = (1.1, 0.0, 1.5, 1.0, 0.5)
+"""Time kept free of resident copies, as a multiple of what the relaxation spends on demand."""
+HALF_VALUE_GAPS = (0.05, 0.3, 2.0, 1e4)
+"""One per phase of swaps: the gap, in mean copies, that is worth half as much as used capacity."""
+NOISE = 0.2
+"""Standard deviation of the log-normal noise in the packing order of later rounds."""
+MIN_RESIDENT_TIME = 0.1
+"""The share of a node's time that resident copies may take whatever the margin."""
+MARGINAL_COPIES = 10
+"""How many of the best unpacked copies stand for those that might fill a gap."""
+MIN_ROUNDS, MAX_ROUNDS, MODEL_ROUNDS = 2, 24, 4_000
+"""By default there are `MODEL_ROUNDS` / models rounds, within these limits."""
+
+# The rows of a packing's arrays: the scarcer of GPU memory and slots, the other one, and time.
+_SCARCE_ROW, _AMPLE_ROW, _TIME_ROW = range(3)
+_BLANK = -1
+"""The model of a blank copy."""
 
 
 def solve(instance: ModelPlacement, run: Run, rounds: int | None = None) -> Answer:
-    """Return the best of several packings, more of them the smaller the instance is."""
-    view, pooled, rng = instance.view, relaxation(instance.view), run.rng("fill")
-    relaxed = best_prices(pooled, run)
-    answer = Answer(certificate=PricesCertificate(prices=relaxed.prices), backends=relaxed.backends)
-    if relaxed.infeasible:
-        return replace(answer, infeasible=True)
-    bound, prices, best = pooled.bound(relaxed.prices), relaxed.prices.reshape(-1, 4), (np.inf, 0)
-    on_demand = _time_on_demand(view, pooled, relaxed.shares)
-    is_all_pinned = not _further_copies(view, pinned_copies(view), np.inf)[0].any()
+    """Return the best plan of several rounds; by default, smaller instances get more rounds."""
+    view = instance.view
+    knapsack = relaxation(view)
+    rng = run.rng("fill")
+    lp = best_prices(knapsack, run)
+    bound_only = Answer(certificate=PricesCertificate(prices=lp.prices), backends=lp.backends)
+    if lp.infeasible:
+        return replace(bound_only, infeasible=True)
 
-    def offer(plan: Placement) -> float:
-        nonlocal answer, best
-        if (found := rank(view, plan)) < best:
-            answer, best = replace(answer, plan=plan, objective=found[0]), found
-            run.report("fill", answer=answer, bound=bound)
-        return found[0]
+    search = _Search(view, run, rng, knapsack, lp, bound_only)
+    run.report("prices", answer=bound_only, bound=search.bound)
 
-    def pack(nodes: int, turn: int) -> float:
-        capacity = view.capacity.copy()
-        pinned_then_largest = np.lexsort([*-capacity.T[::-1], ~view.pins.any(axis=0)])
-        capacity[pinned_then_largest[nodes:]] = 0
-        time = capacity[:, TIME]
-        time = (time - MARGINS[turn % len(MARGINS)] * on_demand).clip(0.1 * time)
-        packing = Packing(replace(view, capacity=capacity), prices, time, CUTS[turn % len(CUTS)])
-        packing.place(rng, noise=0.2 * (turn >= len(CUTS)))
-        for crumb in CRUMBS:
-            packing.swap(crumb, rng, run)
-        return min(map(offer, packing.plans()))
+    # The greedy plan takes as long as routing does. A round ends by routing twice, so reserve that.
+    greedy_start = run.elapsed()
+    search.keep_if_better(by_popularity(view))
+    run.reserve += 2 * (run.elapsed() - greedy_start)
 
-    run.report("prices", answer=answer, bound=bound)
-    begun = run.elapsed()
-    offer(by_popularity(view))
-    # A packing is lost unless the swaps leave time to route it, twice.
-    run.reserve += 2 * (run.elapsed() - begun)
-    rounds = rounds or max(2, min(24, 4_000 // len(view.models)))
-    for turn in range(0 if is_all_pinned else rounds):
-        if (turn and run.stopping()) or is_closed(best[0], bound, run.budget.gap):
-            break
-        pack(len(view.nodes), turn)
-    low = fewest_nodes(view)
-    while best[0] == 0 and low < best[1] and not run.stopping():
-        middle = (3 * low + best[1]) // 4  # The bound is rarely far off.
-        if not any(pack(middle, turn) == 0 and best[1] <= middle for turn in range(2)):
-            low = middle + 1
-    is_open, is_near = not is_closed(best[0], bound), is_closed(best[0], bound, run.budget.gap)
-    stop = run.stopping() or ("gap" if is_open and is_near else None)
-    note = (
-        f"The gap is {readable(best[0] - bound, DURATION)} per request."
-        if answer.plan and is_open
-        else "No packing was found; `ilp` decides whether there is one."
-    )
-    return replace(answer, stopped_by=stop, notes=(note,) * is_open)
+    unpinned_copies, _ = _unpinned_copies(view, pinned_copies(view), max_copy_time=np.inf)
+    if unpinned_copies.any():
+        default_rounds = max(MIN_ROUNDS, min(MAX_ROUNDS, MODEL_ROUNDS // len(view.models)))
+        search.minimise_waiting(rounds or default_rounds)
+    search.minimise_nodes()
+    return search.final_answer()
 
 
-def _time_on_demand(view: View, pooled: Knapsack, shares: FloatArray | None) -> FloatArray:
-    """Return the busy share of each node that the relaxation gives to models on demand."""
-    count = np.bincount(view.kind)
-    if shares is None or (len(count) == 1 and view.capacity[0, HOST] >= view.size.sum()):
-        return np.zeros(len(view.nodes))  # They can take the time wherever it is left.
-    work = (shares * pooled.uses[:, :, TIME]).sum(axis=0)[len(count) :]
-    return np.asarray((work / count)[view.kind])
+class _Search:
+    """The best plan so far, and the rounds that try to improve on it."""
+
+    def __init__(
+        self,
+        view: View,
+        run: Run,
+        rng: np.random.Generator,
+        knapsack: Knapsack,
+        lp: Relaxation,
+        bound_only: Answer,
+    ) -> None:
+        self.view = view
+        self.run = run
+        self.rng = rng
+        self.bound = knapsack.bound(lp.prices)
+        self.prices = lp.prices.reshape(-1, RESOURCES)  # [kinds of node, resources]
+        self.on_demand_time = _on_demand_time(view, knapsack, lp.shares)
+        self.answer = bound_only
+        self.best = INFEASIBLE
+
+    def keep_if_better(self, plan: Placement) -> float:
+        """Keep the plan if it is the best so far; return its waiting, infinite if infeasible."""
+        plan_score = score(self.view, plan)
+        if plan_score < self.best:
+            self.best = plan_score
+            self.answer = replace(self.answer, plan=plan, objective=plan_score.waiting)
+            self.run.report("fill", answer=self.answer, bound=self.bound)
+        return plan_score.waiting
+
+    def minimise_waiting(self, rounds: int) -> None:
+        """Run rounds on all nodes until the gap closes; the first runs even if time is up."""
+        for round_index in range(rounds):
+            if round_index > 0 and self.run.stopping():
+                return
+            if is_closed(self.best.waiting, self.bound, self.run.budget.gap):
+                return
+            self.pack(len(self.view.nodes), round_index)
+
+    def minimise_nodes(self) -> None:
+        """If a plan has no waiting, bisect for the fewest nodes that still give such a plan."""
+        low = fewest_nodes(self.view)
+        while self.best.waiting == 0 and low < self.best.nodes and not self.run.stopping():
+            nodes = (3 * low + self.best.nodes) // 4  # The lower bound is rarely far off.
+            for round_index in range(MIN_ROUNDS):
+                waiting = self.pack(nodes, round_index)
+                if waiting == 0 and self.best.nodes <= nodes:
+                    break
+            else:
+                low = nodes + 1
+
+    def pack(self, nodes: int, round_index: int) -> float:
+        """Run one round on this many nodes, and return the waiting of its best plan."""
+        # Use the nodes that have pins, and then the largest: by memory, then slots, and so on.
+        capacity = self.view.capacity.copy()
+        lacks_pins = ~self.view.pins.any(axis=0)
+        preferred_first = np.lexsort([*-capacity.T[::-1], lacks_pins])
+        capacity[preferred_first[nodes:]] = 0
+
+        node_time = capacity[:, TIME]
+        margin = ON_DEMAND_MARGINS[round_index % len(ON_DEMAND_MARGINS)]
+        resident_time = node_time - margin * self.on_demand_time
+        resident_time = resident_time.clip(MIN_RESIDENT_TIME * node_time)
+        copy_time_share = COPY_TIME_SHARES[round_index % len(COPY_TIME_SHARES)]
+        max_copy_time = copy_time_share * resident_time.max()
+
+        # Once every size of copy has been tried, noise makes further rounds differ.
+        noise = NOISE if round_index >= len(COPY_TIME_SHARES) else 0.0
+        view = replace(self.view, capacity=capacity)
+        packing = Packing(view, self.prices, resident_time, max_copy_time)
+        packing.place(self.rng, noise)
+        for half_value_gap in HALF_VALUE_GAPS:
+            packing.swap(half_value_gap, self.rng, self.run)
+
+        return min(self.keep_if_better(plan) for plan in packing.plans())
+
+    def final_answer(self) -> Answer:
+        """Return the best answer, with the reason for stopping and a note on any gap."""
+        stopped_by = self.run.stopping()
+        if is_closed(self.best.waiting, self.bound):
+            return replace(self.answer, stopped_by=stopped_by)
+
+        if not stopped_by and is_closed(self.best.waiting, self.bound, self.run.budget.gap):
+            stopped_by = "gap"
+        if self.answer.plan:
+            note = f"The gap is {readable(self.best.waiting - self.bound, DURATION)} per request."
+        else:
+            note = "No packing was found; `ilp` decides whether there is one."
+        return replace(self.answer, stopped_by=stopped_by, notes=(note,))
 
 
-def _further_copies(view: View, pinned: Placement, most: float) -> tuple[IntArray, FloatArray]:
+def _on_demand_time(view: View, knapsack: Knapsack, lp_shares: FloatArray | None) -> FloatArray:
+    """Return the fraction of each node's time that the LP solution gives to on-demand copies."""
+    nodes_of_kind = np.bincount(view.kind)
+    kinds = len(nodes_of_kind)
+
+    # On identical nodes with ample host memory, these copies can use time wherever it is left.
+    can_go_anywhere = kinds == 1 and view.capacity[0, HOST] >= view.size.sum()
+    if lp_shares is None or can_go_anywhere:
+        return np.zeros(len(view.nodes))
+
+    # The knapsack's options are to be resident on each kind, and then on demand on each kind.
+    time_by_option = (lp_shares * knapsack.uses[:, :, TIME]).sum(axis=0)
+    return np.asarray((time_by_option[kinds:] / nodes_of_kind)[view.kind])
+
+
+def _unpinned_copies(
+    view: View, pinned: Placement, max_copy_time: float
+) -> tuple[IntArray, FloatArray]:
     """Return each model's number of copies besides the `pinned` ones, and their total share.
 
-    `most` is the busy share of a node that one copy may take.
+    `max_copy_time` is the fraction of a node's time that one copy may take.
     """
-    have = np.bincount(pinned.model, minlength=len(view.models))
-    left = (1.0 - np.bincount(pinned.model, pinned.share, len(view.models))).clip(0)
-    count = np.ceil(view.work * left / most - NOISE).astype(int)
-    count = np.maximum(count, view.replicas - have).clip(left > NOISE, len(view.nodes) - have)
-    return count, left
+    pinned_count = np.bincount(pinned.model, minlength=len(view.models))
+    pinned_share = np.bincount(pinned.model, weights=pinned.share, minlength=len(view.models))
+    unserved = (1.0 - pinned_share).clip(0)
+
+    # Enough copies for the work and for the required replicas, but at most one per node.
+    count = np.ceil(view.work * unserved / max_copy_time - ROUNDING).astype(int)
+    count = np.maximum(count, view.replicas - pinned_count)
+    min_count = np.where(unserved > ROUNDING, 1, 0)
+    return count.clip(min_count, len(view.nodes) - pinned_count), unserved
 
 
 class Packing:
-    """Equal copies of the models, each on a node or outside, which is one more node.
+    """An assignment of copies to nodes, where they are resident, or else to `outside`.
 
-    Every node also holds a blank copy that takes nothing, so that a move is a swap with it.
-    `time` is the busy share of each node that its residents may take. The copies that `pin`
-    requires are not among them; they only reduce the capacity.
+    `outside` is an extra node of infinite capacity. Every node also holds a *blank* copy that takes
+    nothing, so that moving a copy is a swap with a blank. The copies that the field `pin` requires
+    are not packed, and only reduce the capacity.
+
+    Parameters
+    ----------
+    prices
+        [kinds of node, 4]: the dual value of each resource.
+    resident_time
+        [nodes]: the fraction of each node's time that resident copies may take.
+    max_copy_time
+        The fraction of a node's time that one copy may take.
+
+    Attributes
+    ----------
+    model, node, saving
+        [copies]: the model, the current node, and the waiting that the copy saves if resident.
+    need, free
+        [3, copies] and [3, nodes + 1]: resources, in units of the mean capacity of a node.
+    density
+        The saving of each copy but the blanks, per unit of the memory and slots that it needs.
+    time_price
+        [nodes + 1]: by how much a unit of time costs more than on the cheapest node.
     """
 
-    def __init__(self, view: View, prices: FloatArray, time: FloatArray, cut: float) -> None:
-        self.view, self.outside = view, len(view.nodes)
-        self.pinned = pinned_copies(view, cut * time.max())
-        count, left = _further_copies(view, self.pinned, cut * time.max())
-        self.share = left / count.clip(1)
-        model, blanks = np.repeat(np.arange(len(count)), count), self.outside + 1
-        need = view.uses(model, self.share[model], 1)
-        self.cold = view.cold + np.c_[view.size, view.work] @ prices[:, [HOST, TIME]].T
-        saved = (self.cold.min(axis=1) - view.work * prices[:, TIME].min())[model] / count[model]
-        saved[np.isinf(saved)] = 2 * saved[np.isfinite(saved)].sum() or 1.0
-        capacity = np.c_[view.capacity[:, :TIME], time] - self.pinned.used(view)
-        capacity = capacity.clip(0, need.sum(axis=0) + 1) * (1 + NOISE)
-        pressure = (prices[view.kind] * capacity).sum(axis=0)[:2]
-        if not pressure.any():
-            pressure = need.sum(axis=0)[:2] / capacity.sum(axis=0)[:2].clip(NOISE)
-        # Rows from here on: the scarcer of memory and slots, the other, time; in mean nodes.
-        rows = [MEMORY, SLOTS, TIME] if pressure[0] > pressure[1] else [SLOTS, MEMORY, TIME]
-        unit = capacity.mean(axis=0).clip(NOISE)
-        self.need = np.pad((need / unit).T[rows], ((0, 0), (0, blanks)))
-        self.free = np.c_[(capacity / unit).T[rows], np.full(3, np.inf)]
-        self.saved, self.model = np.pad(saved, (0, blanks)), np.r_[model, np.full(blanks, -1)]
+    def __init__(
+        self, view: View, prices: FloatArray, resident_time: FloatArray, max_copy_time: float
+    ) -> None:
+        self.view = view
+        self.outside = len(view.nodes)
+        self.pinned = pinned_copies(view, max_copy_time)
+
+        # Divide each model's remaining requests equally among its copies.
+        count, unserved = _unpinned_copies(view, self.pinned, max_copy_time)
+        self.share_per_copy = unserved / count.clip(1)
+        model = np.repeat(np.arange(len(count)), count)
+        need = view.uses(model, self.share_per_copy[model], resident=1)  # [copies, 4]
+
+        # At the prices, a model on demand costs its waiting, host memory and time. If resident, it
+        # still pays for its time.
+        priced_resources = np.c_[view.size, view.work] @ prices[:, [HOST, TIME]].T
+        self.on_demand_cost = view.on_demand_waiting + priced_resources  # [models, kinds]
+        min_time_price = prices[:, TIME].min()
+        saving_by_model = self.on_demand_cost.min(axis=1) - view.work * min_time_price
+        saving = saving_by_model[model] / count[model]
+
+        # The saving of a copy that must be resident is infinite; use twice that of all others.
+        is_required = np.isinf(saving)
+        saving[is_required] = 2 * saving[~is_required].sum() or 1.0
+
+        # The capacity [nodes, 4] beside the pins, made finite by capping it above the total need.
+        capacity = np.c_[view.capacity[:, :TIME], resident_time] - self.pinned.used(view)
+        capacity = capacity.clip(0, need.sum(axis=0) + 1) * (1 + ROUNDING)
+        unit = capacity.mean(axis=0).clip(ROUNDING)
+        scaled_need = (need / unit).T
+
+        # Memory and slots are as scarce as their total price, or if both are free, as their usage.
+        scarcity = (prices[view.kind] * capacity).sum(axis=0)[ON_GPU]
+        if not scarcity.any():
+            scarcity = need.sum(axis=0)[ON_GPU] / capacity.sum(axis=0)[ON_GPU].clip(ROUNDING)
+        self.density = saving / (scarcity / scarcity.max() @ scaled_need[ON_GPU])
+        fits_no_node = need[:, MEMORY] > capacity[:, MEMORY].max()
+        self.density[fits_no_node] = 0
+
+        # All copies start outside. They are followed by one blank for each node, and for `outside`.
+        blanks = self.outside + 1
+        self.model = np.r_[model, np.full(blanks, _BLANK)]
         self.node = np.r_[np.full(len(model), self.outside), np.arange(blanks)]
-        self.toll = np.r_[prices[view.kind, TIME] - prices[:, TIME].min(), 0] * unit[TIME]
-        self.density = saved / (pressure / pressure.max() @ (need / unit).T[:2])
-        self.density[need[:, MEMORY] > capacity[:, MEMORY].max()] = 0
-        self.price = self.pace = 0.0
+        self.saving = np.pad(saving, (0, blanks))
+
+        is_memory_scarcer = scarcity[MEMORY] > scarcity[SLOTS]
+        rows = [MEMORY, SLOTS, TIME] if is_memory_scarcer else [SLOTS, MEMORY, TIME]
+        self.need = np.pad(scaled_need[rows], ((0, 0), (0, blanks)))
+        self.free = np.c_[(capacity / unit).T[rows], np.full(len(rows), np.inf)]
+        self.time_price = np.r_[prices[view.kind, TIME] - min_time_price, 0] * unit[TIME]
+
+        # `place` sets these two.
+        self.marginal_density = 0.0
+        self.marginal_time_per_unit = 0.0
 
     def place(self, rng: np.random.Generator, noise: float) -> None:
-        """Place the densest copies that fit the pooled nodes, pinned and large ones first.
+        """Pack the densest copies that fit the total capacity of the nodes."""
+        need = self.need
+        free_on_nodes = self.free[:, : self.outside]
+        densest_first = np.argsort(-self.density * rng.lognormal(0, noise, len(self.density)))
+        cumulative_need = need[:, densest_first].cumsum(axis=1).T
+        count = (free_on_nodes.sum(axis=1) >= cumulative_need).all(axis=1).sum()
+        chosen = densest_first[:count]
 
-        Each goes where the free capacity is most like its need (the dot-product rule).
-        """
-        need, free = self.need, self.free[:, :-1]
-        order = np.argsort(-self.density * rng.lognormal(0, noise, len(self.density)))
-        count = (free.sum(axis=1) >= need[:, order].cumsum(axis=1).T).all(axis=1).sum()
-        chosen, marginal = order[:count], order[max(0, count - 1) : count + 10]
-        self.price = self.density[marginal[:2]].min()
-        self.pace = max(need[2, marginal].sum() / need[0, marginal].sum(), NOISE)
-        bulk = need[:, chosen].sum(axis=0) * rng.lognormal(0, noise, count)
-        for copy in chosen[np.lexsort((-bulk, self.view.replicas[self.model[chosen]] == 0))]:
+        # The copies at the cut-off are those that more capacity would admit. They tell `swap` what
+        # a unit of the scarce resource is worth, and how much time it takes to use one.
+        marginal = densest_first[max(0, count - 1) : count + MARGINAL_COPIES]
+        self.marginal_density = self.density[marginal[:2]].min()
+        time_per_unit = need[_TIME_ROW, marginal].sum() / need[_SCARCE_ROW, marginal].sum()
+        self.marginal_time_per_unit = max(time_per_unit, ROUNDING)
+
+        # Required replicas go first, and large copies before small ones.
+        total_need = need[:, chosen].sum(axis=0) * rng.lognormal(0, noise, count)
+        is_optional = self.view.replicas[self.model[chosen]] == 0
+        for copy in chosen[np.lexsort((-total_need, is_optional))]:
+            # No node may hold two copies of a model, whether packed or pinned.
+            model = self.model[copy]
             fits = (self.free >= need[:, [copy]]).all(axis=0)
-            fits[self.node[self.model == self.model[copy]]] = False
-            fits[:-1] &= ~self.view.pins[self.model[copy]]
+            fits[self.node[self.model == model]] = False
+            fits = fits[: self.outside] & ~self.view.pins[model]
+
+            # The dot-product rule: take the node whose free capacity is most like the need.
             if fits.any():
-                self._move(copy, int(np.where(fits[:-1], need[:, copy] @ free, -1).argmax()))
+                alignment = need[:, copy] @ free_on_nodes
+                self._move(copy, int(np.where(fits, alignment, -1).argmax()))
 
-    def swap(self, crumb: float, rng: np.random.Generator, run: Run) -> None:
-        """Swap copies while the waiting saved plus the worth of the gaps grows.
+    def swap(self, half_value_gap: float, rng: np.random.Generator, run: Run) -> None:
+        """Swap pairs of copies while the waiting saved plus the value of the gaps grows.
 
-        A gap g, as far as the node has time to use it, is worth price g^2 / (g + crumb). That is
-        convex, so small gaps merge into one that takes another model.
+        A node's *gap* g is its free amount of the scarce resource, as far as it has the time to use
+        it. The gap is worth marginal_density * g^2 / (g + h), where h is `half_value_gap` mean
+        copies. That is convex, so small gaps merge into one that can take another copy.
         """
-        need, node, model, free = self.need, self.node, self.model, self.free
-        mean = need[0, model >= 0].mean()
-        crumb *= mean
-        least = 1e-3 * self.price * mean / (1 + crumb) + NOISE * self.saved.max()
+        need, node, free = self.need, self.node, self.free
+        mean_need = need[_SCARCE_ROW, self.model != _BLANK].mean()
+        h = half_value_gap * mean_need
 
-        def worth(remaining: FloatArray) -> FloatArray:
-            gap = np.minimum(remaining[0], remaining[2] / self.pace)
-            gap = np.where(np.isinf(gap), 0, gap)
-            return np.asarray(self.price * gap * gap / (gap + crumb))
+        # Negligible gains are ignored, so that the search ends. The factor is a tuning value.
+        min_gain = 1e-3 * self.marginal_density * mean_need / (1 + h) + ROUNDING * self.saving.max()
 
-        changed = set(range(self.outside))
-        while changed:
-            todo, changed = np.flatnonzero(np.isin(node, list(changed))), set()
-            for copy in rng.permutation(todo):
+        def gap_value(free_capacity: FloatArray) -> FloatArray:
+            usable_in_time = free_capacity[_TIME_ROW] / self.marginal_time_per_unit
+            gap = np.minimum(free_capacity[_SCARCE_ROW], usable_in_time)
+            gap = np.where(np.isinf(gap), 0, gap)  # `outside` has no gap.
+            return np.asarray(self.marginal_density * gap * gap / (gap + h))
+
+        changed_nodes = set(range(self.outside))
+        while changed_nodes:
+            candidates = np.flatnonzero(np.isin(node, list(changed_nodes)))
+            changed_nodes = set()
+            for copy in rng.permutation(candidates):
                 if run.stopping():
                     return
-                here, more = node[copy], need - need[:, [copy]]
-                fits = (more <= free[:, [here]]) & (-more <= free.take(node, axis=1))
-                others = np.flatnonzero(fits.all(axis=0) & (node != here))
-                if here == self.outside or not len(others):
+                here = node[copy]
+                if here == self.outside:
                     continue
-                there, more = node[others], more.take(others, axis=1)
-                gain = (self.saved[others] - self.saved[copy]) * (there == self.outside)
-                gain += more[2] * (self.toll[there] - self.toll[here])
-                gain += worth(free[:, [here]] - more) + worth(free.take(there, axis=1) + more)
-                gain -= (before := worth(free))[here] + before[there]
-                while gain[at := gain.argmax()] > least:
-                    gain[at] = 0
-                    if self._may_go(copy, there[at]) and self._may_go(others[at], here):
-                        self._move(copy, there[at])
-                        self._move(others[at], here)
-                        changed |= {here, there[at]} - {self.outside}
+
+                # A swap adds the difference of the needs here, and frees it at the other node.
+                difference = need - need[:, [copy]]
+                fits = (difference <= free[:, [here]]) & (-difference <= free.take(node, axis=1))
+                partners = np.flatnonzero(fits.all(axis=0) & (node != here))
+                if not len(partners):
+                    continue
+                there = node[partners]
+                added = difference.take(partners, axis=1)
+
+                # Only a swap with `outside` changes which copies are resident.
+                saving_change = self.saving[partners] - self.saving[copy]
+                gain = np.where(there == self.outside, saving_change, 0.0)
+                gain += added[_TIME_ROW] * (self.time_price[there] - self.time_price[here])
+                value_before = gap_value(free)
+                value_here = gap_value(free[:, [here]] - added)
+                value_there = gap_value(free.take(there, axis=1) + added)
+                gain += value_here + value_there
+                gain -= value_before[here] + value_before[there]
+
+                # Make the best swap that leaves no node with two copies of a model.
+                best = gain.argmax()
+                while gain[best] > min_gain:
+                    if self._may_go(copy, there[best]) and self._may_go(partners[best], here):
+                        self._move(copy, there[best])
+                        self._move(partners[best], here)
+                        changed_nodes |= {here, there[best]} - {self.outside}
                         break
+                    gain[best] = 0
+                    best = gain.argmax()
 
     def _may_go(self, copy: int, node: int) -> bool:
+        """Return whether the node has no copy of this copy's model yet, pinned or packed."""
         model = self.model[copy]
-        if model < 0 or node == self.outside:
+        if model == _BLANK or node == self.outside:
             return True
         return not self.view.pins[model, node] and model not in self.model[self.node == node]
 
     def _move(self, copy: int, node: int) -> None:
-        if self.model[copy] >= 0:
+        """Move a copy to a node; a blank stays where it is, so that every node keeps its own."""
+        if self.model[copy] != _BLANK:
             self.free[:, self.node[copy]] += self.need[:, copy]
             self.free[:, node] -= self.need[:, copy]
             self.node[copy] = node
 
     def plans(self) -> list[Placement]:
-        """Return these residents with the rest routed: costliest time first, and largest first."""
-        view, inside = self.view, (self.model >= 0) & (self.node < self.outside)
-        model = np.r_[self.pinned.model, self.model[inside]]
-        node = np.r_[self.pinned.node, self.node[inside]]
-        share = np.r_[self.pinned.share, self.share[self.model[inside]]]
-        start = Placement(model=model, node=node, resident=np.ones_like(model), share=share)
-        urgency = view.cold.max(axis=1) / view.work.clip(NOISE)
-        largest, is_limited = np.argsort(-view.size, kind="stable"), view.capacity[:, HOST] < np.inf
+        """Return two plans with these resident copies, which route the other requests greedily."""
+        view = self.view
+        is_packed = (self.model != _BLANK) & (self.node != self.outside)
+        model = np.r_[self.pinned.model, self.model[is_packed]]
+        node = np.r_[self.pinned.node, self.node[is_packed]]
+        share = np.r_[self.pinned.share, self.share_per_copy[self.model[is_packed]]]
+        residents = Placement(model=model, node=node, resident=np.ones_like(model), share=share)
+
+        # For scarce node time: first the models that could wait most per unit of work.
+        waiting_per_work = view.on_demand_waiting.max(axis=1) / view.work.clip(ROUNDING)
+        costliest_first = np.argsort(-waiting_per_work, kind="stable")
+
+        # For scarce host memory: first the largest models.
+        largest_first = np.argsort(-view.size, kind="stable")
+        all_hosts_limited = bool(np.isfinite(view.capacity[:, HOST]).all())
+
         return [
-            complete(view, start, np.argsort(-urgency, kind="stable"), view.cold),
-            complete(view, start, largest, self.cold, by_host=bool(is_limited.all())),
+            complete(view, residents, costliest_first, view.on_demand_waiting),
+            complete(
+                view, residents, largest_first, self.on_demand_cost, by_host=all_hosts_limited
+            ),
         ]

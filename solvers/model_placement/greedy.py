@@ -1,4 +1,12 @@
-"""Models one after the other to the best node with time left: the baselines, the end of `fill`."""
+"""Greedy placement, model by model: the baselines, and the routing step of the method `fill`.
+
+A *copy* of a model on a node serves a share of the model's requests, and takes that share of the
+model's `work` from the node's time. A resident copy also takes GPU memory and a slot. An on-demand
+copy takes host memory instead, and makes its requests wait for a load. A model may require a number
+of resident `replicas`, and *pins* name nodes on which it must be resident.
+"""
+
+from typing import NamedTuple
 
 import numpy as np
 
@@ -8,80 +16,153 @@ from planner.models.model_placement.instance import HOST, MEMORY, SLOTS, TIME, M
 from planner.models.model_placement.plan import Placement
 from planner.solvers.contract import Answer, Run
 
-NOISE = 1e-12
+ROUNDING = 1e-12
+"""Shares and relative capacities up to this size are treated as rounding error."""
+MIN_FREE_TIME = 100 * ROUNDING
+"""A node with less time left than this is full."""
+
+# A node's cost for a model is the waiting on demand, which is not negative, or else one of these.
+_HAS_RESIDENT_COPY = -2
+_FITS_RESIDENT_COPY = -1
 
 
-def rank(view: View, plan: Placement | None) -> tuple[float, int]:
-    """Return waiting and nodes in use; the waiting is infinite if the plan breaks a limit."""
+class Score(NamedTuple):
+    """The objectives of a plan; as tuples, better plans compare as smaller."""
+
+    waiting: float
+    nodes: int
+
+
+INFEASIBLE = Score(np.inf, 0)
+
+
+def score(view: View, plan: Placement | None) -> Score:
+    """Return the waiting and the nodes in use, or `INFEASIBLE` if there is no valid plan."""
     if plan is None or any(malformed(view, plan)) or any(exceeded(view, plan)):
-        return np.inf, 0
-    return float(plan.waiting(view).sum()), len(set(plan.node))
+        return INFEASIBLE
+    return Score(float(plan.waiting(view).sum()), len(set(plan.node)))
 
 
-def pinned_copies(view: View, most: float = np.inf) -> Placement:
-    """Return the copies that `pin` requires, with equal shares as far as their nodes have time.
+def pinned_copies(view: View, max_copy_time: float = np.inf) -> Placement:
+    """Return the copies that the pins require; their shares may add up to less than one.
 
-    `most` is the busy share of a node that one copy may take.
+    `max_copy_time` is the fraction of a node's time that one copy may take.
     """
     model, node = np.nonzero(view.pins)
-    share = 1 / np.maximum(view.replicas, np.ceil(view.work / most - NOISE))[model]
-    busy = np.bincount(node, view.work[model] * share, len(view.nodes))[node]
-    available = view.capacity[node, TIME]
-    share *= available / np.maximum(busy, available)
+    copies_needed = np.maximum(view.replicas, np.ceil(view.work / max_copy_time - ROUNDING))
+    share = 1 / copies_needed[model]
+
+    # Scale the shares down on a node that they would overload.
+    busy = np.bincount(node, weights=view.work[model] * share, minlength=len(view.nodes))[node]
+    node_time = view.capacity[node, TIME]
+    share *= node_time / np.maximum(busy, node_time)
     return Placement(model=model, node=node, resident=np.ones_like(model), share=share)
 
 
 def complete(
-    view: View, start: Placement, order: IntArray, cold: FloatArray, *, by_host: bool = False
+    view: View,
+    start: Placement,
+    order: IntArray,
+    on_demand_cost: FloatArray,
+    *,
+    by_host: bool = False,
 ) -> Placement:
-    """Return the residents of `start` with copies for all other requests, pinned models first.
+    """Extend a partial plan until every model has its replicas and all its requests are served.
 
-    A copy is resident where it fits, else on the kind of node where `cold` (M x K) is least.
-    Of equal nodes it takes the least busy, or `by_host` the emptiest host that has the time.
-    What finds no node at all breaks the limits of the least busy one.
+    Requests go to a resident copy if possible, else to a new resident copy, and else to a copy on
+    demand. If no node can take them, the plan breaks a limit, which the caller has to check.
+
+    Parameters
+    ----------
+    start
+        The resident copies to keep, with their initial shares.
+    order
+        The order in which models are handled; those that require replicas still come first.
+    on_demand_cost
+        [models, kinds of node]: an on-demand copy goes where this cost is lowest.
+    by_host
+        Whether ties between nodes for an on-demand copy go to the most free host memory, instead
+        of to the most free time.
     """
-    free = (view.capacity * (1 + NOISE) - start.used(view)).T.copy()
-    asked = np.zeros(len(view.nodes))
-    copies: list[dict[int, tuple[int, float]]] = [{} for _ in view.models]
+    free = (view.capacity * (1 + ROUNDING) - start.used(view)).T.copy()  # [resources, nodes]
+    routed_rate = np.zeros(len(view.nodes))
+
+    # For each model, by node: the share of its copy, and 1 if that copy is resident.
+    shares_by_model: list[dict[int, float]] = [{} for _ in view.models]
+    resident_by_model: list[dict[int, int]] = [{} for _ in view.models]
     for model, node, share in zip(start.model, start.node, start.share, strict=True):
-        copies[model][node] = 1, share
+        shares_by_model[model][node] = share
+        resident_by_model[model][node] = 1
+
     for model in order[np.argsort(view.replicas[order] == 0, kind="stable")]:
-        own, size, work = copies[model], view.size[model], view.work[model]
-        left = 1.0 - sum(share for _, share in own.values())
-        while (due := min(view.replicas[model], len(view.nodes)) - len(own)) > 0 or left > NOISE:
-            share = max(left, 0.0) / max(due, 1)
-            hot = (free[MEMORY] >= size) & (free[SLOTS] >= 1)
-            cost = np.where(hot, -1, np.where(free[HOST] >= size, cold[model, view.kind], np.inf))
-            if due > 0:
-                cost[list(own)] = np.nan
+        shares = shares_by_model[model]
+        resident = resident_by_model[model]
+        size = view.size[model]
+        work = view.work[model]
+        replicas = min(view.replicas[model], len(view.nodes))
+        unserved = 1.0 - sum(shares.values())
+
+        while len(shares) < replicas or unserved > ROUNDING:
+            missing_replicas = replicas - len(shares)
+            share = max(unserved, 0.0) / max(missing_replicas, 1)
+
+            fits_on_gpu = (free[MEMORY] >= size) & (free[SLOTS] >= 1)
+            cost = np.where(free[HOST] >= size, on_demand_cost[model, view.kind], np.inf)
+            cost[fits_on_gpu] = _FITS_RESIDENT_COPY
+            if missing_replicas > 0:
+                cost[list(shares)] = np.nan  # A further replica needs another node.
             elif work:
-                cost[[node for node in own if own[node][0]]] = -2
-                cost[free[TIME] < 100 * NOISE] = np.inf
-            least, ease = np.nanmin(cost), free[TIME] if work else -asked
-            if by_host and 0 <= least < np.inf:
-                ease = np.where(free[TIME] >= work * share, 1 + free[HOST], free[TIME])
-            node = np.where(cost == least, ease, -np.inf).argmax()
+                cost[[node for node in resident if resident[node]]] = _HAS_RESIDENT_COPY
+                cost[free[TIME] < MIN_FREE_TIME] = np.inf
+
+            # Of the cheapest nodes, take the least busy. Without run times, count requests instead.
+            min_cost = np.nanmin(cost)
+            preference = free[TIME] if work else -routed_rate
+            if by_host and 0 <= min_cost < np.inf:
+                # Free time is at most 1, so adding 1 puts the nodes with enough time first.
+                preference = np.where(free[TIME] >= work * share, 1 + free[HOST], free[TIME])
+            node = np.where(cost == min_cost, preference, -np.inf).argmax()
+
+            # The node takes what it has time for. If no node is feasible, it takes the full share.
             if work and np.isfinite(cost[node]):
                 share = min(share, max(free[TIME, node], 0.0) / work)
-            if node not in own:
-                own[node] = int(hot[node]), 0.0
-                free[:TIME, node] -= (size, 1, 0) if hot[node] else (0, 0, size)
-            own[node] = own[node][0], own[node][1] + share
+
+            if node not in shares:
+                shares[node] = 0.0
+                resident[node] = int(fits_on_gpu[node])
+                if resident[node]:
+                    free[MEMORY, node] -= size
+                    free[SLOTS, node] -= 1
+                else:
+                    free[HOST, node] -= size
+
+            shares[node] += share
             free[TIME, node] -= share * work
-            asked[node] += share * view.rate[model]
-            left -= share
-    rows = [(at, node, *own[node]) for at, own in enumerate(copies) for node in sorted(own)]
-    models, nodes, resident, shares = map(np.array, zip(*rows, strict=True))
-    return Placement(model=models, node=nodes, resident=resident, share=shares)
+            routed_rate[node] += share * view.rate[model]
+            unserved -= share
+
+    return _as_placement(shares_by_model, resident_by_model)
+
+
+def _as_placement(shares: list[dict[int, float]], resident: list[dict[int, int]]) -> Placement:
+    """Return the plan, sorted by model and node; both arguments are indexed [model][node]."""
+    copies = [(model, node) for model in range(len(shares)) for node in sorted(shares[model])]
+    return Placement(
+        model=np.array([model for model, _ in copies]),
+        node=np.array([node for _, node in copies]),
+        resident=np.array([resident[model][node] for model, node in copies]),
+        share=np.array([shares[model][node] for model, node in copies]),
+    )
 
 
 def by_popularity(view: View) -> Placement:
-    """Return the placement in the order of the rates."""
-    return complete(view, pinned_copies(view), np.argsort(-view.rate, kind="stable"), view.cold)
+    """Return the greedy placement that handles the most requested models first."""
+    most_requested_first = np.argsort(-view.rate, kind="stable")
+    return complete(view, pinned_copies(view), most_requested_first, view.on_demand_waiting)
 
 
 def popular_first(instance: ModelPlacement, run: Run) -> Answer:
-    """Keep the most requested models."""
+    """Keep the most requested models resident."""
     return Answer(plan=by_popularity(instance.view))
 
 
@@ -91,7 +172,8 @@ def lru(instance: ModelPlacement, run: Run) -> Answer:
 
 
 def opening(instance: ModelPlacement, run: Run) -> None:
-    """Report the placement by popularity if it keeps the limits."""
+    """Report the placement by popularity as an initial solution, if it is feasible."""
     plan = by_popularity(instance.view)
-    if np.isfinite(waiting := rank(instance.view, plan)[0]):
+    waiting = score(instance.view, plan).waiting
+    if np.isfinite(waiting):
         run.report("opening", answer=Answer(plan=plan, objective=waiting), bound=0.0)

@@ -6,31 +6,34 @@ from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
 from planner.solvers.headline import LOWER, Baseline, Headline, Outcome
 
-MOST_REQUESTS = 50_000
-MOST_PAIRS = 50_000
+MAX_REQUESTS = 50_000
+MAX_PAIRS = 50_000
 """Replayed requests, and pairs of model and node, up to which LRU is replayed."""
 
 
 def headline(instance: ModelPlacement, plan: Placement, outcome: Outcome) -> Headline:
     """Return the resident models and the cold-start latency."""
-    view, metrics = instance.view, outcome.metrics
+    view = instance.view
+    metrics = outcome.metrics
     resident = len(set(plan.model[plan.resident == 1].tolist()))
     models = f"{resident:,} of {counted(len(view.models), 'model')}"
     nodes = counted(int(metrics["nodes_used"]), "node")
+
     if plan.policy == "lru":
         return Headline(
             decision=f"Start with {models} on {nodes} and evict by LRU",
             outcome="replayed cold-start latency {} per request",
         )
+
     decision = f"Keep {models} resident on {nodes}"
     if plan.resident.all():
         return Headline(decision=decision, outcome="no cold starts ({} of loading per request)")
+
     # The objective assumes a load for every request of a model that is not resident. LRU is only
     # known from a replay, so it is compared with the replay of the plan.
     replayed = metrics["plan_waiting"]
-    is_small = (
-        metrics["requests"] <= MOST_REQUESTS and len(view.models) * len(view.nodes) <= MOST_PAIRS
-    )
+    pairs = len(view.models) * len(view.nodes)
+    is_small = metrics["requests"] <= MAX_REQUESTS and pairs <= MAX_PAIRS
     return Headline(
         decision=decision,
         outcome="planned cold-start latency {} per request. "

@@ -1,5 +1,15 @@
 """llama-swap's configuration: the swap matrix and the preload hook."""
 
+# A *set* names models that may be loaded together; `&` means all of them, and `|` one of them. Here
+# `chat` and `code` are resident, and loading `vision` or `translate` evicts `code`:
+#
+#     matrix:
+#       vars: {m0: chat, m1: code, m2: vision, m3: translate}
+#       evict_costs: {m0: 10, m1: 6, m2: 6, m3: 6}
+#       sets: {resident: m0 & m1, swap1: (m2 | m3) & m0}
+#     hooks:
+#       on_startup: {preload: [chat, code]}
+
 import logging
 from pathlib import Path
 from typing import Any
@@ -31,37 +41,51 @@ log = logging.getLogger(__name__)
 
 def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path]:
     """Write the keys to append to a configuration; raises `CapabilityError` or `InputError`."""
-    server, *others = servers(result, instance, options)
-    if others:
+    server, *other_servers = servers(result, instance, options)
+    if other_servers:
         fix = f"Add `--option node={server.name}`."
         raise options.refuse("node", "each file describes one node", fix)
-    short = {model.name: f"m{at}" for at, model in enumerate(server.models)}
-    guests: dict[tuple[str, ...], list[str]] = {}
-    for model in server.on_demand:
-        beside = tuple(short[each.name] for each in server.beside[model.name])
-        guests.setdefault(beside, []).append(short[model.name])
-    preload = [model.name for model in server.resident]
-    sets = {"resident": " & ".join(short[each] for each in preload)} if preload else {}
-    for at, (beside, either) in enumerate(guests.items(), start=1):
-        sets[f"swap{at}"] = " & ".join([f"({' | '.join(either)})", *beside])
-    costs = {short[name]: max(1, round(10 * seconds)) for name, seconds in server.load_time.items()}
-    matrix = {
-        "vars": {key: each for each, key in short.items()},
-        "evict_costs": costs,
-        "sets": sets,
+
+    alias = {model.name: f"m{index}" for index, model in enumerate(server.models)}
+    load_tenths = {name: max(1, round(10 * seconds)) for name, seconds in server.load_time.items()}
+    sections = {
+        "matrix": {
+            "vars": {short: name for name, short in alias.items()},
+            "evict_costs": {alias[name]: tenths for name, tenths in load_tenths.items()},
+            "sets": _sets(server, alias),
+        },
+        "hooks": {"on_startup": {"preload": [model.name for model in server.resident]}},
     }
-    keys = {"matrix": matrix, "hooks": {"on_startup": {"preload": preload}}}
-    head = (
+
+    header = (
         "\n# In place of `groups`, `matrix`, `routing.router` and `hooks`. Costs are in 0.1 s.\n"
         "# Every name in `vars` must be a key of `models`; give the preloaded ones `ttl: 0`.\n"
         f"# {server.swap_summary()}\n"
     )
-    _warn(server)
-    return write_file(path, head + yaml.safe_dump(keys, sort_keys=False))
+    _warn_of_missing_input(server)
+    return write_file(path, header + yaml.safe_dump(sections, sort_keys=False))
 
 
-def _warn(server: Server) -> None:
-    """Log the figures that llama-swap needs and the instance leaves out."""
+def _sets(server: Server, alias: dict[str, str]) -> dict[str, str]:
+    """Return the set of all residents, and the sets with one on-demand model each."""
+    sets = {}
+    if server.resident:
+        sets["resident"] = " & ".join(alias[model.name] for model in server.resident)
+
+    # On-demand models that leave the same residents loaded are alternatives in one set.
+    alternatives_beside: dict[tuple[str, ...], list[str]] = {}
+    for model in server.on_demand:
+        staying = tuple(alias[resident.name] for resident in server.residents_beside[model.name])
+        alternatives_beside.setdefault(staying, []).append(alias[model.name])
+
+    for number, (staying, alternatives) in enumerate(alternatives_beside.items(), start=1):
+        one_of = f"({' | '.join(alternatives)})"
+        sets[f"swap{number}"] = " & ".join([one_of, *staying])
+    return sets
+
+
+def _warn_of_missing_input(server: Server) -> None:
+    """Log the values that matter for llama-swap, if the instance leaves them out."""
     if untimed := [model.name for model in server.on_demand if model.load_time is None]:
         message = (
             "llama-swap starts a process for every load, which takes longer than copying the "

@@ -1,4 +1,9 @@
-"""What the exports share: the models of each node, what they evict, and lines of flags."""
+"""A model placement node by node, as the exports for vLLM, SGLang and llama-swap need it.
+
+A node's *resident* models stay in GPU memory, and its *on-demand* models are loaded when requested.
+`Server` says which residents such a load evicts, and simulates the waiting that results. *Pinned*
+residents may not be evicted. `write_flags` writes the command-line flags of all nodes.
+"""
 
 import logging
 import math
@@ -17,7 +22,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import readable
 from planner.models.model_placement.instance import SLACK, Model, Node
-from planner.models.model_placement.replay import routed
+from planner.models.model_placement.replay import route_requests
 
 NODE = {"node": "the node to export (default: every node in use)"}
 
@@ -26,7 +31,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Server:
-    """One node of a plan; its models come pinned first, then by falling traffic."""
+    """One node of a plan; its lists have pinned models first, then the most requested."""
 
     name: str
     node: Node
@@ -36,112 +41,140 @@ class Server:
     """Seconds, by model."""
     requests: list[str]
     """The model of each replayed request that is routed to this node."""
-    offset: int
+    earlier_copies: int
     """Number of model copies on all earlier nodes."""
 
     @property
     def models(self) -> list[Model]:
-        """All that it serves."""
+        """All models of the node, resident ones first."""
         return self.resident + self.on_demand
 
     @cached_property
-    def beside(self) -> dict[str, list[Model]]:
-        """By model on demand, the residents that stay while it runs; raises `CapabilityError`."""
-        return {guest.name: list(self._staying(guest)) for guest in self.on_demand}
+    def residents_beside(self) -> dict[str, list[Model]]:
+        """By on-demand model, the residents that stay while it runs; raises `CapabilityError`."""
+        return {model.name: self._residents_that_fit_beside(model) for model in self.on_demand}
 
-    def _staying(self, guest: Model) -> Iterator[Model]:
-        memory = ((self.node.memory or math.inf) - self.node.reserved) * SLACK - (guest.size or 0)
-        slots = (self.node.slots or math.inf) - 1
+    def _residents_that_fit_beside(self, loaded: Model) -> list[Model]:
+        usable_memory = ((self.node.memory or math.inf) - self.node.reserved) * SLACK
+        free_memory = usable_memory - (loaded.size or 0)
+        free_slots = (self.node.slots or math.inf) - 1
+
+        staying = []
         for model in self.resident:
-            if (model.size or 0) <= memory and slots:
-                memory -= model.size or 0
-                slots -= 1
-                yield model
+            if (model.size or 0) <= free_memory and free_slots > 0:
+                free_memory -= model.size or 0
+                free_slots -= 1
+                staying.append(model)
             elif model.pinned or model.replicas:
-                message = f"`{guest.name}` does not fit next to the pinned `{model.name}`"
+                message = f"`{loaded.name}` does not fit next to the pinned `{model.name}`"
                 raise CapabilityError(f"{message}; unpin that, or plan with `spare` room")
+        return staying
 
     def swap_summary(self) -> str:
-        """Return a sentence on the mean waiting if one model on demand is loaded at a time."""
+        """Return a sentence on the mean waiting if one on-demand model is loaded at a time."""
         if not self.requests:
             return "No replayed request reaches this node."
+
+        # The models that may be loaded together: all residents, or one on-demand model with the
+        # residents that fit beside it.
         residents = {model.name for model in self.resident}
-        sets = {name: {name, *(m.name for m in kept)} for name, kept in self.beside.items()}
-        allowed = residents
+        group_of = {}
+        for name, staying in self.residents_beside.items():
+            group_of[name] = {name} | {model.name for model in staying}
+
+        # A request from outside the current group switches the group, and evicts all non-members.
+        group = residents
         loaded = set(residents)
         waited = 0.0
         for name in self.requests:
-            if name not in allowed:
-                allowed = sets.get(name, residents)
-                loaded &= allowed
+            if name not in group:
+                group = group_of.get(name, residents)
+                loaded &= group
             if name not in loaded:
                 loaded.add(name)
                 waited += self.load_time[name]
+
         mean = readable(waited / len(self.requests), DURATION)
         return f"Replayed with these settings, requests to this node wait {mean} on average."
 
     def adapter_slots(self, default: int) -> int:
-        """Return the LoRA slots, `default` if the node names none; logs where they do not fit."""
+        """Return the node's LoRA slots, or else `default`; warn if they exceed its memory."""
         slots = self.node.slots or default
-        pool = slots * max(model.size or 0 for model in self.models)
-        if self.node.memory and pool > (self.node.memory - self.node.reserved) * SLACK:
+        slot_memory = slots * max(model.size or 0 for model in self.models)
+        if self.node.memory and slot_memory > (self.node.memory - self.node.reserved) * SLACK:
             message = (
                 "Every LoRA slot is as large as the largest adapter: %s slots take %s, more than "
                 "`%s` has free. Plan with fewer `slots`."
             )
-            log.warning(message, slots, readable(pool, SIZE), self.name)
+            log.warning(message, slots, readable(slot_memory, SIZE), self.name)
         return slots
 
 
 def servers(result: Any, instance: Any, options: Options) -> list[Server]:
-    """Return the nodes asked for; raises `CapabilityError` without a plan to deploy."""
+    """Return the node that the option `node` names, or else every node in use.
+
+    Raises `CapabilityError` if the result has no plan that can be deployed.
+    """
     view = instance.view
     plan = result.plan
     if plan is None or result.violations or plan.policy != "static":
         raise CapabilityError("the result has no feasible plan with fixed resident models")
-    nodes = [node for node in instance.nodes for _ in range(node.count)]
-    order = np.lexsort((-plan.traffic(view), view.replicas[plan.model] == 0))
-    is_in_pin = view.pins.any(axis=1)
-    models = [
-        instance.models[at].model_copy(update={"pinned": True})
-        if is_in_pin[at]
-        else instance.models[at]
-        for at in plan.model
-    ]
-    load_times = plan.load_times(view)
-    asked = routed(view, plan)
-    asked_node = plan.node[asked]
 
-    def server(at: int) -> Server:
-        copies = order[plan.node[order] == at]
+    # The plan has one entry per copy of a model on a node. The instance's field `pin` also pins.
+    is_named_in_pin = view.pins.any(axis=1)
+    model_of_copy = []
+    for index in plan.model:
+        model = instance.models[index]
+        if is_named_in_pin[index]:
+            model = model.model_copy(update={"pinned": True})
+        model_of_copy.append(model)
+
+    is_unpinned = view.replicas[plan.model] == 0
+    copy_order = np.lexsort((-plan.traffic(view), is_unpinned))
+    load_times = plan.load_times(view)
+    copy_of_request = route_requests(view, plan)
+    node_of_request = plan.node[copy_of_request]
+    nodes = [node for node in instance.nodes for _ in range(node.count)]
+
+    def server(node: int) -> Server:
+        copies = copy_order[plan.node[copy_order] == node]
+        requested_copies = copy_of_request[node_of_request == node]
         return Server(
-            name=view.nodes[at],
-            node=nodes[at],
-            resident=[models[copy] for copy in copies if plan.resident[copy]],
-            on_demand=[models[copy] for copy in copies if not plan.resident[copy]],
-            load_time={models[copy].name: float(load_times[copy]) for copy in copies},
-            requests=[models[copy].name for copy in asked[asked_node == at]],
-            offset=int((plan.node < at).sum()),
+            name=view.nodes[node],
+            node=nodes[node],
+            resident=[model_of_copy[copy] for copy in copies if plan.resident[copy]],
+            on_demand=[model_of_copy[copy] for copy in copies if not plan.resident[copy]],
+            load_time={model_of_copy[copy].name: float(load_times[copy]) for copy in copies},
+            requests=[model_of_copy[copy].name for copy in requested_copies],
+            earlier_copies=int((plan.node < node).sum()),
         )
 
-    used = {view.nodes[at]: at for at in sorted(set(plan.node))}
-    names = [options.choice("node", list(used), "")] if "node" in options else list(used)
-    return [server(used[name]) for name in names]
+    used_nodes = {view.nodes[node]: node for node in sorted(set(plan.node))}
+    if "node" in options:
+        name = options.choice("node", list(used_nodes), "")
+        return [server(used_nodes[name])]
+    return [server(node) for node in used_nodes.values()]
 
 
 def write_flags(
     path: Path,
-    found: list[Server],
+    nodes: list[Server],
     flags: Callable[[Server], Iterator[list[object] | str]],
     footer: Sequence[str] = (),
 ) -> list[Path]:
-    """Write a line of quoted words per process, under a comment that names the node.
+    """Write the flags of each node, under a comment with its name.
 
-    Strings that `flags` yields and those of `footer` become comments.
+    `flags` yields a list of arguments for each process, and a string for each comment. The strings
+    in `footer` are comments at the end of the file.
     """
-    rows = [row for server in found for row in (server.name, *flags(server))]
-    lines = (
-        f"# {row}" if isinstance(row, str) else shlex.join(map(str, row))
-        for row in [*rows, *footer]
-    )
+    lines = []
+    for server in nodes:
+        lines.append(f"# {server.name}")
+        for item in flags(server):
+            if isinstance(item, str):
+                lines.append(f"# {item}")
+            else:
+                lines.append(shlex.join(map(str, item)))
+
+    lines += [f"# {comment}" for comment in footer]
     return write_file(path, "\n".join(lines) + "\n")

@@ -1,5 +1,11 @@
 """SGLang's LoRA server flags, with the resident adapters pinned."""
 
+# Each node gets a comment with its name, and one line of flags, which is wrapped here:
+#
+#     # gpu0
+#     --enable-lora --max-device-loras 2 --max-host-loras 2
+#         --lora-paths '{"lora_name": "sql", "lora_path": "sql", "pinned": true}' ...
+
 import json
 import logging
 from collections.abc import Iterator
@@ -32,18 +38,27 @@ log = logging.getLogger(__name__)
 
 def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path]:
     """Write the flags; raises `CapabilityError`."""
-    found = servers(result, instance, options)
-    if any(len(server.resident) == server.node.slots for server in found):
+    nodes = servers(result, instance, options)
+    if any(len(server.resident) == server.node.slots for server in nodes):
         log.warning("SGLang cannot pin an adapter in its last slot; plan with `spare_slots: 1`.")
-    return write_flags(path, found, _flags, [_FOOTER])
+    return write_flags(path, nodes, _flags, [_FOOTER])
 
 
 def _flags(server: Server) -> Iterator[list[object]]:
+    # SGLang keeps its last slot for adapters that are not pinned.
     slots = server.adapter_slots(default=len(server.resident) + 1)
-    pinned = min(len(server.resident), slots - 1)
-    paths = (
-        json.dumps({"lora_name": m.name, "lora_path": m.path or m.name, "pinned": at < pinned})
-        for at, m in enumerate(server.models)
-    )
-    most = "--max-device-loras", slots, "--max-host-loras", max(slots, len(server.models))
-    yield ["--enable-lora", *most, "--lora-paths", *paths]
+    pinned_count = min(len(server.resident), slots - 1)
+
+    # The resident adapters come first in `server.models`.
+    adapters = []
+    for index, model in enumerate(server.models):
+        adapter = {
+            "lora_name": model.name,
+            "lora_path": model.path or model.name,
+            "pinned": index < pinned_count,
+        }
+        adapters.append(json.dumps(adapter))
+
+    words: list[object] = ["--enable-lora", "--max-device-loras", slots]
+    words += ["--max-host-loras", max(slots, len(server.models))]
+    yield [*words, "--lora-paths", *adapters]

@@ -1,5 +1,17 @@
 """Flags for `vllm serve`: LoRA slots on one server, or whole models with sleep mode."""
 
+# In the mode `lora`, each node runs one server, which swaps adapters itself:
+#
+#     # gpu0
+#     --enable-lora --max-loras 2 --max-cpu-loras 3 --lora-modules sql=sql faq=faq law=law
+#
+# In the mode `sleep`, each model has a server of its own. A resident model stays in GPU memory. An
+# on-demand model sleeps in host memory, and the user's router wakes it:
+#
+#     # gpu0
+#     code --served-model-name=code --port 8000 --gpu-memory-utilization 0.39 --enable-sleep-mode
+#     chat --served-model-name=chat --port 8001 --gpu-memory-utilization 0.52
+
 import json
 import logging
 import math
@@ -35,7 +47,7 @@ FORMAT = Format(
 FIRST_PORT = 8000
 HEADROOM = 0.08
 """Share of the GPU left to CUDA contexts and sleeping servers, as by vLLM's default of 0.92."""
-LEAST_CACHE = 100e6
+MIN_CACHE = 100e6
 """Bytes beside the weights below which a server is refused: under 1,000 tokens of an 8B model."""
 SMALL_CACHE = 1e9
 """Bytes beside the weights below which the export warns."""
@@ -57,33 +69,43 @@ log = logging.getLogger(__name__)
 
 def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path]:
     """Write the flags; raises `CapabilityError`."""
-    usual = "lora" if all(node.slots for node in instance.nodes) else "sleep"
-    mode = options.choice("mode", ("lora", "sleep"), usual)
-    found = servers(result, instance, options)
-    swaps = any(server.on_demand for server in found)
+    default_mode = "lora" if all(node.slots for node in instance.nodes) else "sleep"
+    mode = options.choice("mode", ("lora", "sleep"), default_mode)
+    nodes = servers(result, instance, options)
+    has_on_demand = any(server.on_demand for server in nodes)
+
     if mode == "sleep":
-        return write_flags(path, found, _sleep, _SLEEP_FOOTER + (_SWAP_FOOTER if swaps else ()))
-    if not swaps:
-        return write_flags(path, found, _lora, _LORA_FOOTER)
-    waiting = _lru_waiting(found)
+        footer: list[str] = list(_SLEEP_FOOTER)
+        if has_on_demand:
+            footer += _SWAP_FOOTER
+        return write_flags(path, nodes, _sleep_flags, footer)
+
+    if not has_on_demand:
+        return write_flags(path, nodes, _lora_flags, _LORA_FOOTER)
+
+    # vLLM cannot keep the planned adapters resident, so state the waiting under its own rule.
+    waiting = _lru_waiting(nodes)
     summary = "vLLM pins no adapter and evicts by LRU"
     if waiting is not None:
         summary += f": replayed requests wait {readable(waiting, DURATION)} on average"
     log.warning("%s. The format `sglang-lora` pins the residents.", summary)
-    return write_flags(path, found, _lora, (f"{summary}.", *_LORA_FOOTER))
+    return write_flags(path, nodes, _lora_flags, (f"{summary}.", *_LORA_FOOTER))
 
 
 def _lora_slots(server: Server) -> int:
-    return server.node.slots or len(server.resident) + bool(server.on_demand)
+    """Return the node's `slots`, or else one per resident and one for all on-demand adapters."""
+    if server.node.slots:
+        return server.node.slots
+    return len(server.resident) + 1 if server.on_demand else len(server.resident)
 
 
-def _lru_waiting(found: list[Server]) -> float | None:
+def _lru_waiting(nodes: list[Server]) -> float | None:
     """Return the mean waiting in seconds, `None` without requests.
 
     Unlike the metric `lru_waiting`, this counts slots only and evicts pinned adapters too.
     """
     waited = 0.0
-    for server in found:
+    for server in nodes:
         slots = _lora_slots(server)
         # vLLM activates every adapter at start-up, so the last ones are on the GPU.
         loaded = OrderedDict.fromkeys(model.name for model in server.models[-slots:])
@@ -93,37 +115,56 @@ def _lru_waiting(found: list[Server]) -> float | None:
                 loaded.popitem(last=False)
                 loaded[name] = None
             loaded.move_to_end(name)
-    requests = sum(len(server.requests) for server in found)
+
+    requests = sum(len(server.requests) for server in nodes)
     return waited / requests if requests else None
 
 
-def _lora(server: Server) -> Iterator[list[object]]:
+def _lora_flags(server: Server) -> Iterator[list[object]]:
     slots = server.adapter_slots(default=_lora_slots(server))
     words: list[object] = ["--enable-lora", "--max-loras", slots]
     words += ["--max-cpu-loras", max(slots, len(server.models)), "--lora-modules"]
+
+    # The short form `name=path` cannot hold `=` or a comma, and must not look like a flag or JSON.
     for model in server.models:
-        name, path = model.name, model.path or model.name
+        name = model.name
+        path = model.path or model.name
         is_plain = re.fullmatch(r"\w[^=,]*", name + path)
         words.append(f"{name}={path}" if is_plain else json.dumps({"name": name, "path": path}))
     yield words
 
 
-def _sleep(server: Server) -> Iterator[list[object] | str]:
+def _sleep_flags(server: Server) -> Iterator[list[object] | str]:
     """Yield the flags of a server per model, then comments on which of them take turns."""
-    shares = _memory_shares(server)
+    memory_shares = _memory_shares(server)
+
+    # Sleep mode is needed by the on-demand models, and by the residents that these evict.
     residents = {model.name for model in server.resident}
-    evicted = {name: residents - {m.name for m in kept} for name, kept in server.beside.items()}
-    sleepers = set(evicted).union(*evicted.values())
-    for port, model in enumerate(server.on_demand + server.resident, FIRST_PORT + server.offset):
-        source = re.sub("^-", "./-", model.path or model.name)
+    evicted_by: dict[str, set[str]] = {}
+    for name, staying in server.residents_beside.items():
+        evicted_by[name] = residents - {model.name for model in staying}
+    sleepers = set(evicted_by).union(*evicted_by.values())
+
+    # On-demand servers come first, so that they can be asleep before the residents start.
+    first_port = FIRST_PORT + server.earlier_copies
+    for port, model in enumerate(server.on_demand + server.resident, start=first_port):
+        source = model.path or model.name
+        if source.startswith("-"):
+            source = f"./{source}"  # It must not be read as a flag.
         words: list[object] = [source, f"--served-model-name={model.name}", "--port", port]
-        words += ["--gpu-memory-utilization", shares[model.name]]
-        yield [*words, "--enable-sleep-mode"] if model.name in sleepers else words
-    for name, others in evicted.items():
-        first = f"; put {', '.join(sorted(others))} to sleep before waking it" if others else ""
-        yield f"{name} is on demand{first}."
+        words += ["--gpu-memory-utilization", memory_shares[model.name]]
+        if model.name in sleepers:
+            words.append("--enable-sleep-mode")
+        yield words
+
+    for name, evicted in evicted_by.items():
+        comment = f"{name} is on demand"
+        if evicted:
+            comment += f"; put {', '.join(sorted(evicted))} to sleep before waking it"
+        yield f"{comment}."
     if sleepers:
         yield server.swap_summary()
+
     offloaded = sum(model.size or 0 for model in server.models if model.name in sleepers)
     if server.node.host_memory is not None and offloaded > server.node.host_memory * SLACK:
         message = "Sleeping models take up to %s, above the `host_memory` of `%s`; raise `spare`."
@@ -140,20 +181,27 @@ def _memory_shares(server: Server) -> dict[str, float]:
     size = {model.name: model.size or math.inf for model in server.models}
     if too_large := [name for name in size if size[name] > memory]:
         raise CapabilityError(f"sleep mode needs `memory` that holds `{too_large[0]}`")
-    groups = [server.resident, *([m, *server.beside[m.name]] for m in server.on_demand)]
+
+    # Either all residents are awake, or one on-demand model and the residents that fit beside it.
+    groups = [server.resident] if server.resident else []
+    groups += [[model, *server.residents_beside[model.name]] for model in server.on_demand]
+
     cache = dict.fromkeys(size, math.inf)
-    for awake in filter(None, groups):
-        free = max(0, memory - sum(size[model.name] for model in awake))
-        headroom = min(HEADROOM * memory, free / 2)
+    for awake in groups:
+        free_memory = max(0, memory - sum(size[model.name] for model in awake))
+        headroom = min(HEADROOM * memory, free_memory / 2)  # The caches get at least half.
         for model in awake:
-            cache[model.name] = min(cache[model.name], (free - headroom) / len(awake))
-    least, tightest = min((part, name) for name, part in cache.items())
+            cache[model.name] = min(cache[model.name], (free_memory - headroom) / len(awake))
+
+    smallest_cache, tightest = min((cache[name], name) for name in cache)
     shortage = (
-        f"`{tightest}` gets {readable(least, SIZE)} of `{server.name}` for its KV cache and "
-        "activations; raise `reserved` and solve again"
+        f"`{tightest}` gets {readable(smallest_cache, SIZE)} of `{server.name}` for its KV cache "
+        "and activations; raise `reserved` and solve again"
     )
-    if least < LEAST_CACHE:
+    if smallest_cache < MIN_CACHE:
         raise CapabilityError(f"vLLM would not start: {shortage}")
-    if least < SMALL_CACHE:
+    if smallest_cache < SMALL_CACHE:
         log.warning("vLLM may not start: %s.", shortage)
+
+    # Round down to four decimals, so that the servers together still fit.
     return {name: 10_000 * (size[name] + cache[name]) // memory / 10_000 for name in size}
