@@ -1,4 +1,4 @@
-"""A neural network on device and cloud: what a profile, a split and a proof are."""
+"""The split of a neural network between device and cloud: instance, plan and certificates."""
 
 from planner.models.base.problem_model import ProblemModel
 from planner.models.network_split.certificate import CERTIFICATES, check_certificate

@@ -1,4 +1,13 @@
-"""The proofs and their checks: a flow that every split must cut, or the list of all splits."""
+"""Lower bounds on the latency or the period of any split, and their verification.
+
+A split puts each layer of a neural network on the device or in the cloud. It has three times: on
+the device, on the link and in the cloud. The *period* is the largest of them. The *latency* is
+their sum, plus the link's own latency if the cloud is used.
+
+`network` builds a flow network in which each split is a cut, and the capacity of that cut is a
+weighted sum of the three times. No flow exceeds a cut, so any feasible flow bounds this sum for all
+splits. The other certificate states the optimum, and is verified by enumerating the splits.
+"""
 
 from typing import Literal
 
@@ -36,55 +45,93 @@ class EnumerationCertificate(Certificate):
 CERTIFICATES = (FlowCertificate, EnumerationCertificate)
 
 
-def network(view: View, stays: Mask, prices: FloatArray) -> tuple[IntArray, IntArray, FloatArray]:
-    """Return tails, heads and capacities of the arcs whose cuts cost `prices` times the loads.
+def network(
+    view: View, must_stay: Mask, prices: FloatArray
+) -> tuple[IntArray, IntArray, FloatArray]:
+    """Return the tails, heads and capacities of the arcs of the flow network.
 
-    After Hu et al., INFOCOM 2019 (DADS). The device is on the side of the source, node 0; the
-    output of node v is node n + v, and 2n is the sink.
+    The construction follows Hu et al., INFOCOM 2019 (DADS). The nodes 0 to n - 1 are the input and
+    the layers, node n + v is the output tensor of node v, and node 2n is the sink. The input is
+    the source, and the nodes on its side of a cut are on the device.
+
+    `must_stay` [n] marks the nodes that may not leave the device. `prices` has the cost of a
+    second on the device, of a byte on the link and of a second in the cloud.
     """
     n = len(view.names)
-    nodes, endless = np.arange(n), np.full(len(view.tail), np.inf)
-    arcs = (
-        (np.full(n - 1, 0), nodes[1:], np.where(stays, np.inf, prices[2] * view.cloud)[1:]),
-        (nodes, np.full(n, 2 * n), prices[0] * view.device),
-        (nodes, n + nodes, prices[1] * view.output),
-        (n + view.tail, view.head, endless),
-        (view.head, view.tail, endless),  # Nothing comes back from the cloud.
+    nodes = np.arange(n)
+    source, sink = 0, 2 * n
+    device_price, byte_price, cloud_price = prices
+    cloud_cost = np.where(must_stay, np.inf, cloud_price * view.cloud)
+    unlimited = np.full(len(view.tail), np.inf)
+
+    # Each family of arcs is (tails, heads, capacities). The layer `view.head[e]` reads the output
+    # of the node `view.tail[e]`.
+    families = (
+        (np.full(n - 1, source), nodes[1:], cloud_cost[1:]),  # Cut if the layer is in the cloud.
+        (nodes, np.full(n, sink), device_price * view.device),  # Cut if it is on the device.
+        (nodes, n + nodes, byte_price * view.output),  # Cut if its output is sent.
+        (n + view.tail, view.head, unlimited),  # A tensor that the cloud reads must be sent.
+        (view.head, view.tail, unlimited),  # Nothing comes back from the cloud.
     )
-    tail, head, capacity = map(np.concatenate, zip(*arcs, strict=True))
-    return tail[head > 0], head[head > 0], capacity[head > 0].astype(float)
+    tail, head, capacity = map(np.concatenate, zip(*families, strict=True))
+
+    # An arc into the source is in no cut.
+    is_needed = head != source
+    return tail[is_needed], head[is_needed], capacity[is_needed].astype(float)
 
 
 def check_certificate(
     instance: NetworkSplit, proof: FlowCertificate | EnumerationCertificate
 ) -> CheckedBound:
-    """Return the bound that follows, rounded down."""
+    """Return the lower bound that a certificate proves, rounded down."""
     if isinstance(proof, FlowCertificate):
         return _check_flow(instance, proof.flow, np.array(proof.weights))
-    if (least := optimum(instance)) is None:
+
+    best_value = optimum(instance)
+    if best_value is None:
         return refused("certificate-kind", "there are too many splits to enumerate")
-    wrong = tuple(compare_values(instance.goal, proof.value, least))
-    bounds = {instance.goal: lower(least, len(instance.view.names) + 4)}
-    return CheckedBound(bounds=bounds, source="enumeration", violations=wrong)
+
+    mismatches = tuple(compare_values(instance.goal, proof.value, best_value))
+    operations = len(instance.view.names) + 4  # The evaluator rounds a sum of about so many terms.
+    bounds = {instance.goal: lower(best_value, operations)}
+    return CheckedBound(bounds=bounds, source="enumeration", violations=mismatches)
 
 
 def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -> CheckedBound:
+    """Verify `flow` [arcs] for these `weights` of the three times, and return its bound."""
+    # The rounding errors below are relative, so numbers that could underflow are refused.
     if weights.min() < 0 or not weights.any() or not keeps_digits(np.append(weights, flow)):
         return refused("certificate-price", "weights or flows")
+
+    # `pace` converts the load of device, link and cloud into seconds.
     tail, head, capacity = network(instance.view, instance.stays, weights * instance.pace)
     if len(flow) != len(tail):
         return refused("certificate-shape", f"{len(flow)} flows on {len(tail)} arcs")
-    if (outside := (flow < 0) | (flow > capacity)).any():
-        return refused("certificate-flow", f"the capacity of arc {outside.argmax()}")
-    inflow, outflow = (np.bincount(end, flow, head.max() + 1) for end in (head, tail))
-    made, through = (outflow - inflow)[1:-1], (outflow + inflow)[1:-1]
-    if (leaks := abs(made) > COMBINATORIAL * flow.max()).any():
-        return refused("certificate-flow", f"conservation at node {leaks.argmax() + 1}")
-    # Every cut carries what reaches the sink, less what rounding lets inner nodes make.
-    doubt = through * np.bincount(np.r_[head, tail])[1:-1] * np.finfo(float).eps
-    cut = max(0, lower(inflow[-1], len(flow)) - upper((made.clip(0) + doubt).sum(), len(flow)))
+    violates_capacity = (flow < 0) | (flow > capacity)
+    if violates_capacity.any():
+        return refused("certificate-flow", f"the capacity of arc {violates_capacity.argmax()}")
+
+    # Flow must be conserved, up to a tolerance, at the inner nodes: all but source and sink.
+    sink = head.max()
+    inner = slice(1, -1)
+    inflow = np.bincount(head, flow, sink + 1)
+    outflow = np.bincount(tail, flow, sink + 1)
+    created = (outflow - inflow)[inner]
+    is_unbalanced = abs(created) > COMBINATORIAL * flow.max()
+    if is_unbalanced.any():
+        return refused("certificate-flow", f"conservation at node {is_unbalanced.argmax() + 1}")
+
+    # Every cut carries the flow that reaches the sink, less the flow that inner nodes create.
+    degree = np.bincount(np.r_[head, tail])[inner]
+    rounding_error = (outflow + inflow)[inner] * degree * np.finfo(float).eps
+    max_created = upper((created.clip(0) + rounding_error).sum(), len(flow))
+    weighted_sum = max(0, lower(inflow[sink], len(flow)) - max_created)
+
     if instance.goal == "period":
-        bound = cut / weights.sum()
+        # The largest of the three times is at least their weighted mean.
+        bound = weighted_sum / weights.sum()
     else:
-        bound = min(cut / weights.max() + instance.uplink.latency, instance.view.device.sum())
+        # Only the split with all layers on the device does not pay the link's latency.
+        with_cloud = weighted_sum / weights.max() + instance.uplink.latency
+        bound = min(with_cloud, instance.view.device.sum())
     return CheckedBound(bounds={instance.goal: lower(float(bound), len(flow))})

@@ -1,4 +1,10 @@
-"""All splits, that is all sets of layers that are closed under `after`: narrow graphs have few."""
+"""The optimal split by depth-first enumeration, in exact integer arithmetic.
+
+A split puts each layer on the device or in the cloud. No layer on the device may read the output
+of a layer in the cloud, so narrow graphs have few splits. The search starts with all nodes in the
+cloud. A node is *ready* once all that it reads is on the device. Each step takes a ready node and
+branches: the node either moves to the device or stays in the cloud for good.
+"""
 
 import math
 
@@ -7,52 +13,87 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.network_split.instance import NetworkSplit
 
-MOST_STEPS = 1_000_000
-"""About half a second; enough for any chain, and for any graph of 16 layers."""
+MAX_WORK = 1_000_000
+"""About half a second; enough for any chain."""
+ALWAYS_ENUMERATED = 17
+"""A graph of so many nodes, the input and 16 layers, is exempt from `MAX_WORK`."""
 
 
-def _whole(values: FloatArray) -> tuple[list[int], int]:
-    """Return finite floats as integers, whose sums are exact, and their denominator."""
+def _as_integers(values: FloatArray) -> tuple[list[int], int]:
+    """Return finite floats as integers, whose sums are exact, and their common denominator."""
     ratios = [value.as_integer_ratio() for value in values.tolist()]
-    scale = max(below for _, below in ratios)
-    return [above * (scale // below) for above, below in ratios], scale
+    # All denominators are powers of two, so the largest is a multiple of the others.
+    scale = max(denominator for _, denominator in ratios)
+    return [numerator * (scale // denominator) for numerator, denominator in ratios], scale
+
+
+def _bit_mask(nodes: list[int]) -> int:
+    return sum(1 << node for node in nodes)
 
 
 def optimum(instance: NetworkSplit) -> float | None:
-    """Return the least objective, `None` where there are too many splits."""
-    view, n = instance.view, len(instance.view.names)
-    if instance.stays.all():
+    """Return the best objective in seconds, or `None` if there are too many splits."""
+    view = instance.view
+    n = len(view.names)
+    if instance.stays.all():  # No layer may leave the device.
         return math.fsum(view.device)
-    link = view.output * instance.pace[1] * np.isin(np.arange(n), view.tail)
-    times, scale = _whole(np.r_[view.device, link, view.cloud, instance.uplink.latency])
-    tails: list[list[int]] = [[] for _ in range(n)]
-    heads: list[list[int]] = [[] for _ in range(n)]
+
+    # An output that no layer reads is never sent.
+    _, seconds_per_byte, _ = instance.pace
+    is_read = np.isin(np.arange(n), view.tail)
+    send_seconds = view.output * seconds_per_byte * is_read
+    times, scale = _as_integers(
+        np.r_[view.device, send_seconds, view.cloud, instance.uplink.latency]
+    )
+    device_times, send_times, cloud_times = times[:n], times[n : 2 * n], times[2 * n : 3 * n]
+    link_latency = times[-1]
+
+    inputs: list[list[int]] = [[] for _ in range(n)]
+    readers: list[list[int]] = [[] for _ in range(n)]
     for tail, head in zip(view.tail.tolist(), view.head.tolist(), strict=True):
-        tails[head].append(tail)
-        heads[tail].append(head)
-    # Sets of nodes are the bits of a number.
-    needs, feeds = ([sum(1 << at for at in own) for own in ends] for ends in (tails, heads))
-    pinned = sum(1 << at for at in np.flatnonzero(view.pinned).tolist())
-    best, steps, is_period = sum(times[:n]), 0, instance.goal == "period"
-    stack = [((1 << n) - 1, [0], 0, 0, sum(times[2 * n : -1]))]
+        inputs[head].append(tail)
+        readers[tail].append(head)
+    input_masks = [_bit_mask(nodes) for nodes in inputs]
+    reader_masks = [_bit_mask(nodes) for nodes in readers]
+    pinned_to_device = _bit_mask(np.flatnonzero(view.pinned).tolist())
+
+    is_period = instance.goal == "period"
+    best = sum(device_times)
+    work = 0
+    all_nodes = (1 << n) - 1
+    stack = [(all_nodes, [0], 0, 0, sum(cloud_times))]  # Only node 0, the input, is ready.
     while stack:
-        remote, free, device, sent, cloud = stack.pop()
-        node, *free = free
-        steps += 1 + n // 2048 + len(free) // 16 + len(tails[node]) + len(heads[node])
-        if steps > MOST_STEPS and n > 17:
+        in_cloud, ready, device_time, link_time, cloud_time = stack.pop()
+        node, *ready = ready
+
+        # The divisors are tuning values for operating on a bit mask and copying `ready`.
+        work += 1 + n // 2048 + len(ready) // 16 + len(inputs[node]) + len(readers[node])
+        if work > MAX_WORK and n > ALWAYS_ENUMERATED:
             return None
-        if free:  # The splits that leave this node in the cloud.
-            stack.append((remote, free, device, sent, cloud))
-        remote, device, cloud = (
-            remote ^ 1 << node,
-            device + times[node],
-            cloud - times[2 * n + node],
-        )
-        sent += times[n + node] - sum(times[n + at] for at in tails[node] if not feeds[at] & remote)
-        if not pinned & remote:
-            value = max(device, sent, cloud) if is_period else device + sent + cloud + times[-1]
+
+        # First branch: the node stays in the cloud.
+        if ready:
+            stack.append((in_cloud, ready, device_time, link_time, cloud_time))
+
+        # Second branch: the node moves to the device. Its output is now sent, and its inputs are
+        # no longer sent unless the cloud has another reader of them.
+        in_cloud ^= 1 << node
+        device_time += device_times[node]
+        cloud_time -= cloud_times[node]
+        link_time += send_times[node]
+        for tail in inputs[node]:
+            if not reader_masks[tail] & in_cloud:
+                link_time -= send_times[tail]
+
+        if not pinned_to_device & in_cloud:
+            if is_period:
+                value = max(device_time, link_time, cloud_time)
+            else:
+                value = device_time + link_time + cloud_time + link_latency
             best = min(best, value)
-        free = free + [at for at in heads[node] if not needs[at] & remote]
-        if free and device < best:
-            stack.append((remote, free, device, sent, cloud))
+
+        # Further moves only add to the device's time, which thus bounds the rest of this branch.
+        ready = ready + [head for head in readers[node] if not input_masks[head] & in_cloud]
+        if ready and device_time < best:
+            stack.append((in_cloud, ready, device_time, link_time, cloud_time))
     return best / scale

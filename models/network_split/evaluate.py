@@ -1,4 +1,12 @@
-"""A split, what it is worth, and how it is shown."""
+"""The latency and throughput of a split, with its violations, warnings and table.
+
+The graph's nodes are the input, which is node 0, and the layers. The mask `local` [nodes] marks
+those on the device; the others run in the cloud. Each edge says that the layer `view.head` reads
+the output of the node `view.tail`.
+
+A split has three times: on the device, on the link and in the cloud. The *latency* is their sum,
+plus the link's own latency if the cloud is used. The *period* is the largest of the three.
+"""
 
 from collections.abc import Iterator
 from typing import Literal
@@ -41,6 +49,8 @@ WARNINGS = {
 }
 NOTABLE_SHARE = 0.1
 """A download is reported from this share of the latency on."""
+_MAX_LISTED = 20
+"""Violations that are listed per code."""
 METRICS = {
     "latency": Measure(meaning="Time from an input to its output.", unit=DURATION, is_main=True),
     "period": Measure(
@@ -81,53 +91,84 @@ PLANS = (SplitPlan,)
 
 
 def cut_name(view: View, local: Mask) -> str:
-    """Return a split in a few words."""
-    if local.all() or local.sum() == 1:
-        return "all on the device" if local.all() else "all in the cloud"
-    sent = pick(view.names, view.sent(local))
-    return f"after {', '.join(sent[:3])}" + f" and {len(sent) - 3} more" * (len(sent) > 3)
+    """Return a split in a few words, such as `after conv1, conv2`."""
+    if local.all():
+        return "all on the device"
+    if local.sum() == 1:  # Only the input is on the device.
+        return "all in the cloud"
+
+    senders = pick(view.names, view.sent(local))
+    text = f"after {', '.join(senders[:3])}"
+    if len(senders) > 3:
+        text += f" and {len(senders) - 3} more"
+    return text
 
 
 def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
-    """Return the three times; a tensor that several layers read is sent once."""
-    view, local = instance.view, plan.local(instance.view)
-    returns = np.unique(view.head[local[view.head] & ~local[view.tail]])
-    keeper = "on_device" if instance.uplink.bandwidth else "uplink.bandwidth"
-    offenders = {
-        ("split-names", "layers"): sorted(set(plan.device) - set(view.names[1:])),
-        ("split-returns", "layers"): [view.names[at] for at in returns],
-        ("split-leaves", keeper): list(pick(view.names, np.flatnonzero(instance.stays & ~local))),
-    }
-    broken = tuple(
-        Violation(code=code, constraint=field, where=name)
-        for (code, field), names in offenders.items()
-        for name in names[:20]
-    )
-    loads, times = view.loads(local), {}
-    if local.all() or (instance.uplink.bandwidth and not len(returns)):
-        device, link, cloud = (loads * instance.pace).tolist()
-        times = {"device_time": device, "link_time": link, "cloud_time": cloud}
-        times["latency"] = device + link + cloud + (0 if local.all() else instance.uplink.latency)
-        times["period"] = max(device, link, cloud)
-        times["throughput"] = 1 / times["period"] if times["period"] else None
+    """Return the objective and metrics of a split; a tensor with several readers is sent once."""
+    view = instance.view
+    local = plan.local(view)
+    readers_of_cloud = np.unique(view.head[local[view.head] & ~local[view.tail]])
+    violations = tuple(_violations(instance, plan, local, readers_of_cloud))
+
+    # A split that uses the cloud has no times if there is no link, or if a tensor must come back.
+    times: dict[str, float | None] = {}
+    if local.all() or (instance.uplink.bandwidth and not len(readers_of_cloud)):
+        times = _times(instance, local)
+
+    _, bytes_sent, _ = view.loads(local)
     metrics: dict[str, Metric] = {
         "cut": cut_name(view, local),
         **times,
         "device_layers": int(local.sum()) - 1,
-        "tensors_sent": [view.names[at] for at in view.sent(local)],
-        "sent": float(loads[1]),
+        "tensors_sent": [view.names[node] for node in view.sent(local)],
+        "sent": float(bytes_sent),
     }
     objective = Objective(name=instance.goal, value=times.get(instance.goal), unit="s")
     warnings = () if objective.value is None else tuple(_warnings(instance, local, objective.value))
     return Evaluation(
-        objectives=(objective,), metrics=metrics, violations=broken, warnings=warnings
+        objectives=(objective,), metrics=metrics, violations=violations, warnings=warnings
     )
+
+
+def _times(instance: NetworkSplit, local: Mask) -> dict[str, float | None]:
+    """Return the metrics that are times, and the throughput."""
+    # `pace` converts the load of device, link and cloud into seconds.
+    device, link, cloud = (instance.view.loads(local) * instance.pace).tolist()
+    link_latency = 0 if local.all() else instance.uplink.latency
+    period = max(device, link, cloud)
+    return {
+        "device_time": device,
+        "link_time": link,
+        "cloud_time": cloud,
+        "latency": device + link + cloud + link_latency,
+        "period": period,
+        "throughput": 1 / period if period else None,
+    }
+
+
+def _violations(
+    instance: NetworkSplit, plan: SplitPlan, local: Mask, readers_of_cloud: IntArray
+) -> Iterator[Violation]:
+    """Yield the violations; `readers_of_cloud` are the device's layers that read from the cloud."""
+    names = instance.view.names
+    for name in sorted(set(plan.device) - set(names[1:]))[:_MAX_LISTED]:
+        yield Violation(code="split-names", constraint="layers", where=name)
+
+    for node in readers_of_cloud[:_MAX_LISTED]:
+        yield Violation(code="split-returns", constraint="layers", where=names[node])
+
+    # A layer must stay on the device because `on_device` lists it, or because there is no link.
+    field = "on_device" if instance.uplink.bandwidth else "uplink.bandwidth"
+    for node in np.flatnonzero(instance.stays & ~local)[:_MAX_LISTED]:
+        yield Violation(code="split-leaves", constraint=field, where=names[node])
 
 
 def _warnings(instance: NetworkSplit, local: Mask, value: float) -> Iterator[PlanWarning]:
     """Yield the link costs that `value`, the objective in seconds, leaves out."""
     if local.all():
         return
+
     view = instance.view
     is_latency = instance.objective == "latency"
     if is_latency and not instance.uplink.latency:
@@ -138,12 +179,16 @@ def _warnings(instance: NetworkSplit, local: Mask, value: float) -> Iterator[Pla
             f"{readable(view.device.sum(), DURATION)}. "
             "Set `uplink.latency` to the round-trip time.",
         )
-    answers = np.setdiff1d(np.flatnonzero(~local), view.tail)
-    size = view.output[answers].sum()
+
+    # The outputs that no layer reads are the network's results, which the device must download.
+    results_in_cloud = np.setdiff1d(np.flatnonzero(~local), view.tail)
+    size = view.output[results_in_cloud].sum()
     download = size / instance.uplink.bandwidth
-    # In a pipeline the download is a stage of its own, and matters only as the slowest.
-    if download > (NOTABLE_SHARE * value if is_latency else value):
-        largest = view.names[answers[view.output[answers].argmax()]]
+
+    # In a pipeline the download is a stage of its own, and matters only if it is the slowest.
+    threshold = NOTABLE_SHARE * value if is_latency else value
+    if download > threshold:
+        largest = view.names[results_in_cloud[view.output[results_in_cloud].argmax()]]
         yield PlanWarning(
             code="download-not-counted",
             field="layers",
@@ -157,15 +202,17 @@ def _warnings(instance: NetworkSplit, local: Mask, value: float) -> Iterator[Pla
 
 def table(instance: NetworkSplit, plan: SplitPlan) -> Table:
     """Return a row per layer, in running order."""
-    view, local = instance.view, plan.local(instance.view)
+    view = instance.view
+    local = plan.local(view)
 
     def make(rows: IntArray) -> list[Column]:
-        at = rows + 1
+        nodes = rows + 1  # The input has no row.
+        is_sent = np.isin(nodes, view.sent(local))
         return [
-            Column("layer", pick(view.names, at)),
-            Column("side", pick(("cloud", "device"), local[at].astype(np.int64))),
-            Column("time", np.where(local, view.device, view.cloud)[at], DURATION),
-            Column("sends", view.output[at] * np.isin(at, view.sent(local)), SIZE),
+            Column("layer", pick(view.names, nodes)),
+            Column("side", pick(("cloud", "device"), local[nodes].astype(np.int64))),
+            Column("time", np.where(local, view.device, view.cloud)[nodes], DURATION),
+            Column("sends", np.where(is_sent, view.output[nodes], 0.0), SIZE),
         ]
 
     return Table("layers", len(local) - 1, make)
@@ -177,7 +224,9 @@ def explain(
     """Return which side takes longest."""
     times = instance.view.loads(plan.local(instance.view)) * instance.pace
     side = ("device", "uplink", "cloud")[times.argmax()]
-    longest, whole = (readable(each, DURATION) for each in (times.max(), times.sum()))
+    longest = readable(times.max(), DURATION)
+    total = readable(times.sum(), DURATION)
+
     field = "uplink.bandwidth" if side == "uplink" else "layers"
-    message = f"The {side} takes {longest} of the {whole} of work per input."
+    message = f"The {side} takes {longest} of the {total} of work per input."
     return [Reason(code="slowest-side", constraint=field, where=side, message=message)]

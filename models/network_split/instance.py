@@ -1,11 +1,16 @@
-"""What a user writes, and the same as a graph in arrays."""
+"""The instance of a network split: a profile of the layers, and the link to the cloud.
+
+The layers are rows, written in the instance or in a CSV file (a `Sidecar`). `NetworkSplit.view`
+validates them and compiles them into a directed acyclic graph in topological order. Until they are
+sorted, node 0 is the network's input and node r + 1 is the layer in row r.
+"""
 
 import functools
 import heapq
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import numpy as np
 from numpy.typing import NDArray
@@ -28,18 +33,22 @@ INPUT_ERRORS = {
     ),
     "layer-cycle": ("A layer depends on itself.", "a after b after a", "Unroll the loop."),
 }
-MOST_LAYERS = 20_000
+MAX_LAYERS = 20_000
 _LIKE_AFTER = re.compile(
     r"(inputs?|parents?|inbound|next)(.?(node|layer|name|id)s?)?|(pre[dv]|depend|succ|connected).*"
     r"|deps|from|bottoms?|reads",
     re.IGNORECASE,
 )
+"""Headings of CSV columns that probably list a layer's neighbours, as `after` does."""
 
 Mask = NDArray[np.bool_]
 
 
 def _listed(names: object) -> object:
-    return re.findall(r"[^\s,;]+", str(names)) if isinstance(names, str | int) else names
+    """Split a text of several names at spaces, commas and semicolons."""
+    if isinstance(names, str | int):
+        return re.findall(r"[^\s,;]+", str(names))
+    return names
 
 
 Names = Annotated[tuple[Name, ...], BeforeValidator(_listed)]
@@ -73,17 +82,23 @@ class Uplink(Record):
 
 @dataclass(frozen=True, eq=False, slots=True)
 class View:
-    """n nodes: the input, which is node 0 and takes no time, then the layers in running order."""
+    """The graph as arrays. Node 0 is the input, and the layers follow in running order.
+
+    A split is given as a mask `local` [nodes] of the nodes on the device.
+    """
 
     names: list[str]
     device: FloatArray
+    """Seconds [nodes] on the device; the input takes no time."""
     cloud: FloatArray
+    """Seconds [nodes] in the cloud."""
     output: FloatArray
+    """Bytes [nodes] of the output tensor."""
     tail: IntArray
     head: IntArray
-    """Edges: `head` reads the output of `tail`, which is smaller."""
+    """The edges: node `head[e]` reads the output of the earlier node `tail[e]`."""
     pinned: Mask
-    """The input and `on_device`."""
+    """The nodes that must be on the device: the input, and those in `on_device`."""
 
     def sent(self, local: Mask) -> IntArray:
         """Return the nodes on the device whose output the cloud reads."""
@@ -121,15 +136,26 @@ class NetworkSplit(Instance):
         rows = Rows(self.layers, Layer, "layers")
         edges = _edges(rows)
         if isinstance(self.layers, Sidecar):
-            _refuse_unclear(rows, self.layers, {tail for tail, _ in edges})
-        order = _order(rows, edges)
-        tail, head = np.argsort(order)[np.array(edges).T]
-        first = {"layer": "input", "device": 0.0, "cloud": 0.0, "output": self.input}
-        names, device, cloud, output = (
-            np.array([value, *rows.columns[name]])[order] for name, value in first.items()
+            _check_csv_columns(rows, self.layers, {tail for tail, _ in edges})
+
+        # The inverse of the order gives each node its new number.
+        order = _topological_order(rows, edges)
+        new_number = np.argsort(order)
+        tail, head = new_number[np.array(edges).T]
+
+        def sorted_column(heading: str, value_of_input: object) -> NDArray[Any]:
+            return np.array([value_of_input, *rows.columns[heading]])[order]
+
+        names = sorted_column("layer", "input")
+        return View(
+            names=names.tolist(),
+            device=sorted_column("device", 0.0),
+            cloud=sorted_column("cloud", 0.0),
+            output=sorted_column("output", self.input),
+            tail=tail,
+            head=head,
+            pinned=np.append(True, np.isin(names[1:], self.on_device)),
         )
-        pinned = np.append(True, np.isin(names[1:], self.on_device))
-        return View(names.tolist(), device, cloud, output, tail, head, pinned)
 
     @property
     def goal(self) -> str:
@@ -144,7 +170,9 @@ class NetworkSplit(Instance):
     @property
     def pace(self) -> FloatArray:
         """Seconds per unit of `View.loads`."""
-        return np.array([1, 1 / (self.uplink.bandwidth or np.inf), 1])
+        # Without a link nothing may be sent, so a byte needs no price.
+        seconds_per_byte = 1 / self.uplink.bandwidth if self.uplink.bandwidth else 0.0
+        return np.array([1, seconds_per_byte, 1])
 
     def summary(self) -> str:
         """Return one line that counts layers and edges."""
@@ -152,67 +180,94 @@ class NetworkSplit(Instance):
         return f"{counted(len(view.names) - 1, 'layer')}, {counted(len(view.tail), 'edge')}"
 
     def cross_check(self) -> Iterator[Issue]:
-        """Yield the first error of the rows, or names in `on_device` that lead nowhere."""
+        """Yield the first error of the rows, or the unknown names in `on_device`."""
         try:
             for name in sorted(set(self.on_device) - set(self.view.names[1:])):
-                message, fix = f"there is no layer `{name}`", "Use a name from `layers`."
+                message = f"there is no layer `{name}`"
+                fix = "Use a name from `layers`."
                 yield Issue(code="layer-not-listed", loc=("on_device",), message=message, fix=fix)
         except RowError as error:
             yield error.issue
 
 
 def _edges(rows: Rows) -> list[tuple[int, int]]:
-    """Return (tail, head), rows being counted from 1."""
-    if len(rows.columns["layer"]) > MOST_LAYERS:
-        message = f"there are more than {MOST_LAYERS:,} layers"
+    """Return the edges (tail, head), where the head reads the tail's output. Raises `RowError`."""
+    if len(rows.columns["layer"]) > MAX_LAYERS:
+        message = f"there are more than {MAX_LAYERS:,} layers"
         raise rows.error("out-of-range", None, message, "Merge operators into blocks.")
-    nodes: dict[str, int] = {}
+
+    node_of: dict[str, int] = {}
     for row, name in enumerate(rows.columns["layer"]):
-        if nodes.setdefault(name, row + 1) != row + 1:
+        if name in node_of:
             fix = "Give each call of a layer a unique name."
             raise rows.error("name-repeated", row, f"`{name}` is listed twice", fix)
-    nodes.setdefault("input", 0)
+        node_of[name] = row + 1
+    node_of.setdefault("input", 0)  # A layer may itself be called `input`.
+
     edges = []
     for row, after in enumerate(rows.columns["after"]):
-        if unknown := [name for name in after or () if name not in nodes]:
-            fix = "Name layers or `input` in `after`, separated by spaces."
-            raise rows.error("layer-not-listed", row, f"there is no layer `{unknown[0]}`", fix)
-        tails = [row] if after is None else sorted({nodes[name] for name in after}) or [0]
-        edges += [(tail, row + 1) for tail in tails]
+        head = row + 1
+        if after is None:
+            tails = [head - 1]  # The previous layer.
+        elif not after:
+            tails = [0]  # The input.
+        else:
+            unknown = [name for name in after if name not in node_of]
+            if unknown:
+                fix = "Name layers or `input` in `after`, separated by spaces."
+                raise rows.error("layer-not-listed", row, f"there is no layer `{unknown[0]}`", fix)
+            tails = sorted({node_of[name] for name in after})
+        edges += [(tail, head) for tail in tails]
     return edges
 
 
-def _refuse_unclear(rows: Rows, table: Sidecar, read: set[int]) -> None:
-    """Refuse a graph that would be taken for a chain, and a chain that would fall apart."""
-    names, after = rows.columns["layer"], rows.columns["after"]
+def _check_csv_columns(rows: Rows, table: Sidecar, nodes_with_readers: set[int]) -> None:
+    """Raise `RowError` if a CSV file would probably not give the graph that the user means."""
+    names = rows.columns["layer"]
+    after = rows.columns["after"]
+
+    # Without a column `after` the layers form a chain, even if another column lists the edges.
     if after[0] is None:
-        for heading in filter(_LIKE_AFTER.fullmatch, table.content.arrays):
-            fix = "List what each layer reads in a column `after`; for a chain, drop this one."
-            raise rows.error("sidecar-array", None, f"the column `{heading}` is not read", fix)
-    for row in [row for row, own in enumerate(after) if own == ()][1:]:
-        if row not in read:  # Node `row` is the layer above.
+        for heading in table.content.arrays:
+            if _LIKE_AFTER.fullmatch(heading):
+                fix = "List what each layer reads in a column `after`; for a chain, drop this one."
+                raise rows.error("sidecar-array", None, f"the column `{heading}` is not read", fix)
+
+    # An empty cell means the input. Except for the first such cell, the user may instead mean the
+    # layer in the row above, especially if nothing else reads that layer.
+    empty_rows = [row for row, inputs in enumerate(after) if inputs == ()]
+    for row in empty_rows[1:]:
+        node_above = row  # Nodes count from 1, and rows from 0.
+        if node_above not in nodes_with_readers:
             message = f"`after` is empty, and nothing reads `{names[row - 1]}` above"
             fix = f"Write `{names[row - 1]}` or `input`; for a chain, drop the column."
             raise rows.error("sidecar-table", row, message, fix)
 
 
-def _order(rows: Rows, edges: list[tuple[int, int]]) -> list[int]:
-    """Return the topological order that is closest to that of the rows."""
-    waiting = np.bincount([head for _, head in edges]).tolist()
-    readers: list[list[int]] = [[] for _ in waiting]
+def _topological_order(rows: Rows, edges: list[tuple[int, int]]) -> list[int]:
+    """Return the nodes by Kahn's algorithm, with ties in row order. Raises `RowError` on cycles."""
+    missing_inputs = np.bincount([head for _, head in edges]).tolist()
+    readers: list[list[int]] = [[] for _ in missing_inputs]
     for tail, head in edges:
         readers[tail].append(head)
-    order, free = [], [0]
-    while free:
-        order.append(heapq.heappop(free))
-        for head in readers[order[-1]]:
-            waiting[head] -= 1
-            if not waiting[head]:
-                heapq.heappush(free, head)
-    if before := {head: tail for tail, head in edges if waiting[tail]}:
-        node = min(before)
-        while node in before:
-            node = before.pop(node)
+
+    order = []
+    ready = [0]
+    while ready:
+        node = heapq.heappop(ready)
+        order.append(node)
+        for head in readers[node]:
+            missing_inputs[head] -= 1
+            if not missing_inputs[head]:
+                heapq.heappush(ready, head)
+
+    # Each unsorted node reads another unsorted node. A walk along these edges ends at the first
+    # node that it visits twice, which lies on a cycle.
+    unsorted_input = {head: tail for tail, head in edges if missing_inputs[tail]}
+    if unsorted_input:
+        node = min(unsorted_input)
+        while node in unsorted_input:
+            node = unsorted_input.pop(node)
         message = f"`{rows.columns['layer'][node - 1]}` depends on its own output"
         raise rows.error("layer-cycle", node - 1, message, "Correct `after`, or unroll the loop.")
     return order

@@ -8,12 +8,19 @@ import numpy as np
 def draw(rng: np.random.Generator) -> dict[str, Any]:
     """Return a graph of up to seven layers, listed in any order."""
     names = ["input", *"abcdefg"[: rng.integers(1, 8)]]
-    layers = [
-        {"layer": names[at], "after": rng.choice(names[:at], rng.integers(1, 3)).tolist()}
-        | {"device": f"{rng.integers(40)} ms", "cloud": f"{rng.integers(12)} ms"}
-        | {"output": f"{rng.integers(30)} kB"}
-        for at in rng.permutation(len(names) - 1) + 1
-    ]
+
+    # A layer reads one or two of the nodes before it in `names`, so the graph has no cycle.
+    layers = []
+    for node in rng.permutation(len(names) - 1) + 1:
+        layer = {
+            "layer": names[node],
+            "after": rng.choice(names[:node], rng.integers(1, 3)).tolist(),
+            "device": f"{rng.integers(40)} ms",
+            "cloud": f"{rng.integers(12)} ms",
+            "output": f"{rng.integers(30)} kB",
+        }
+        layers.append(layer)
+
     return {
         "problem": "network_split",
         "schema_version": 1,

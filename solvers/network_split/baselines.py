@@ -1,4 +1,10 @@
-"""Splits that cut the list of layers at one place."""
+"""Baselines that put a prefix of the layers, in running order, on the device.
+
+A split is a mask [nodes] of the nodes on the device, where node 0 is the network's input. Its
+*loads* are the seconds on the device, the bytes on the link and the seconds in the cloud, and
+`instance.pace` converts them into three times. The objective is their maximum (the period) or their
+sum (the latency).
+"""
 
 from dataclasses import replace
 
@@ -14,32 +20,44 @@ from planner.solvers.contract import Answer, Run
 
 
 def answer(instance: NetworkSplit, *splits: Mask) -> Answer:
-    """Return the first of the best of some splits."""
-    names, found = instance.view.names, []
+    """Evaluate some splits and return the best; of equally good splits the first."""
+    names = instance.view.names
+    answers = []
     for local in splits:
-        plan = SplitPlan(device=tuple(names[at] for at in np.flatnonzero(local)[1:]))
-        found.append(Answer(plan=plan, objective=evaluate(instance, plan).objective.value))
-    return min(found, key=lambda each: each.objective or 0)
+        device_layers = np.flatnonzero(local)[1:]
+        plan = SplitPlan(device=tuple(names[node] for node in device_layers))
+        answers.append(Answer(plan=plan, objective=evaluate(instance, plan).objective.value))
+    return min(answers, key=lambda candidate: candidate.objective or 0)
 
 
 def prefix_loads(view: View) -> FloatArray:
-    """Return the loads (n x 3) with the nodes up to each on the device."""
+    """Return the loads [nodes, 3], where row k has the nodes 0 to k on the device."""
+    # An output that no layer reads counts as its own last reader.
     last_reader = np.arange(len(view.names))
     np.maximum.at(last_reader, view.tail, view.head)
-    sent = np.cumsum(view.output - np.bincount(last_reader, view.output)).clip(0)
-    return np.column_stack([view.device.cumsum(), sent, view.cloud.sum() - view.cloud.cumsum()])
+
+    # An output is sent from when its node joins the prefix until its last reader does. Rounding
+    # can make the running sum slightly negative.
+    no_longer_sent = np.bincount(last_reader, view.output)
+    bytes_sent = np.cumsum(view.output - no_longer_sent).clip(0)
+
+    cloud_seconds = view.cloud.sum() - view.cloud.cumsum()
+    return np.column_stack([view.device.cumsum(), bytes_sent, cloud_seconds])
 
 
 def best_prefix(instance: NetworkSplit) -> Mask:
-    """Return the best split that cuts the list in two."""
+    """Return the best split that cuts the list of layers in two."""
     times = prefix_loads(instance.view) * instance.pace
     if instance.goal == "period":
-        value = times.max(axis=1)
+        objectives = times.max(axis=1)
     else:
-        value = times.sum(axis=1)
-        value[:-1] += instance.uplink.latency
-    value[: np.flatnonzero(instance.stays)[-1]] = np.inf
-    return np.arange(len(value)) <= int(value.argmin())
+        objectives = times.sum(axis=1)
+        objectives[:-1] += instance.uplink.latency  # The longest prefix does not use the link.
+
+    # The prefix must include every node that has to stay on the device.
+    last_pinned = np.flatnonzero(instance.stays)[-1]
+    objectives[:last_pinned] = np.inf
+    return np.arange(len(objectives)) <= int(objectives.argmin())
 
 
 def single_cut(instance: NetworkSplit, run: Run) -> Answer:
@@ -58,10 +76,16 @@ def cloud(instance: NetworkSplit, run: Run) -> Answer:
 
 
 def opening(instance: NetworkSplit, run: Run) -> Answer | None:
-    """Report the best prefix; return it where no split has a higher throughput."""
-    found = single_cut(instance, run)
-    run.report("single cut", answer=found)
-    least = optimum(instance) if instance.goal == "period" and not run.stopping() else None
-    if least is not None and agrees(found.objective or 0, least):
-        return replace(found, certificate=EnumerationCertificate(value=least))
+    """Report the best prefix as an initial solution.
+
+    Return it if enumeration proves that its period is optimal. `None` lets the main method run.
+    """
+    prefix = single_cut(instance, run)
+    run.report("single cut", answer=prefix)
+    if instance.goal != "period" or run.stopping():
+        return None
+
+    best_period = optimum(instance)
+    if best_period is not None and agrees(prefix.objective or 0, best_period):
+        return replace(prefix, certificate=EnumerationCertificate(value=best_period))
     return None

@@ -1,4 +1,9 @@
-"""The integer program of `ilp` for `planner.formulate`; for latency, its three times are summed."""
+"""The integer program of a split as a PuLP model, for `planner.formulate`.
+
+`ilp.build_program` minimises the period. Its columns are `on_device` [n], `sent` [n] and the
+objective. Its first three rows say that the times of device, link and cloud are each at most the
+objective. For the latency, these rows are replaced by one that bounds their sum.
+"""
 
 from typing import Any
 
@@ -12,15 +17,23 @@ from planner.solvers.network_split.ilp import build_program
 
 
 def _build(instance: NetworkSplit) -> Formulation:
-    names, edges = instance.view.names, range(len(instance.view.tail))
-    unit = answer(instance, best_prefix(instance)).objective or 1.0
-    rows = ["device_time", "uplink_time", "cloud_time"]
-    rows += [f"{rule}_{edge}" for rule in ("no_return", "sends") for edge in edges]
-    problem, columns = to_pulp(build_program(instance, unit), "network_split", rows)
-    on_device, sent = columns[: len(names)], columns[len(names) : -1]
+    names = instance.view.names
+    edges = range(len(instance.view.tail))
+    # Times are scaled by the objective of a quick heuristic, so that the optimum is near 1.
+    time_unit = answer(instance, best_prefix(instance)).objective or 1.0
+
+    row_names = ["device_time", "uplink_time", "cloud_time"]
+    row_names += [f"no_return_{edge}" for edge in edges]
+    row_names += [f"sends_{edge}" for edge in edges]
+    problem, columns = to_pulp(build_program(instance, time_unit), "network_split", row_names)
+    on_device = columns[: len(names)]
+    sent = columns[len(names) : -1]
+    objective = columns[-1]
+
     if instance.goal == "latency":
-        problem = _for_latency(problem, columns[-1], on_device, instance.uplink.latency / unit)
-    columns[-1].name = f"scaled_{instance.goal}"
+        problem = _for_latency(problem, objective, on_device, instance.uplink.latency / time_unit)
+
+    objective.name = f"scaled_{instance.goal}"
     variables = name_variables(
         {
             "on_device": dict(zip(names, on_device, strict=True)),
@@ -39,28 +52,35 @@ def _build(instance: NetworkSplit) -> Formulation:
         variables=variables,
         objective=instance.goal,
         unit="s",
-        scale=unit,
+        scale=time_unit,
         scope="every split",
         decode=decode,
     )
 
 
-def _for_latency(period: Any, longest: Any, on_device: list[Any], round_trip: float) -> Any:
-    """Return the program with the sum of its three times in place of the longest."""
+def _for_latency(
+    period_problem: Any, objective: Any, on_device: list[Any], link_latency: float
+) -> Any:
+    """Return the program in which `objective` bounds the sum of the three times."""
     import pulp
 
-    device, uplink, cloud, *others = period.constraints()
-    problem = pulp.LpProblem(period.name, pulp.LpMinimize)
-    problem += period.objective
+    device_row, uplink_row, cloud_row, *edge_rows = period_problem.constraints()
+    problem = pulp.LpProblem(period_problem.name, pulp.LpMinimize)
+    problem += period_problem.objective
     uses_cloud = problem.add_variable("uses_cloud", 0, 1)
-    times = [pulp.LpAffineExpression(row.items(), row.constant) for row in (device, uplink, cloud)]
-    # Each of the three rows is its time less `longest`.
-    total = pulp.lpSum(time + longest for time in times) + round_trip * uses_cloud
-    problem += total <= longest, "latency"
-    for row in others:
+
+    # Each of the three rows reads `time - objective <= 0`, so adding `objective` leaves the time.
+    times = [
+        pulp.LpAffineExpression(row.items(), row.constant) + objective
+        for row in (device_row, uplink_row, cloud_row)
+    ]
+    problem += pulp.lpSum(times) + link_latency * uses_cloud <= objective, "latency"
+    for row in edge_rows:
         problem += row
-    for node, variable in enumerate(on_device):
-        problem += uses_cloud + variable >= 1, f"uses_cloud_{node}"
+
+    # The link's latency is paid as soon as one node is in the cloud.
+    for node, is_on_device in enumerate(on_device):
+        problem += uses_cloud + is_on_device >= 1, f"uses_cloud_{node}"
     return problem
 
 

@@ -11,7 +11,8 @@ def headline(instance: NetworkSplit, plan: SplitPlan, outcome: Outcome) -> Headl
     local = plan.local(view)
     device = Baseline(name="all on the device", method="device")
     cloud = Baseline(name="all in the cloud", method="cloud")
-    baselines = [device, cloud]
+
+    # A plan is not compared with the baseline that it equals.
     if local.all():
         decision = "Run all layers on the device"
         baselines = [cloud]
@@ -19,7 +20,9 @@ def headline(instance: NetworkSplit, plan: SplitPlan, outcome: Outcome) -> Headl
         decision = "Run all layers in the cloud"
         baselines = [device]
     else:
-        decision = f"Split after {named([view.names[at] for at in view.sent(local)])}"
+        decision = f"Split after {named([view.names[node] for node in view.sent(local)])}"
+        baselines = [device, cloud]
+
     return Headline(
         decision=decision,
         outcome="latency {}" if outcome.objective == "latency" else "one result every {}",

@@ -1,10 +1,24 @@
-"""The least period, which is NP-hard: with free tensors, parallel layers are a partition."""
+"""The split with the highest throughput, by an integer program.
+
+Device, link and cloud work as a pipeline, whose *period* T is the longest of their three times.
+Minimising T is NP-hard: if tensors cost nothing to send, parallel layers pose the partition
+problem. With x_v = 1 for a node on the device, and s_v = 1 if its output is sent, the program is
+
+    minimise T subject to
+        sum of device_v x_v              <= T
+        sum of output_v s_v / bandwidth  <= T
+        sum of cloud_v (1 - x_v)         <= T
+        0 <= x_u - x_v <= s_u               for each layer v that reads the output of u.
+
+The solver's own bound cannot be verified, so the certificate is computed separately.
+"""
 
 from dataclasses import replace
 
 import numpy as np
 from scipy import sparse
 
+from planner.models.base.arrays import FloatArray
 from planner.models.network_split.certificate import EnumerationCertificate, FlowCertificate
 from planner.models.network_split.enumeration import optimum
 from planner.models.network_split.instance import NetworkSplit
@@ -16,53 +30,77 @@ from planner.solvers.network_split.min_cut import minimum_cut
 
 
 def solve(instance: NetworkSplit, run: Run) -> Answer:
-    """Return the best split, proved by enumeration, or else bounded by a flow."""
+    """Return the best split, proved by enumeration or, for large graphs, bounded by a flow."""
+    # The best prefix of the layers is the first candidate, and its period scales the program.
     splits = [best_prefix(instance)]
-    unit = answer(instance, *splits).objective or 1.0
-    program = build_program(instance, unit)
+    time_unit = answer(instance, *splits).objective or 1.0
+    program = build_program(instance, time_unit)
+
     proof: EnumerationCertificate | FlowCertificate
-    if (least := optimum(instance)) is not None:
-        proof = EnumerationCertificate(value=least)
+    enumerated_optimum = optimum(instance)
+    if enumerated_optimum is not None:
+        proof = EnumerationCertificate(value=enumerated_optimum)
     else:
-        # The period is at least any mean of the three times; the relaxation knows the best.
-        duals = solve_linear(replace(program, integral=program.integral & False), run=run).duals
-        weights = np.ones(3) if duals is None else (-duals[:3]).clip(1e-12)
+        # The period is at least any weighted mean of the three times, and a minimum cut minimises
+        # such a mean. `pace` converts the load of device, link and cloud into seconds.
+        weights = _best_weights(program, run)
         local, flow = minimum_cut(instance.view, instance.stays, weights * instance.pace)
         proof = FlowCertificate(flow=flow, weights=tuple(weights.tolist()))
         splits.append(local)
     run.report("bound", answer=replace(answer(instance, *splits), certificate=proof))
+
     outcome = solve_linear(program, run=run)
     if outcome.values is not None:
-        splits.append(outcome.values[program.integral] > 0.5)
+        on_device = outcome.values[program.integral]
+        splits.append(on_device > 0.5)
+
+    solver_bound = None
+    if outcome.bound and enumerated_optimum is None:
+        solver_bound = outcome.bound * time_unit
     return replace(
         answer(instance, *splits),
         certificate=proof,
-        solver_bound=outcome.bound * unit if outcome.bound and least is None else None,
+        solver_bound=solver_bound,
         solver=f"{outcome.backend} {outcome.version}",
         stopped_by=outcome.stopped_by,
         backends=outcome.backends,
     )
 
 
-def build_program(instance: NetworkSplit, unit: float) -> Linear:
-    """Return the program over: on the device (n), output sent (n), the period in `unit`s."""
-    view, n = instance.view, len(instance.view.names)
-    nodes, period = sparse.identity(n, format="csr"), -np.ones((1, 1))
-    crosses = nodes[view.tail] - nodes[view.head]
-    rows = [
-        [view.device[None] / unit, None, period],
-        [None, view.output[None] * instance.pace[1] / unit, period],
-        [-view.cloud[None] / unit, None, period],
-        [-crosses, None, None],
-        [crosses, -nodes[view.tail], None],
+def _best_weights(program: Linear, run: Run) -> FloatArray:
+    """Return positive weights [3] of the times: the duals of their rows in the LP relaxation."""
+    relaxation = replace(program, integral=np.zeros_like(program.integral))
+    duals = solve_linear(relaxation, run=run).duals
+    if duals is None:
+        return np.ones(3)
+    return (-duals[:3]).clip(1e-12)
+
+
+def build_program(instance: NetworkSplit, time_unit: float) -> Linear:
+    """Return the program with the columns x [n], s [n] and T, in multiples of `time_unit`."""
+    view = instance.view
+    n = len(view.names)
+    _, seconds_per_byte, _ = instance.pace
+
+    # Row e of `crosses` is x_u - x_v for the edge e from u to v.
+    identity = sparse.identity(n, format="csr")
+    crosses = identity[view.tail] - identity[view.head]
+    minus_period = -np.ones((1, 1))
+    blocks = [
+        [view.device[None] / time_unit, None, minus_period],
+        [None, view.output[None] * seconds_per_byte / time_unit, minus_period],
+        [-view.cloud[None] / time_unit, None, minus_period],
+        [-crosses, None, None],  # No layer on the device reads from the cloud.
+        [crosses, -identity[view.tail], None],  # A tensor that crosses is sent.
     ]
-    upper = np.r_[0, 0, -view.cloud.sum() / unit, np.zeros(2 * len(view.tail))]
+    row_upper = np.r_[0, 0, -view.cloud.sum() / time_unit, np.zeros(2 * len(view.tail))]
+
     return make_linear(
-        np.r_[np.zeros(2 * n), 1],
-        sparse.bmat(rows),
-        np.full(len(upper), -np.inf),
-        upper,
-        np.r_[instance.stays, np.zeros(n + 1)],
-        np.r_[np.ones(2 * n), np.inf],
-        np.arange(2 * n + 1) < n,
+        cost=np.r_[np.zeros(2 * n), 1],
+        matrix=sparse.bmat(blocks),
+        row_lower=np.full(len(row_upper), -np.inf),
+        row_upper=row_upper,
+        col_lower=np.r_[instance.stays, np.zeros(n + 1)],  # x = 1 if the node must stay.
+        col_upper=np.r_[np.ones(2 * n), np.inf],
+        integrality=np.arange(2 * n + 1) < n,
     )

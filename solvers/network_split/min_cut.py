@@ -1,4 +1,10 @@
-"""The least latency by a maximum flow, at one bandwidth and at all."""
+"""The split with the lowest latency, as a minimum cut, at one bandwidth or at all bandwidths.
+
+A split is a mask [n] of the nodes on the device. `network` builds a flow network with the source 0
+and the sink 2n, whose first n nodes are the input and the layers. A cut puts those on the source's
+side on the device, and its capacity is the time on device, link and cloud. It leaves out the link's
+fixed latency, which every split pays unless all layers are on the device.
+"""
 
 from dataclasses import replace
 
@@ -14,62 +20,101 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.network_split.baselines import answer
 
 MOST_EDGES = 3_000
-"""Up to which the cuts of all bandwidths are found in seconds."""
+"""Up to this many edges, `by_bandwidth` takes only seconds."""
+_FLOW_BITS = 28
+"""A round of `minimum_cut` sends at most 2 ** `_FLOW_BITS` units, which is safe in 32 bits."""
 
 
 def solve(instance: NetworkSplit, run: Run) -> Answer:
-    """Return the minimum cut or, where the link's latency eats its gain, all on the device."""
+    """Return the minimum cut, or all layers on the device if that saves enough link latency."""
     local, flow = minimum_cut(instance.view, instance.stays, instance.pace)
-    found, backends = answer(instance, local | True, local), {"scipy": scipy.__version__}
-    return replace(found, certificate=FlowCertificate(flow=flow), backends=backends)
+    all_on_device = np.ones_like(local)
+    return replace(
+        answer(instance, all_on_device, local),
+        certificate=FlowCertificate(flow=flow),
+        backends={"scipy": scipy.__version__},
+    )
 
 
-def minimum_cut(view: View, stays: Mask, prices: FloatArray) -> tuple[Mask, FloatArray]:
-    """Return the split with the least priced loads, and a flow of that value on `network`."""
-    tail, head, capacity = network(view, stays, prices)
-    ends, sink = np.array([np.r_[tail, head], np.r_[head, tail]], np.int32), 2 * len(stays)
-    flow, near = np.zeros(len(tail)), np.arange(sink + 1) < sink
-    # SciPy counts in 32 bits: each round sends, in a finer unit, the last cut's residual capacity.
+def minimum_cut(view: View, must_stay: Mask, prices: FloatArray) -> tuple[Mask, FloatArray]:
+    """Return the cheapest split, and a maximum flow [arcs] that proves its cost.
+
+    `must_stay` [n] marks the nodes that may not leave the device. `prices` has the cost of a
+    second on the device, of a byte on the link and of a second in the cloud.
+
+    SciPy's maximum flow needs 32-bit integer capacities, so this uses capacity scaling: each round
+    solves the residual network in a finer unit.
+    """
+    tail, head, capacity = network(view, must_stay, prices)
+    n = len(must_stay)
+    source, sink = 0, 2 * n
+    nodes = np.arange(sink + 1)
+
+    # The residual network has each arc forwards and then backwards.
+    residual_tail = np.r_[tail, head].astype(np.int32)
+    residual_head = np.r_[head, tail].astype(np.int32)
+
+    flow = np.zeros(len(tail))
+    source_side = nodes != sink
     while True:
+        # No more flow can be added than the residual capacity of the current cut.
         residual = np.r_[capacity - flow, flow]
-        missing = residual[near[ends[0]] & ~near[ends[1]]].sum()
-        if missing <= 1e-10 * flow[head == sink].sum():
-            return near[: len(stays)], flow
-        unit = 2 ** np.ceil(np.log2(missing) - 28)
-        limits = np.minimum(residual / unit, 2**29).astype(np.int32)
-        graph = sparse.csr_array((limits, tuple(ends)), shape=(sink + 1, sink + 1))
-        more = csgraph.maximum_flow(graph, 0, sink).flow
-        flow = (flow + unit * np.asarray(more[tail, head]).ravel()).clip(0, capacity)
-        reached = csgraph.breadth_first_order(graph > more, 0, return_predecessors=False)
-        near = np.isin(np.arange(sink + 1), reached)
+        gap = residual[source_side[residual_tail] & ~source_side[residual_head]].sum()
+        if gap <= 1e-10 * flow[head == sink].sum():
+            return source_side[:n], flow
+
+        # An arc with twice the gap is never saturated, so larger capacities can be clipped.
+        unit = 2 ** np.ceil(np.log2(gap) - _FLOW_BITS)
+        units = np.minimum(residual / unit, 2 ** (_FLOW_BITS + 1)).astype(np.int32)
+        graph = sparse.csr_array(
+            (units, (residual_tail, residual_head)), shape=(sink + 1, sink + 1)
+        )
+        added = csgraph.maximum_flow(graph, source, sink).flow
+        flow = (flow + unit * np.asarray(added[tail, head]).ravel()).clip(0, capacity)
+
+        unsaturated = graph > added
+        reached = csgraph.breadth_first_order(unsaturated, source, return_predecessors=False)
+        source_side = np.isin(nodes, reached)
 
 
 def by_bandwidth(instance: NetworkSplit) -> list[tuple[float, Mask]]:
-    """Return (bandwidth, the split with the least latency from there on), rising from zero.
+    """Return pairs of a bandwidth in byte/s and the fastest split from there on, rising from zero.
 
-    A split's latency is a line in 1 / bandwidth. Where two known lines cross, a minimum cut finds
-    a lower one or shows that there is none (the method of Eisner and Severance).
+    A split's latency, fixed time + bytes / bandwidth, is a line in 1 / bandwidth. Where two known
+    lines cross, a minimum cut finds a lower one or shows that there is none (the method of Eisner
+    and Severance).
     """
     view = instance.view
 
-    def line(local: Mask) -> tuple[float, float]:
-        device, sent, cloud = view.loads(local).tolist()
-        return device + cloud + (0 if local.all() else instance.uplink.latency), sent
+    def fixed_time_and_bytes(local: Mask) -> tuple[float, float]:
+        device_time, bytes_sent, cloud_time = view.loads(local).tolist()
+        link_latency = 0 if local.all() else instance.uplink.latency
+        return device_time + cloud_time + link_latency, bytes_sent
 
-    def best(per_byte: float) -> Mask:
-        return minimum_cut(view, view.pinned, np.array([1, per_byte, 1]))[0]
+    def best_split(seconds_per_byte: float) -> Mask:
+        local, _ = minimum_cut(view, view.pinned, np.array([1, seconds_per_byte, 1]))
+        return local
 
-    found, ahead = [(0.0, view.pinned | True)], [best(0)]
-    while ahead:
-        (slow, few), (fast, many) = line(found[-1][1]), line(ahead[-1])
-        if fast >= slow * (1 - 1e-12):
-            ahead.pop()
+    # Without bandwidth all layers run on the device. `pending` is a stack of splits that are best
+    # at some higher bandwidth; at first it holds the best split for an infinitely fast link.
+    breakpoints = [(0.0, np.ones_like(view.pinned))]
+    pending = [best_split(0)]
+    while pending:
+        last_bandwidth, last_split = breakpoints[-1]
+        last_time, last_bytes = fixed_time_and_bytes(last_split)
+        next_time, next_bytes = fixed_time_and_bytes(pending[-1])
+        if next_time >= last_time * (1 - 1e-12):  # No bandwidth makes the next split faster.
+            pending.pop()
             continue
-        crossing = max(found[-1][0], (many - few) / (slow - fast))
+
+        crossing = max(last_bandwidth, (next_bytes - last_bytes) / (last_time - next_time))
         if crossing:
-            time, sent = line(between := best(1 / crossing))
-            if time + sent / crossing < (slow + few / crossing) * (1 - 1e-9):
-                ahead.append(between)
+            between = best_split(1 / crossing)
+            between_time, between_bytes = fixed_time_and_bytes(between)
+            latency_at_crossing = last_time + last_bytes / crossing
+            if between_time + between_bytes / crossing < latency_at_crossing * (1 - 1e-9):
+                pending.append(between)
                 continue
-        found.append((crossing, ahead.pop()))
-    return found
+
+        breakpoints.append((crossing, pending.pop()))
+    return breakpoints

@@ -1,5 +1,11 @@
 """The split point for the given bandwidth, and the best split at every other bandwidth."""
 
+# An example. `send` lists the tensors that are uploaded.
+#
+#     {"send": ["a"], "device": ["a"], "cloud": ["b"], "by_bandwidth": [
+#         {"from_bit_per_s": 0.0, "send": [], "device": ["a", "b"], "cloud": []},
+#         {"from_bit_per_s": 8000000.0, "send": ["a"], "device": ["a"], "cloud": ["b"]}]}
+
 from pathlib import Path
 from typing import Any
 
@@ -34,18 +40,25 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
 
     if result.value is None or result.violations:
         raise CapabilityError("the result has no feasible split; solve with `auto`")
-    view, names = instance.view, np.array(instance.view.names)
+
+    view = instance.view
+    names = np.array(view.names)
 
     def sides(local: Any) -> dict[str, Any]:
-        parts = {
-            "send": names[view.sent(local)],
-            "device": names[local][1:],
-            "cloud": names[~local],
+        """Describe a split; `local` marks the nodes on the device, the first being the input."""
+        return {
+            "send": names[view.sent(local)].tolist(),
+            "device": names[local][1:].tolist(),
+            "cloud": names[~local].tolist(),
         }
-        return {key: part.tolist() for key, part in parts.items()}
 
-    is_wanted = options.flag("by_bandwidth") or len(view.tail) <= MOST_EDGES
-    found = by_bandwidth(instance) if is_wanted else []
-    cuts = [{"from_bit_per_s": 8 * rate, **sides(local)} for rate, local in found] or None
-    data = sides(result.plan.local(view)) | {"by_bandwidth": cuts}
+    # Listing all bandwidths is slow on a graph with many edges, so there it must be asked for.
+    splits = None
+    if options.flag("by_bandwidth") or len(view.tail) <= MOST_EDGES:
+        splits = [
+            {"from_bit_per_s": 8 * bytes_per_second, **sides(local)}
+            for bytes_per_second, local in by_bandwidth(instance)
+        ]
+
+    data = sides(result.plan.local(view)) | {"by_bandwidth": splits}
     return write_file(path, json_text(data) + "\n")
