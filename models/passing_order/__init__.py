@@ -1,4 +1,4 @@
-"""Robots on fixed paths: what a fleet, its passing orders and a proof are."""
+"""The passing orders of robots on fixed paths: instance, plan and certificate."""
 
 from planner.models.base.problem_model import ProblemModel
 from planner.models.passing_order.certificate import CERTIFICATES, check_certificate

@@ -1,6 +1,16 @@
-"""What proves a bound: free travel, the busiest place, and case distinctions within groups.
+"""Lower bounds on the arrival times of robots on fixed paths, and their verification.
 
-The check searches nothing. It replays the stored cases, which cover every plan by construction.
+An *event* is a robot's step from one leg of its path to the next, and its *head* is a tick before
+which it cannot happen. A *stay* lasts from the event at which a robot enters a shared place to the
+event at which it leaves. The *cost* of some robots is the sum or the last of their arrivals.
+
+The bound is the largest of three:
+
+1. A branch-and-bound tree for each group of robots, which ignores all robots outside the group.
+2. The queue at the busiest exclusive place, as preemptive scheduling on a single machine.
+3. The queues at several bottlenecks together, where each robot counts in only one queue.
+
+Verification searches nothing. It replays the stored branchings, each of which covers every plan.
 """
 
 import heapq
@@ -53,10 +63,12 @@ CERTIFICATES = (CasesCertificate,)
 
 
 class Case(NamedTuple):
-    """The earliest ticks of the events of a group under some decisions, and their arcs by tail."""
+    """A node of a group's branch-and-bound tree: some orders are decided, and the others open."""
 
     times: dict[int, int]
+    """The earliest tick of each event of the group."""
     arcs: dict[int, tuple[Arc, ...]]
+    """The arcs (earlier event, later event, minimum gap) of the decisions, by earlier event."""
 
     @classmethod
     def root(cls, view: View, heads: list[int], robots: Sequence[int]) -> "Case":
@@ -64,41 +76,60 @@ class Case(NamedTuple):
         return cls({event: heads[event] for robot in robots for event in view.events[robot]}, {})
 
     def split(self, view: View, stays: Sequence[int]) -> Iterator["Case"]:
-        """Yield the cases that do not lock: of k + 1 stays where k fit, one follows another."""
+        """Yield the children that do not deadlock.
+
+        `stays` are k + 1 stays in a place for k robots, so one of them must follow another.
+        """
         for u, v in permutations(stays, 2):
-            case = Case(self.times.copy(), self.arcs.copy())
-            needs = (view.arcs(*pair) for pair in view.stretch(u, v))
-            if all(arcs is not None and all(case._add(view, a) for a in arcs) for arcs in needs):
-                yield case
+            child = Case(self.times.copy(), self.arcs.copy())
+            if child._put_before(view, u, v):
+                yield child
+
+    def _put_before(self, view: View, u: int, v: int) -> bool:
+        """Decide that stay u comes before stay v; return false if that deadlocks."""
+        # The two robots must keep this order along the whole stretch of places that they share.
+        for ahead, behind in view.stretch(u, v):
+            arcs = view.arcs(ahead, behind)
+            if arcs is None or not all(self._add(view, arc) for arc in arcs):
+                return False
+        return True
 
     def _add(self, view: View, arc: Arc) -> bool:
-        """Add an arc and delay what follows it; false if that comes round to its own tail."""
-        (times, arcs), free, queue = self, view.free, [arc]
-        arcs[arc[0]] = (*arcs.get(arc[0], ()), arc)
-        for a, b, length in queue:
-            delay = times[a] + length - free[b]
-            for event in range(b, view.events[view.owner[b]].stop):
-                if free[event] + delay <= times[event]:
+        """Add an arc and propagate its delay; return false if that delays the arc's own origin."""
+        times, arcs = self.times, self.arcs
+        unhindered = view.unhindered  # The tick of each event if nobody waits.
+        origin, _, _ = arc
+        arcs[origin] = (*arcs.get(origin, ()), arc)
+
+        queue = [arc]
+        for earlier, later, gap in queue:
+            # Delay the rest of the robot's path, up to the first event that is late enough.
+            delay = times[earlier] + gap - unhindered[later]
+            for event in range(later, view.events[view.robot_of[later]].stop):
+                if unhindered[event] + delay <= times[event]:
                     break
-                if event == arc[0]:
+                if event == origin:
                     return False
-                times[event] = free[event] + delay
+                times[event] = unhindered[event] + delay
                 if event in arcs:
                     queue += arcs[event]
         return True
 
 
 def free_travel(view: View) -> list[int]:
-    """Return the heads: ticks before which no event can be. Raises `BlockedError`.
+    """Return the head of each event. Raises `BlockedError` if every plan deadlocks.
 
-    Robots wait only for those who start in their way, and for those who must pass where they end.
+    Only the orders that all plans share count: a robot that starts inside a place comes first
+    there, and one that ends inside comes last.
     """
     forced: set[tuple[int, int]] = set()
     for u, stay in enumerate(view.stays):
-        if (stay.first or stay.last) and view.capacity[stay.place] == 1:
-            for v in view.stays_in[stay.place]:
-                if u != v and (pair := (u, v) if stay.first else (v, u)) not in forced:
-                    forced.update(view.stretch(*pair))
+        if not (stay.starts_inside or stay.ends_inside) or view.capacity[stay.place] > 1:
+            continue
+        for v in view.stays_in[stay.place]:
+            pair = (u, v) if stay.starts_inside else (v, u)
+            if u != v and pair not in forced:
+                forced.update(view.stretch(*pair))
     return earliest(view, waits_for(view, sorted(forced)))
 
 
@@ -110,27 +141,34 @@ class Passage(NamedTuple):
     hold: int
     """How long it keeps others out."""
     tail: int
-    """From the end of that to its arrival; negative if it arrives before."""
+    """From the end of the hold to the robot's arrival; negative if it arrives before."""
 
 
 def _single_machine(view: View, passages: list[Passage]) -> int:
-    """Return the least cost of the arrivals if passages could be interrupted.
+    """Return the minimum cost of the arrivals if passages could be interrupted.
 
-    Then the shortest remaining one first is best for the sum, the longest tail for the makespan.
+    A priority rule is then optimal: the shortest remaining hold first for the sum of the arrivals,
+    and the longest tail first for the makespan.
     """
-    due = sorted(passages, reverse=True)
-    queue: list[tuple[int, int, int]] = []
-    clock, arrivals = 0, []
-    while due or queue:
-        if due and (not queue or due[-1].head <= clock):
-            head, rest, tail = due.pop()
+    unreleased = sorted(passages, reverse=True)  # The next one is at the end.
+    waiting: list[tuple[int, int, int]] = []  # A heap of (priority, remaining hold, tail).
+    clock = 0
+    arrivals = []
+    while unreleased or waiting:
+        if unreleased and (not waiting or unreleased[-1].head <= clock):
+            # Release the next passage, after idling if nobody waits.
+            head, remaining, tail = unreleased.pop()
             clock = max(clock, head)
         else:
-            _, rest, tail = heapq.heappop(queue)
-            served = min(rest, due[-1].head - clock) if due else rest
-            clock, rest = clock + served, rest - served
-        if rest:
-            heapq.heappush(queue, (rest if view.is_mean else -tail, rest, tail))
+            # Serve the most urgent passage until it ends or the next one is released.
+            _, remaining, tail = heapq.heappop(waiting)
+            served = min(remaining, unreleased[-1].head - clock) if unreleased else remaining
+            clock += served
+            remaining -= served
+
+        if remaining:
+            priority = remaining if view.is_mean else -tail
+            heapq.heappush(waiting, (priority, remaining, tail))
         else:
             arrivals.append(clock + tail)
     return view.combine(arrivals)
@@ -138,26 +176,28 @@ def _single_machine(view: View, passages: list[Passage]) -> int:
 
 def last_stays(view: View, place: str) -> dict[int, Stay]:
     """Return each robot's last stay in a place."""
-    return {view.stays[at].robot: view.stays[at] for at in view.stays_in[place]}
+    return {view.stays[index].robot: view.stays[index] for index in view.stays_in[place]}
 
 
 def queue_cost(view: View, heads: list[int], place: str, stays: Collection[Stay]) -> int:
-    """Return the least cost of the robots of these stays in an exclusive place or a lane.
-
-    Each end of a lane is like an exclusive place that a robot holds for the headway.
-    """
+    """Return a lower bound on the cost of the robots of `stays` in an exclusive place or a lane."""
+    # Each end of a lane is like an exclusive place that a robot holds for the headway.
     if place in view.lanes:
-        ends = [stay.enter for stay in stays], [stay.leave for stay in stays]
-        points = [
-            [Passage(heads[at], view.headway, view.tail(at) - view.headway) for at in events]
-            for events in ends
-        ]
-        return max(_single_machine(view, passages) for passages in points)
+        costs = []
+        for events in ([stay.enter for stay in stays], [stay.leave for stay in stays]):
+            passages = [
+                Passage(heads[event], hold=view.headway, tail=view.remaining(event) - view.headway)
+                for event in events
+            ]
+            costs.append(_single_machine(view, passages))
+        return max(costs)
+
+    # A robot blocks an exclusive place for the clearance after it has driven on.
     passages = [
         Passage(
             head=heads[stay.enter],
-            hold=view.free[stay.leave] - view.free[stay.enter] + view.clearance,
-            tail=view.tail(stay.leave) - view.clearance,
+            hold=view.unhindered[stay.leave] - view.unhindered[stay.enter] + view.clearance,
+            tail=view.remaining(stay.leave) - view.clearance,
         )
         for stay in stays
     ]
@@ -165,72 +205,89 @@ def queue_cost(view: View, heads: list[int], place: str, stays: Collection[Stay]
 
 
 def place_bound(view: View, heads: list[int]) -> int:
-    """Return the least cost if robots queued only at the worst exclusive place."""
-    best = unhindered = view.cost(heads)
+    """Return the fleet's cost if robots queued only at the worst exclusive place."""
+    cost_without_queues = view.cost(heads)
+    bound = cost_without_queues
     for place in view.exclusive:
         stays = last_stays(view, place)
-        others = unhindered - view.cost(heads, stays) if view.is_mean else 0
-        best = max(best, others + queue_cost(view, heads, place, stays.values()))
-    return best
+        other_robots = 0
+        if view.is_mean:
+            other_robots = cost_without_queues - view.cost(heads, stays.keys())
+        bound = max(bound, other_robots + queue_cost(view, heads, place, stays.values()))
+    return bound
 
 
 def bottleneck_bound(view: View, heads: list[int], places: Sequence[str]) -> int:
-    """Return the least cost if each robot queued only at the first of these places it passes."""
-    alone, costs = set(range(len(view.names))), []
+    """Return the fleet's cost if each robot queued only at the first of `places` that it uses."""
+    uncounted = set(range(len(view.names)))
+    costs = []
     for place in places:
-        stays = {robot: stay for robot, stay in last_stays(view, place).items() if robot in alone}
-        costs.append(queue_cost(view, heads, place, stays.values()))
-        alone.difference_update(stays)
-    return view.combine([*costs, view.cost(heads, alone)])
+        stays = [stay for stay in last_stays(view, place).values() if stay.robot in uncounted]
+        costs.append(queue_cost(view, heads, place, stays))
+        uncounted.difference_update(stay.robot for stay in stays)
+    return view.combine([*costs, view.cost(heads, uncounted)])
 
 
 def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> CheckedBound:
-    """Return the bound in seconds, or that every order locks; computed in whole ticks."""
+    """Return the bound in seconds, or that every order deadlocks; computed in integer ticks."""
     view = instance.view
     try:
         heads = free_travel(view)
     except BlockedError as error:
-        return _locked(str(error))
+        return _infeasible(str(error))
     if not all(view.capacity.get(place) == 1 for place in certificate.bottlenecks):
         return refused("certificate-shape", "a bottleneck is no shared lane or exclusive place")
-    alone, costs = set(range(len(view.names))), []
+
+    # A group costs at least as much as the cheapest leaf of its tree.
+    ungrouped = set(range(len(view.names)))
+    group_costs = []
     for group in certificate.groups:
         robots = set(group.robots)
-        cases = _open_cases(view, heads, group) if robots <= alone else None
-        if cases is None:
+        leaves = _leaves(view, heads, group) if robots <= ungrouped else None
+        if leaves is None:
             return refused("certificate-shape", "groups overlap, or a split does not fit its group")
-        if not cases:
-            places = dict.fromkeys(view.stays[split[1]].place for split in group.splits)
+        if not leaves:  # Every branch deadlocks.
+            places = dict.fromkeys(view.stays[stay].place for _, stay, *_ in group.splits)
             names = ", ".join(view.names[robot] for robot in group.robots)
-            return _locked(f"{names} at {', '.join(places)}")
-        alone -= robots
-        costs.append(min(view.cost(case.times, robots) for case in cases))
+            return _infeasible(f"{names} at {', '.join(places)}")
+        ungrouped -= robots
+        group_costs.append(min(view.cost(leaf.times, robots) for leaf in leaves))
+
     cost = max(
-        view.combine([*costs, view.cost(heads, alone)]),
+        view.combine([*group_costs, view.cost(heads, ungrouped)]),
         place_bound(view, heads),
         bottleneck_bound(view, heads, certificate.bottlenecks),
     )
     value = view.objective(cost)
-    if certificate.value is None:
+
+    if certificate.value is None:  # The certificate claims that every order deadlocks.
         return refused("certificate-kind", "every group has a leaf without deadlock")
-    wrong = tuple(compare_values(instance.objective, certificate.value, value))
-    return CheckedBound(bounds={instance.objective: lower(value)}, violations=wrong)
+    mismatches = tuple(compare_values(instance.objective, certificate.value, value))
+    return CheckedBound(bounds={instance.objective: lower(value)}, violations=mismatches)
 
 
-def _open_cases(view: View, heads: list[int], group: Group) -> list[Case] | None:
-    """Return the leaves of a tree; `None` where one of its splits might leave out a plan."""
-    places = {at: view.stays[at].place for robot in group.robots for at in view.stays_of[robot]}
-    cases, count = {0: Case.root(view, heads, group.robots)}, 1
+def _leaves(view: View, heads: list[int], group: Group) -> list[Case] | None:
+    """Replay a group's tree and return its leaves; `None` if a split might leave out a plan."""
+    place_of = {
+        stay: view.stays[stay].place for robot in group.robots for stay in view.stays_of[robot]
+    }
+    leaves = {0: Case.root(view, heads, group.robots)}
+    node_count = 1
     for split in group.splits:
+        # A split names a leaf, and then k + 1 distinct stays of the group in one place for k.
         stays = split[1:]
-        named = {places.get(at, "") for at in stays}
-        if len(named) != 1 or split[0] not in cases:
+        places = {place_of.get(stay, "") for stay in stays}
+        if len(places) != 1 or split[0] not in leaves:
             return None
-        if not len(stays) == len(set(stays)) == view.capacity.get(named.pop(), math.inf) + 1:
+        capacity = view.capacity.get(places.pop(), math.inf)
+        if not len(stays) == len(set(stays)) == capacity + 1:
             return None
-        for case in cases.pop(split[0]).split(view, stays):
-            cases[count], count = case, count + 1
-    return list(cases.values())
+
+        parent = leaves.pop(split[0])
+        for child in parent.split(view, stays):
+            leaves[node_count] = child
+            node_count += 1
+    return list(leaves.values())
 
 
 def always_locks(where: str) -> Reason:
@@ -242,5 +299,5 @@ def always_locks(where: str) -> Reason:
     return Reason(code="always-locks", constraint="robots", where=where, message=message)
 
 
-def _locked(where: str) -> CheckedBound:
+def _infeasible(where: str) -> CheckedBound:
     return CheckedBound(bounds={}, infeasible=True, reasons=(always_locks(where),))

@@ -1,4 +1,9 @@
-"""Where robots that keep every rule of the instance would still collide."""
+"""Warnings about robots that keep every rule of the instance but would still collide.
+
+A *stay* is a robot's time in a shared place, from its event `enter` to its event `leave`, and
+`times` gives the tick of each event. A *lane* is a place that robots may be in together, as long as
+they leave in their order of entry.
+"""
 
 from collections.abc import Iterator
 from itertools import pairwise, product
@@ -26,15 +31,19 @@ WARNINGS = {
 
 
 def swaps(view: View, times: Times) -> list[str]:
-    """Describe each exchange of places in no time; `times` are ticks by event."""
-    return [
-        _meeting(view, one, other)
-        for place in (view.stays_in if view.swaps else ())
-        for one, other in _consecutive(view, times, place)
-        if one.robot < other.robot
-        and times[one.leave] == times[other.enter]
-        and view.head_on(one, other)
-    ]
+    """Describe each pair of robots that exchange their places in the same instant."""
+    if not view.allows_swaps:
+        return []
+
+    meetings = []
+    for place in view.stays_in:
+        for ahead, behind in _consecutive(view, times, place):
+            # A swap shows in both of its places, with the robots reversed. Count only one.
+            if ahead.robot >= behind.robot:
+                continue
+            if times[ahead.leave] == times[behind.enter] and view.head_on(ahead, behind):
+                meetings.append(_meeting(view, ahead, behind))
+    return meetings
 
 
 def collision_warnings(view: View, times: Times, swapped: list[str]) -> Iterator[PlanWarning]:
@@ -45,28 +54,32 @@ def collision_warnings(view: View, times: Times, swapped: list[str]) -> Iterator
             "`swaps: false` or a `clearance` forbids that."
         )
         yield PlanWarning(code="robots-swap", field="swaps", message=message)
-    together = [
-        (one, other)
+
+    together_in_lane = [
+        (ahead, behind)
         for lane in sorted(view.lanes & view.stays_in.keys())
-        for one, other in _consecutive(view, times, lane)
-        if times[other.enter] < times[one.leave]
+        for ahead, behind in _consecutive(view, times, lane)
+        if times[behind.enter] < times[ahead.leave]
     ]
-    for one, other in together:
-        if times[one.enter] == times[other.enter] or times[one.leave] == times[other.leave]:
+    if not together_in_lane:
+        return
+
+    for ahead, behind in together_in_lane:
+        if times[ahead.enter] == times[behind.enter] or times[ahead.leave] == times[behind.leave]:
             message = (
                 "Robots enter or leave a lane in the same instant, such as "
-                f"{_meeting(view, one, other)}. Set `headway` to the time they must keep apart."
+                f"{_meeting(view, ahead, behind)}. Set `headway` to the time they must keep apart."
             )
             yield PlanWarning(code="headway-zero", field="headway", message=message)
             break
-    leg_at = {event: leg for _, leg, event in view.visits} if together else {}
-    for one, other in together:
-        ahead = _directions(view, one, leg_at)
-        behind = _directions(view, other, leg_at)
-        if any((after, before) in ahead for before, after in behind):
-            field = f"places.{one.place}.following"
+
+    leg_at = {event: leg for _, leg, event in view.visits}
+    for ahead, behind in together_in_lane:
+        directions = _directions(view, ahead, leg_at)
+        if any((end, start) in directions for start, end in _directions(view, behind, leg_at)):
+            field = f"places.{ahead.place}.following"
             message = (
-                f"Robots meet head-on in a one-way lane, such as {_meeting(view, one, other)}. "
+                f"Robots meet head-on in a one-way lane, such as {_meeting(view, ahead, behind)}. "
                 f"Remove `{field}`, or use one lane per direction."
             )
             yield PlanWarning(code="lane-two-way", field=field, message=message)
@@ -74,21 +87,27 @@ def collision_warnings(view: View, times: Times, swapped: list[str]) -> Iterator
 
 
 def _consecutive(view: View, times: Times, place: str) -> Iterator[tuple[Stay, Stay]]:
-    stays = (view.stays[at] for at in view.stays_in[place])
+    """Return the pairs of stays that enter a place one directly after the other."""
+    stays = (view.stays[index] for index in view.stays_in[place])
     return pairwise(sorted(stays, key=lambda stay: times[stay.enter]))
 
 
-def _meeting(view: View, one: Stay, other: Stay) -> str:
-    return f"{view.names[one.robot]} and {view.names[other.robot]} at {one.place}"
+def _meeting(view: View, ahead: Stay, behind: Stay) -> str:
+    return f"{view.names[ahead.robot]} and {view.names[behind.robot]} at {ahead.place}"
 
 
 def _directions(view: View, stay: Stay, leg_at: dict[int, int]) -> set[tuple[str, str]]:
-    """Return the pairs (place before, place after) of a stay; `leg_at` maps events to visits."""
+    """Return the pairs (place before, place after) of a stay; none at an end of the path.
+
+    `leg_at` maps an event to the leg of the path that begins at it.
+    """
     path = view.fields.robots[stay.robot].path
-    first = leg_at[stay.enter]
-    last = leg_at[stay.leave - 1]
-    if first == 0 or last == len(path) - 1:
+    first_leg = leg_at[stay.enter]
+    last_leg = leg_at[stay.leave - 1]
+    if first_leg == 0 or last_leg == len(path) - 1:
         return set()
-    before = set(path[first - 1].places)
-    after = set(path[last + 1].places)
+
+    # A place that the robot occupies both before and after says nothing about its direction.
+    before = set(path[first_leg - 1].places)
+    after = set(path[last_leg + 1].places)
     return set(product(before - after, after - before))

@@ -1,4 +1,8 @@
-"""What passing orders are worth, from the instance and the plan alone."""
+"""The arrival and waiting times that passing orders give, from the instance and plan alone.
+
+Each robot's path is a sequence of *events*, of which the last is its arrival. `earliest` computes
+their times in integer ticks, and `view.unhindered` has these times for a robot that never waits.
+"""
 
 from planner.models.base.evaluation import Evaluation, Metric, Objective
 from planner.models.base.measures import Measure
@@ -37,29 +41,35 @@ METRICS = {
 
 def evaluate(instance: PassingOrder, plan: OrdersPlan) -> Evaluation:
     """Return objective and metrics in seconds, with every visit as early as the orders allow."""
-    view, name = instance.view, instance.objective
+    view = instance.view
     try:
         times = earliest(view, waits_of(view, plan))
     except BlockedError as error:
-        unknown = Objective(name=name, value=None, unit="s")
+        unknown = Objective(name=instance.objective, value=None, unit="s")
         return Evaluation(objectives=(unknown,), metrics={}, violations=(error.violation,))
-    arrivals = [times[own[-1]] for own in view.events]
-    lost = [times[own[-1]] - view.free[own[-1]] for own in view.events]
-    swapped = swaps(view, times)
+
+    # The orders list every stay in a shared place, and may list more than that.
     notes = []
-    if passed := sum(map(len, plan.orders.values())) - len(view.stays):
+    surplus_entries = sum(map(len, plan.orders.values())) - len(view.stays)
+    if surplus_entries:
         notes.append(
-            f"Entries of the orders that are on no path count as already passed: {passed}."
+            f"Entries of the orders that are on no path count as already passed: {surplus_entries}."
         )
+
+    arrival_events = [events[-1] for events in view.events]
+    arrivals = [times[event] for event in arrival_events]
+    waits = [times[event] - view.unhindered[event] for event in arrival_events]
+    swapped = swaps(view, times)
     metrics: dict[str, Metric] = {
         "mean_arrival": view.seconds(sum(arrivals) / len(arrivals)),
         "makespan": view.seconds(max(arrivals)),
-        "mean_wait": view.seconds(sum(lost) / len(lost)),
-        "longest_wait": view.seconds(max(lost)),
+        "mean_wait": view.seconds(sum(waits) / len(waits)),
+        "longest_wait": view.seconds(max(waits)),
         "swaps": len(swapped),
-        "arrivals": [view.seconds(each) for each in arrivals],
+        "arrivals": [view.seconds(arrival) for arrival in arrivals],
     }
-    objective = Objective(name=name, value=view.objective(view.cost(times)), unit="s")
+
+    objective = Objective(name=instance.objective, value=view.objective(view.cost(times)), unit="s")
     warnings = tuple(collision_warnings(view, times, swapped))
     return Evaluation(
         objectives=(objective,), metrics=metrics, notes=tuple(notes), warnings=warnings

@@ -1,4 +1,4 @@
-"""What a user writes: robots, their paths, and the rules of the places."""
+"""The input fields: robots, their paths, and the rules of the places."""
 
 from typing import Annotated, Literal
 

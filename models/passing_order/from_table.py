@@ -15,16 +15,20 @@ def from_table(instance: PassingOrder, table: EditedTable) -> OrdersPlan:
     """Return the orders that the columns `enters` and `leaves` give; only their ranks count."""
     view = instance.view
     places = list(view.stays_in)
-    place = table.positions("place", places)
-    robot = table.positions("robot", view.names)
+    place_of_row = table.positions("place", places)
+    robot_of_row = table.positions("robot", view.names)
 
-    def orders(times: FloatArray) -> dict[str, tuple[str, ...]]:
-        found: dict[str, list[str]] = {name: [] for name in places}
+    def orders_by(times: FloatArray) -> dict[str, tuple[str, ...]]:
+        orders: dict[str, list[str]] = {place: [] for place in places}
         for row in np.argsort(times, kind="stable"):
-            found[places[place[row]]].append(view.names[robot[row]])
-        return {name: tuple(robots) for name, robots in found.items()}
+            orders[places[place_of_row[row]]].append(view.names[robot_of_row[row]])
+        return {place: tuple(robots) for place, robots in orders.items()}
 
-    entering = orders(table.numbers("enters", DURATION))
-    halls = [name for name in places if view.capacity[name] > 1]
-    leaving = orders(table.numbers("leaves", DURATION, empty=math.inf)) if halls else {}
-    return OrdersPlan(orders=entering, leaving={name: leaving[name] for name in halls})
+    entering = orders_by(table.numbers("enters", DURATION))
+
+    # Only a hall, which holds several robots, has its own order of leaving.
+    halls = [place for place in places if view.capacity[place] > 1]
+    leaving: dict[str, tuple[str, ...]] = {}
+    if halls:
+        leaving = orders_by(table.numbers("leaves", DURATION, empty=math.inf))
+    return OrdersPlan(orders=entering, leaving={hall: leaving[hall] for hall in halls})

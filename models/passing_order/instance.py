@@ -1,4 +1,9 @@
-"""The instance of passing orders, and its cross-field validation."""
+"""The instance of passing orders, and its cross-field validation.
+
+A place holds one robot at a time, unless `places` lists it as a *lane* (`following`), which robots
+leave in their order of entry, or as a *hall* for several `robots`. The *clearance* is the time
+for which a space stays blocked after a robot has left it.
+"""
 
 import functools
 from collections import Counter
@@ -44,10 +49,13 @@ class PassingOrder(Fields):
 
     def corrected(self) -> Self:
         """Return the instance in which no robot waits for its own clearance in a hall."""
+        # The default is written into the instance only where it can matter: there is a
+        # clearance, and some robot enters a hall twice.
         if self.own_clearance is not None or not self.clearance:
             return self
         if all(place.robots == 1 for place in self.places.values()):
             return self
+
         exempt = self.model_copy(update={"own_clearance": False})
         return exempt if View(exempt).re_entry else self
 
@@ -59,12 +67,18 @@ class PassingOrder(Fields):
     def cross_check(self) -> Iterator[Issue]:
         """Yield repeated names, and the errors of `INPUT_ERRORS`."""
         yield from repeated(("robots",), (robot.name for robot in self.robots))
-        for at, robot in enumerate(self.robots):
-            for leg, visit in enumerate(robot.path[:-1] if robot.ends_inside else robot.path):
+
+        for index, robot in enumerate(self.robots):
+            # A robot that ends inside never leaves, so its last visit needs no duration.
+            passing_visits = robot.path[:-1] if robot.ends_inside else robot.path
+            for leg, visit in enumerate(passing_visits):
                 if visit.places and not microseconds(visit.time):
                     message = f"`{robot.name}` passes `{visit.places[0]}` in zero time"
-                    yield _issue("visit-instant", message, "robots", at, "path", leg, "time")
+                    yield _issue("visit-instant", message, "robots", index, "path", leg, "time")
+
         yield from self._place_issues()
+        yield from self._crowded_places("starts_inside", leg=0)
+        yield from self._crowded_places("ends_inside", leg=-1)
 
     def _place_issues(self) -> Iterator[Issue]:
         visited = {name for robot in self.robots for leg in robot.path for name in leg.places}
@@ -73,15 +87,20 @@ class PassingOrder(Fields):
                 yield _issue("place-unvisited", f"no path leads through `{name}`", "places", name)
             if place.following and place.robots > 1:
                 yield _issue("place-rules", f"`{name}` is both a lane and a hall", "places", name)
-        for field, leg in (("starts_inside", 0), ("ends_inside", -1)):
-            inside: Counter[str] = Counter()
-            for at, robot in enumerate(self.robots):
-                for name in set(robot.path[leg].places) if getattr(robot, field) else ():
-                    inside[name] += 1
-                    if inside[name] > self.places.get(name, Place()).robots:
-                        message = f"`{robot.name}` exceeds the capacity of `{name}`"
-                        yield _issue("place-crowded", message, "robots", at, field)
+
+    def _crowded_places(self, field: str, leg: int) -> Iterator[Issue]:
+        """Yield the robots with the flag `field` that overfill a place of their visit `leg`."""
+        inside: Counter[str] = Counter()
+        for index, robot in enumerate(self.robots):
+            if not getattr(robot, field):
+                continue
+            for name in set(robot.path[leg].places):
+                inside[name] += 1
+                if inside[name] > self.places.get(name, Place()).robots:
+                    message = f"`{robot.name}` exceeds the capacity of `{name}`"
+                    yield _issue("place-crowded", message, "robots", index, field)
 
 
 def _issue(code: str, message: str, *loc: str | int) -> Issue:
-    return Issue(code=code, loc=loc, message=message, fix=INPUT_ERRORS[code][2])
+    _, _, fix = INPUT_ERRORS[code]
+    return Issue(code=code, loc=loc, message=message, fix=fix)

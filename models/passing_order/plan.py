@@ -1,4 +1,13 @@
-"""The plan, and the earliest times that it allows: longest paths, or the cycle that locks."""
+"""The plan, and the earliest times that its orders allow, as longest paths.
+
+An *event* is a robot's step from one leg of its path to the next. A *stay* lasts from the event at
+which a robot enters a shared place to the event at which it leaves. A *hall* is a place for several
+robots. Times are integer ticks.
+
+`waits_of` turns the orders into arcs (earlier event, later event, minimum gap) between robots.
+`earliest` adds the arcs along each path and computes longest paths. A cycle of positive length is a
+deadlock.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -33,7 +42,7 @@ PLANS = (OrdersPlan,)
 
 
 class BlockedError(PicklableError):
-    """The orders cannot be driven."""
+    """The orders are incomplete or deadlock; `violation` says where."""
 
     def __init__(self, code: str, where: str) -> None:
         super().__init__(where)
@@ -44,32 +53,39 @@ def waits_of(view: View, plan: OrdersPlan) -> Waits:
     """Return the arcs of a plan. Raises `BlockedError` for orders that no robots can keep."""
     waits: Waits = []
     for place in view.stays_in:
-        order = leaving = _stays(view, place, plan.orders.get(place, ()))
-        if view.capacity[place] > 1:
-            leaving = _stays(view, place, plan.leaving.get(place, plan.orders[place]))
-            for u, v in pairwise(order):
-                if view.stays[v].first and not view.stays[u].first:
-                    raise _in_the_way(view, u, v)
+        capacity = view.capacity[place]
+        entering = _named_stays(view, place, plan.orders.get(place, ()))
+        leaving = entering
+
+        # A hall has its own order of leaving, and needs arcs that keep the order of entry.
+        if capacity > 1:
+            leaving = _named_stays(view, place, plan.leaving.get(place, plan.orders[place]))
+            for u, v in pairwise(entering):
+                if view.stays[v].starts_inside and not view.stays[u].starts_inside:
+                    raise _impossible_order(view, u, v)
                 waits.append(((view.stays[u].enter, view.stays[v].enter, 0), place))
-        waits += waits_for(view, _successions(view, order, leaving, view.capacity[place]))
+
+        waits += waits_for(view, _successions(view, entering, leaving, capacity))
     return waits
 
 
 def _successions(
-    view: View, order: list[int], leaving: list[int], capacity: int
+    view: View, entering: list[int], leaving: list[int], capacity: int
 ) -> Iterable[tuple[int, int]]:
-    """Return the pairs of stays in one place of which the second waits for the first to clear.
+    """Return the pairs (u, v) of stays in one place such that v waits until u has left.
 
-    Nobody waits for a stay whose robot has entered again by then: the new stay counts instead.
+    The (i + capacity)-th stay to enter waits for the i-th to leave.
     """
-    pairs = zip(leaving, order[capacity:], strict=False)
+    pairs = zip(leaving, entering[capacity:], strict=False)
     if capacity == 1:
         return pairs
-    position = {stay: number for number, stay in enumerate(order)}
+
+    # If the robot of u enters the hall again before v does, its new stay has taken over u's space.
+    position = {stay: number for number, stay in enumerate(entering)}
     return (
-        (left, entering)
-        for left, entering in pairs
-        if left not in view.re_entry or position[view.re_entry[left]] > position[entering]
+        (u, v)
+        for u, v in pairs
+        if u not in view.re_entry or position[view.re_entry[u]] > position[v]
     )
 
 
@@ -77,73 +93,117 @@ def waits_for(view: View, pairs: Iterable[tuple[int, int]]) -> Waits:
     """Return the arcs that put each first stay before the second. Raises `BlockedError`."""
     waits = []
     for u, v in pairs:
-        if (arcs := view.arcs(u, v)) is None:
-            raise _in_the_way(view, u, v)
+        arcs = view.arcs(u, v)
+        if arcs is None:
+            raise _impossible_order(view, u, v)
         waits += [(arc, view.stays[u].place) for arc in arcs]
     return waits
 
 
-def _in_the_way(view: View, u: int, v: int) -> BlockedError:
-    one, other = (view.names[view.stays[each].robot] for each in (u, v))
-    why = f"{one} ends" if view.stays[u].last else f"{other} starts"
-    where = f"{other} waits for {one} at {view.stays[u].place}, where {why}"
+def _impossible_order(view: View, u: int, v: int) -> BlockedError:
+    """Return the error for a stay v that waits for u, although u never ends or v is there first."""
+    ahead = view.names[view.stays[u].robot]
+    behind = view.names[view.stays[v].robot]
+    why = f"{ahead} ends" if view.stays[u].ends_inside else f"{behind} starts"
+    where = f"{behind} waits for {ahead} at {view.stays[u].place}, where {why}"
     return BlockedError(code="deadlock", where=where)
 
 
-def _stays(view: View, place: str, names: Sequence[str]) -> list[int]:
-    """Return the stays that names stand for, matched from the end: paths shrink at the front."""
-    due = defaultdict(list)
+def _named_stays(view: View, place: str, names: Sequence[str]) -> list[int]:
+    """Return the stays that an order of robot names stands for. Raises `BlockedError`.
+
+    Names are matched from the end, and surplus names are ignored. So a plan remains valid after
+    the robots have driven the first part of their paths.
+    """
+    unmatched = defaultdict(list)
     for stay in view.stays_in[place]:
-        due[view.names[view.stays[stay].robot]].append(stay)
-    order = [due[name].pop() for name in reversed(names) if due[name]]
-    if missing := [name for name, stays in due.items() if stays]:
+        unmatched[view.names[view.stays[stay].robot]].append(stay)
+
+    backwards = [unmatched[name].pop() for name in reversed(names) if unmatched[name]]
+    missing = [name for name, stays in unmatched.items() if stays]
+    if missing:
         raise BlockedError("order-incomplete", f"{place} lacks {', '.join(missing[:10])}")
-    return order[::-1]
+    return backwards[::-1]
 
 
 def earliest(view: View, waits: Waits) -> list[int]:
     """Return the tick of every event, in linear time. Raises `BlockedError` (`deadlock`)."""
-    free = view.free
-    arcs = [(a, a + 1, free[a + 1] - free[a]) for own in view.events for a in own[:-1]]
+    unhindered = view.unhindered  # The tick of each event if nobody waits.
+    arcs = [
+        (event, event + 1, unhindered[event + 1] - unhindered[event])
+        for events in view.events
+        for event in events[:-1]
+    ]
     arcs += [arc for arc, _ in waits]
-    if times := _longest(list(free), arcs):
-        return times
+
+    times = _longest_paths(list(unhindered), arcs)
+    if times is None:
+        return _earliest_with_cycles(view, waits, arcs)
+    return times
+
+
+def _earliest_with_cycles(view: View, waits: Waits, arcs: list[Arc]) -> list[int]:
+    """Return the ticks if all cycles of `arcs` have length zero, and otherwise raise."""
     from scipy.sparse import csgraph, csr_array
 
-    ends = np.array([arc[:2] for arc in arcs], np.int32).T
-    graph = csr_array((np.ones(len(arcs)), tuple(ends)), shape=(len(free), len(free)))
-    part = csgraph.connected_components(graph, connection="strong")[1].tolist()
-    for a, b, length in arcs:
-        if length and part[a] == part[b]:
-            before, cycle = csgraph.breadth_first_order(graph, b)[1], [b, a]
-            while cycle[-1] != b:
-                cycle.append(int(before[cycle[-1]]))
-            places = {arc[:2]: place for arc, place in waits}
-            name = {event: view.names[view.owner[event]] for event in cycle}
-            steps = [(x, y) for y, x in pairwise(cycle) if (x, y) in places]
-            waiting = (f"{name[y]} waits for {name[x]} at {places[x, y]}" for x, y in steps)
-            raise BlockedError("deadlock", "; ".join(waiting))
-    # Every cycle has length zero: its robots move in the same instant.
-    least = [0] * len(free)
-    for at, tick in zip(part, free, strict=True):
-        least[at] = max(least[at], tick)
-    times = _longest(least, [(part[a], part[b], w) for a, b, w in arcs if part[a] != part[b]])
-    return [times[at] for at in part]
+    count = len(view.unhindered)
+    tails = np.array([earlier for earlier, _, _ in arcs], np.int32)
+    heads = np.array([later for _, later, _ in arcs], np.int32)
+    graph = csr_array((np.ones(len(arcs)), (tails, heads)), shape=(count, count))
+    _, labels = csgraph.connected_components(graph, connection="strong")
+    component = labels.tolist()
+
+    # An arc lies on a cycle exactly if both ends are in one strongly connected component.
+    for earlier, later, gap in arcs:
+        if gap and component[earlier] == component[later]:
+            _, predecessor = csgraph.breadth_first_order(graph, later)
+            reversed_cycle = [later, earlier]
+            while reversed_cycle[-1] != later:
+                reversed_cycle.append(int(predecessor[reversed_cycle[-1]]))
+            raise BlockedError("deadlock", _describe_cycle(view, waits, reversed_cycle))
+
+    # The events of a component happen in the same instant, so contract each to one node.
+    not_before = [0] * count
+    for label, tick in zip(component, view.unhindered, strict=True):
+        not_before[label] = max(not_before[label], tick)
+    contracted_arcs = [
+        (component[earlier], component[later], gap)
+        for earlier, later, gap in arcs
+        if component[earlier] != component[later]
+    ]
+    times = _longest_paths(not_before, contracted_arcs)
+    assert times is not None
+    return [times[label] for label in component]
 
 
-def _longest(times: list[int], arcs: list[Arc]) -> list[int]:
-    """Raise times along arcs in topological order; return none if there is a cycle."""
-    after: list[list[Arc]] = [[] for _ in times]
-    pending = [0] * len(times)
+def _describe_cycle(view: View, waits: Waits, reversed_cycle: list[int]) -> str:
+    """Return who waits for whom on a cycle, in which each event waits for the next."""
+    place_of = {(earlier, later): place for (earlier, later, _), place in waits}
+    steps = []
+    for later, earlier in pairwise(reversed_cycle):
+        if (earlier, later) in place_of:  # Other arcs only follow a robot's path.
+            behind = view.names[view.robot_of[later]]
+            ahead = view.names[view.robot_of[earlier]]
+            steps.append(f"{behind} waits for {ahead} at {place_of[earlier, later]}")
+    return "; ".join(steps)
+
+
+def _longest_paths(times: list[int], arcs: list[Arc]) -> list[int] | None:
+    """Raise `times` in place along the arcs, in topological order; `None` if there is a cycle."""
+    outgoing: list[list[Arc]] = [[] for _ in times]
+    in_degree = [0] * len(times)
     for arc in arcs:
-        after[arc[0]].append(arc)
-        pending[arc[1]] += 1
-    ready = [event for event, count in enumerate(pending) if not count]
+        earlier, later, _ = arc
+        outgoing[earlier].append(arc)
+        in_degree[later] += 1
+
+    # Kahn's algorithm: `ready` grows while it is traversed.
+    ready = [event for event, count in enumerate(in_degree) if not count]
     for event in ready:
-        for a, b, length in after[event]:
-            if times[a] + length > times[b]:
-                times[b] = times[a] + length
-            pending[b] -= 1
-            if not pending[b]:
-                ready.append(b)
-    return times if len(ready) == len(times) else []
+        for _, later, gap in outgoing[event]:
+            if times[event] + gap > times[later]:
+                times[later] = times[event] + gap
+            in_degree[later] -= 1
+            if not in_degree[later]:
+                ready.append(later)
+    return times if len(ready) == len(times) else None

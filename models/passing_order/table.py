@@ -1,6 +1,11 @@
-"""Orders in the user's names: the visits as rows and bars, and the places that cost time."""
+"""Passing orders as a table and a timeline, and the places at which robots wait.
+
+An *event* is a robot's step from one leg of its path to the next, and `earliest` gives the time of
+each event in integer ticks. A *stay* is a robot's time in a shared place, between two events.
+"""
 
 from collections import Counter
+from typing import NamedTuple
 
 import numpy as np
 
@@ -12,13 +17,26 @@ from planner.models.base.timeline import Timeline
 from planner.models.passing_order.instance import PassingOrder
 from planner.models.passing_order.plan import OrdersPlan, earliest, waits_of
 
+_STATES = ("moves", "waits")
+
+
+class _Bar(NamedTuple):
+    """A robot is in one of `_STATES` from the tick `start` to the tick `end`."""
+
+    robot: int
+    state: str
+    start: int
+    end: int
+    label: str
+
 
 def table(instance: PassingOrder, plan: OrdersPlan) -> Table:
     """Return one row per stay in a shared place, place by place in the order of entry."""
     view = instance.view
     times = earliest(view, waits_of(view, plan))
     stays = sorted(view.stays, key=lambda stay: (stay.place, times[stay.enter], times[stay.leave]))
-    leaves = [np.nan if stay.last else view.seconds(times[stay.leave]) for stay in stays]
+
+    leaves = [np.nan if stay.ends_inside else view.seconds(times[stay.leave]) for stay in stays]
     columns = [
         Column("place", np.array([stay.place for stay in stays], object)),
         Column("robot", pick(view.names, np.array([stay.robot for stay in stays], np.int64))),
@@ -30,30 +48,37 @@ def table(instance: PassingOrder, plan: OrdersPlan) -> Table:
 
 def timeline(instance: PassingOrder, plan: OrdersPlan) -> Timeline:
     """Return a lane per robot with its visits and its waits, in seconds."""
-    view, bars = instance.view, []
+    view = instance.view
     times = earliest(view, waits_of(view, plan))
-    for at, leg, event in view.visits:
-        robot = instance.robots[at]
+
+    bars = []
+    for index, leg, event in view.visits:
+        robot = instance.robots[index]
+        visit = robot.path[leg]
         if leg == 0:
             ready = view.ticks(robot.start)
-        begin, visit = max(ready, times[event]), robot.path[leg]
-        bars.append((at, 1, ready, begin, "waits"))
+
+        # `ready` is the tick from which the robot could begin its next leg.
+        begin = max(ready, times[event])
+        if ready < begin:
+            bars.append(_Bar(index, "waits", ready, begin, label="waits"))
         ready = begin + view.ticks(visit.time)
-        bars.append((at, 0, begin, ready, " ".join(visit.places) or "travels"))
-        if leg == len(robot.path) - 1:
-            bars.append((at, 1, ready, times[event + 1], "waits"))
-    bars = [bar for bar in bars if bar[1] == 0 or bar[2] < bar[3]]
-    lane, group, start, end = np.array([bar[:4] for bar in bars]).T
+        bars.append(_Bar(index, "moves", begin, ready, label=" ".join(visit.places) or "travels"))
+
+        # If the path ends in a lane, the robot cannot arrive before the robot ahead of it.
+        if leg == len(robot.path) - 1 and ready < times[event + 1]:
+            bars.append(_Bar(index, "waits", ready, times[event + 1], label="waits"))
+
     return Timeline(
         lanes=view.names,
-        groups=("moves", "waits"),
-        lane=lane,
-        group=group,
-        start=start * view.tick / 1e6,
-        end=end * view.tick / 1e6,
+        groups=_STATES,
+        lane=np.array([bar.robot for bar in bars]),
+        group=np.array([_STATES.index(bar.state) for bar in bars]),
+        start=np.array([bar.start for bar in bars]) * view.tick / 1e6,
+        end=np.array([bar.end for bar in bars]) * view.tick / 1e6,
         lane_kind="robot",
         group_kind="state",
-        labels=[bar[4] for bar in bars],
+        labels=[bar.label for bar in bars],
     )
 
 
@@ -62,11 +87,21 @@ def waited_for(instance: PassingOrder, plan: OrdersPlan) -> list[tuple[str, floa
     view = instance.view
     waits = waits_of(view, plan)
     times = earliest(view, waits)
-    lost: Counter[str] = Counter()
-    for b, place in {b: place for (a, b, w), place in waits if times[a] + w == times[b]}.items():
-        before = times[b - 1] - view.free[b - 1] if b > view.events[view.owner[b]][0] else 0
-        lost[place] += times[b] - view.free[b] - before
-    return [(place, view.seconds(ticks)) for place, ticks in lost.most_common() if ticks]
+
+    # The wait at an event is charged to one place whose constraint is binding there.
+    binding_place = {}
+    for (earlier, later, gap), place in waits:
+        if times[earlier] + gap == times[later]:
+            binding_place[later] = place
+
+    # A robot waits at an event for as long as its delay has grown since its previous event.
+    waited: Counter[str] = Counter()
+    for event, place in binding_place.items():
+        previous_delay = 0
+        if event > view.events[view.robot_of[event]].start:
+            previous_delay = times[event - 1] - view.unhindered[event - 1]
+        waited[place] += times[event] - view.unhindered[event] - previous_delay
+    return [(place, view.seconds(ticks)) for place, ticks in waited.most_common() if ticks]
 
 
 def explain(instance: PassingOrder, plan: OrdersPlan, certificate: object) -> list[Reason]:

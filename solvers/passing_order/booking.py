@@ -1,4 +1,14 @@
-"""Books robots one at a time around those that are booked, and improves plans by rebooking."""
+"""Prioritised planning on fixed paths, and a large neighbourhood search on top of it.
+
+To *book* a robot is to give it the earliest times that delay none of the robots booked before it.
+The search cancels the bookings of a few robots that are in each other's way, books them again in
+another order, and keeps the result unless it is worse.
+
+An *event* is a robot's step from one leg of its path to the next, and its *head* is a tick before
+which it cannot happen. A *stay* lasts from the event at which a robot enters a shared place to the
+event at which it leaves. `view.arcs(u, v)` has the constraints (earlier event, later event, minimum
+gap) that put stay u before stay v, or is `None` if that order is impossible.
+"""
 
 import math
 import random
@@ -7,131 +17,200 @@ from collections.abc import Callable, Iterable
 
 from planner.models.passing_order.view import Times, View
 
-Entry = tuple[int, bool, float, int]
-MOST_REBOOKED = 8
+StayKey = tuple[int, bool, float, int]
+"""Sorts the stays in a place: (tick of entry, comes from outside, tick of leaving, stay)."""
+MAX_REBOOKED = 8
+"""Robots that are rebooked together. A tuning value."""
+SHUFFLE_PROBABILITY = 0.2
+"""How often these robots are rebooked in a new random order. A tuning value."""
 
 
-def entry(view: View, times: Times, at: int) -> Entry:
-    """Return what sorts the stays of a place: entry, whether from outside, leaving, number."""
-    stay = view.stays[at]
-    return times[stay.enter], not stay.first, math.inf if stay.last else times[stay.leave], at
+def stay_key(view: View, times: Times, index: int) -> StayKey:
+    """Return the sort key of a stay at these times."""
+    stay = view.stays[index]
+    leaves_at = math.inf if stay.ends_inside else times[stay.leave]
+    return times[stay.enter], not stay.starts_inside, leaves_at, index
 
 
 def is_before(view: View, times: Times, u: int, v: int) -> bool:
-    """Return whether stay u comes before stay v, with the distance that is due."""
+    """Return whether stay u comes before stay v at these times, with the required gap."""
     arcs = view.arcs(u, v)
-    return arcs is not None and all(times[a] + length <= times[b] for a, b, length in arcs)
+    if arcs is None:
+        return False
+    return all(times[earlier] + gap <= times[later] for earlier, later, gap in arcs)
 
 
-def crowds(view: View, times: Times, place: str, stays: Iterable[int]) -> Iterable[list[int]]:
-    """Yield sets of one stay more than a place holds, of which none comes before another."""
+def conflicts_in(view: View, times: Times, place: str, stays: Iterable[int]) -> Iterable[list[int]]:
+    """Yield the conflicts in a place for k robots: k + 1 of `stays` that overlap in time."""
     inside: list[int] = []
-    for *_, v in sorted([entry(view, times, at) for at in stays]):
-        inside = [*(u for u in inside if not is_before(view, times, u, v)), v]
+    for *_, entering in sorted([stay_key(view, times, stay) for stay in stays]):
+        inside = [stay for stay in inside if not is_before(view, times, stay, entering)]
+        inside.append(entering)
         if len(inside) > view.capacity[place]:
             yield inside
             inside = inside[1:]
 
 
 class Bookings:
-    """The times of the robots that are booked, and their stays in each place by entry."""
+    """A reservation table. If `times` of a feasible plan are given, all robots start as booked."""
 
     def __init__(self, view: View, heads: list[int], times: list[int] | None = None) -> None:
-        self.view, self.heads, self.times = view, heads, list(times or heads)
-        self.booked: dict[str, list[Entry]] = {place: [] for place in view.stays_in}
-        self.met: list[int] = []  # the robots that were given way to
-        self._apart = max(view.clearance, view.headway)
-        for robot in range(len(view.names)) if times else ():
-            self._enter(robot)
+        self.view = view
+        self.heads = heads
+        self.times = list(times or heads)
+        """The tick of each event."""
+        self.booked: dict[str, list[StayKey]] = {place: [] for place in view.stays_in}
+        """The booked stays in each place, sorted."""
+        self.blockers: list[int] = []
+        """The robots that others had to wait for, since the latest rebooking began."""
+        self._safe_gap = max(view.clearance, view.headway)
+        """Stays that are more ticks apart than this cannot conflict."""
 
-    def _enter(self, robot: int) -> None:
-        for at in self.view.stays_of[robot]:
-            insort(self.booked[self.view.stays[at].place], entry(self.view, self.times, at))
+        if times:
+            for robot in range(len(view.names)):
+                self._reserve(robot)
+
+    def _reserve(self, robot: int) -> None:
+        for stay in self.view.stays_of[robot]:
+            insort(self.booked[self.view.stays[stay].place], stay_key(self.view, self.times, stay))
 
     def _cancel(self, robot: int) -> None:
-        for at in self.view.stays_of[robot]:
-            self.booked[self.view.stays[at].place].remove(entry(self.view, self.times, at))
+        for stay in self.view.stays_of[robot]:
+            self.booked[self.view.stays[stay].place].remove(stay_key(self.view, self.times, stay))
 
     def book(self, robot: int, latest: float = math.inf) -> bool:
-        """Give a robot its earliest times that move nobody else; false if none end by `latest`.
+        """Book a robot; return false if it is blocked for good or would arrive after `latest`.
 
-        Its times only rise, so whom it cannot precede now it must follow: there is no search.
+        Its times start at the heads and only rise. So it must follow any booked stay that it
+        cannot precede now, and no search is needed.
         """
-        view, times, free = self.view, self.times, self.view.free
-        events, own, step = view.events[robot], view.stays_of[robot], 0
+        view, times = self.view, self.times
+        unhindered = view.unhindered  # The tick of each event if nobody waits.
+        events = view.events[robot]
+        stays = view.stays_of[robot]
         times[events.start : events.stop] = self.heads[events.start : events.stop]
-        while step < len(own):
-            if (other := self._in_the_way(own[step])) is None:
-                step += 1
+
+        checked = 0  # So many of the robot's first stays have no conflict.
+        while checked < len(stays):
+            blocker = self._blocking_stay(stays[checked])
+            if blocker is None:
+                checked += 1
                 continue
-            self.met.append(view.stays[other].robot)
-            if (arcs := view.arcs(other, own[step])) is None:
+
+            self.blockers.append(view.stays[blocker].robot)
+            arcs = view.arcs(blocker, stays[checked])
+            if arcs is None:
                 return False
-            for a, b, length in arcs:
-                delay = times[a] + length - free[b]
-                for event in range(b, events.stop):
-                    if times[event] >= free[event] + delay:
+
+            # Delay the rest of the path, up to the first event that is late enough.
+            for earlier, later, gap in arcs:
+                delay = times[earlier] + gap - unhindered[later]
+                for event in range(later, events.stop):
+                    if times[event] >= unhindered[event] + delay:
                         break
-                    times[event] = free[event] + delay
+                    times[event] = unhindered[event] + delay
             if times[events[-1]] > latest:
                 return False
-            while step and view.stays[own[step - 1]].leave >= arcs[0][1]:
-                step -= 1
-        self._enter(robot)
+
+            # The robot waits in the places that it has not left yet, so check those again.
+            _, first_delayed, _ = arcs[0]
+            while checked and view.stays[stays[checked - 1]].leave >= first_delayed:
+                checked -= 1
+
+        self._reserve(robot)
         return True
 
-    def _in_the_way(self, at: int) -> int | None:
-        """Return a stay that this one has to follow and does not yet."""
-        view, times, stay, apart = self.view, self.times, self.view.stays[at], self._apart
-        booked, mine = self.booked[stay.place], entry(view, times, at)
-        if view.capacity[stay.place] > 1:
-            near = [u for a, _, b, u in booked if a < mine[2] + apart and mine[0] < b + apart]
-            own = range(view.stays_of[stay.robot][0], at + 1)
-            near += [u for u in own if view.stays[u].place == stay.place]
-            crowd = next(iter(crowds(view, times, stay.place, near)), [])
-            return min(set(crowd) - {at}, key=lambda u: entry(view, times, u)[2], default=None)
-        rank = bisect(booked, mine)
-        if rank < len(booked) and mine[2] + apart >= booked[rank][0]:
-            behind = booked[rank][3]
-            if not is_before(view, times, at, behind):
-                return behind
-        if rank and booked[rank - 1][2] + apart >= mine[0]:
-            ahead = booked[rank - 1][3]
-            if not is_before(view, times, ahead, at):
-                return ahead
+    def _blocking_stay(self, index: int) -> int | None:
+        """Return a stay that the stay `index` has to follow and does not yet."""
+        view, times = self.view, self.times
+        place = view.stays[index].place
+        if view.capacity[place] > 1:
+            return self._blocking_stay_in_hall(index)
+
+        # The booked stays follow each other, so only the two neighbours in time can conflict.
+        booked = self.booked[place]
+        key = stay_key(view, times, index)
+        enters_at, _, leaves_at, _ = key
+        rank = bisect(booked, key)
+        if rank < len(booked):
+            next_enters_at, _, _, next_stay = booked[rank]
+            is_close = leaves_at + self._safe_gap >= next_enters_at
+            if is_close and not is_before(view, times, index, next_stay):
+                return next_stay
+        if rank > 0:
+            _, _, previous_leaves_at, previous_stay = booked[rank - 1]
+            is_close = previous_leaves_at + self._safe_gap >= enters_at
+            if is_close and not is_before(view, times, previous_stay, index):
+                return previous_stay
         return None
+
+    def _blocking_stay_in_hall(self, index: int) -> int | None:
+        """In a place for several robots, return the stay of a conflict that leaves first."""
+        view, times, gap = self.view, self.times, self._safe_gap
+        stay = view.stays[index]
+        enters_at, _, leaves_at, _ = stay_key(view, times, index)
+        nearby = [
+            other
+            for other_enters_at, _, other_leaves_at, other in self.booked[stay.place]
+            if other_enters_at < leaves_at + gap and enters_at < other_leaves_at + gap
+        ]
+
+        # The robot's own stays so far are not booked yet, but take up space too.
+        stays_so_far = range(view.stays_of[stay.robot][0], index + 1)
+        nearby += [other for other in stays_so_far if view.stays[other].place == stay.place]
+
+        def leaving_time(other: int) -> float:
+            other_stay = view.stays[other]
+            return math.inf if other_stay.ends_inside else times[other_stay.leave]
+
+        first_conflict = next(iter(conflicts_in(view, times, stay.place, nearby)), [])
+        return min(set(first_conflict) - {index}, key=leaving_time, default=None)
 
     def _rebook(self, robots: list[int]) -> bool:
         """Rebook robots in this order, unless that is worse; return whether it is better."""
         view, times = self.view, self.times
         spans = [slice(view.events[robot].start, view.events[robot].stop) for robot in robots]
-        old, before = [times[span] for span in spans], view.cost(times, robots)
+        old_times = [times[span] for span in spans]
+        old_cost = view.cost(times, robots)
         for robot, span in zip(robots, spans, strict=True):
             self._cancel(robot)
             times[span] = self.heads[span]
-        self.met = []
-        for done, robot in enumerate(robots):
-            others = view.cost(times, set(robots) - {robot}) if view.is_mean else 0
-            if not self.book(robot, before - others):
-                for each in robots[:done]:
-                    self._cancel(each)
-                for each, span, ticks in zip(robots, spans, old, strict=True):
-                    times[span] = ticks
-                    self._enter(each)
-                return False
-        return view.cost(times, robots) < before
+
+        self.blockers = []
+        for booked_count, robot in enumerate(robots):
+            # The cost is the sum or the last of the arrivals, and must not exceed the old cost.
+            latest = old_cost
+            if view.is_mean:
+                latest -= view.cost(times, set(robots) - {robot})
+            if self.book(robot, latest):
+                continue
+
+            # Restore the old bookings.
+            for rebooked in robots[:booked_count]:
+                self._cancel(rebooked)
+            for restored, span, ticks in zip(robots, spans, old_times, strict=True):
+                times[span] = ticks
+                self._reserve(restored)
+            return False
+
+        return view.cost(times, robots) < old_cost
 
     def sweep(self, rng: random.Random, is_over: Callable[[], bool]) -> None:
-        """Rebook each robot that waits together with more and more of those that are in the way."""
+        """Rebook each delayed robot, together with a growing set of the robots that block it."""
         for robot in rng.sample(range(len(self.view.names)), len(self.view.names)):
-            robots, end = [robot], self.view.events[robot][-1]
-            while len(robots) <= MOST_REBOOKED and self.times[end] > self.heads[end]:
+            arrival = self.view.events[robot][-1]
+            neighbourhood = [robot]
+            while len(neighbourhood) <= MAX_REBOOKED and self.times[arrival] > self.heads[arrival]:
                 if is_over():
                     return
-                if self._rebook(robots) and len(robots) > 1:
+
+                # A gain of the robot alone only closes gaps, so its blockers are still tried.
+                if self._rebook(neighbourhood) and len(neighbourhood) > 1:
                     break
-                if not (others := [each for each in self.met if each not in robots]):
+
+                candidates = [blocker for blocker in self.blockers if blocker not in neighbourhood]
+                if not candidates:
                     break
-                robots.append(rng.choice(others))
-                if rng.random() < 0.2:
-                    rng.shuffle(robots)
+                neighbourhood.append(rng.choice(candidates))
+                if rng.random() < SHUFFLE_PROBABILITY:
+                    rng.shuffle(neighbourhood)

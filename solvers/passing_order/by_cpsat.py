@@ -1,4 +1,11 @@
-"""The best orders: rebooking and cases first, then CP-SAT from their plan and bound."""
+"""The default method: local search and branch and bound, then CP-SAT if a gap remains.
+
+The CP-SAT model is that of a blocking job shop. An *event* is a robot's step from one leg of its
+path to the next, and has an integer variable for its tick. A *stay* is a robot's time in a shared
+place, between two events. Two stays in a place for one robot get a literal for their order, and a
+*hall*, which holds several robots, gets a cumulative constraint. The cost is the sum or the last of
+the arrivals.
+"""
 
 import math
 from dataclasses import replace
@@ -16,69 +23,85 @@ from planner.solvers.engines.outcome import Status
 from planner.solvers.passing_order.booking import is_before
 from planner.solvers.passing_order.search import Search, orders_at, planned_orders
 
-FEW_PAIRS, MOST_PAIRS = 2_000, 300_000
-"""Pairs of stays in one place up to which CP-SAT improves a plan, and looks for a first one."""
+FEW_PAIRS = 2_000
+"""CP-SAT improves a plan only up to this many pairs of stays in the same place."""
+MOST_PAIRS = 300_000
+"""CP-SAT looks for a first plan only up to this many such pairs."""
 EFFORT = 0.5
 """CP-SAT's deterministic time for improving a plan when `auto` has no time limit."""
 
 
 def solve(instance: PassingOrder, run: Run) -> Answer:
-    """Return the best orders; what the cases do not prove is CP-SAT's word."""
-    view, search = instance.view, Search(instance.view, run)
+    """Return the best orders found, with a verifiable bound and, if it ran, CP-SAT's own bound."""
+    view = instance.view
+    search = Search(view, run)
     search.begin()
-    share = 1.0 if view.pairs > FEW_PAIRS else 0.4
+
+    # Each step gets a share of the remaining time; these are tuning values. A small fleet leaves
+    # time for CP-SAT.
+    is_small = view.pair_count <= FEW_PAIRS
+    share = 0.4 if is_small else 1.0
     search.improve(0.3 * share, patience=1)
     search.prove(0.5 * share)
     search.improve(share)
-    if search.is_closed or run.stopping() or (search.times and view.pairs > FEW_PAIRS):
+
+    if search.is_closed or run.stopping():
         return search.answer()
-    if view.pairs > MOST_PAIRS:
+    if search.plan is not None and not is_small:
+        return search.answer()
+    if view.pair_count > MOST_PAIRS:
         return replace(
             search.answer(), notes=("Every order tried deadlocks; give `planned` times.",)
         )
+    return _finish_with_cpsat(instance, search, run)
+
+
+def _finish_with_cpsat(instance: PassingOrder, search: Search, run: Run) -> Answer:
+    """Run CP-SAT from the plan and the bound of `search`, and return the best answer of both."""
+    view = instance.view
 
     def offer(values: FloatArray, *_: float | None) -> None:
-        search.offer(orders_at(view, values[: len(view.free)].astype(int).tolist()))
+        event_count = len(view.unhindered)
+        search.offer(orders_at(view, values[:event_count].astype(int).tolist()))
 
+    # `auto` sets a cutoff exactly if the user has given no time limit.
     is_default_effort = run.budget.cutoff is not None and search.plan is not None
     options = {"max_deterministic_time": EFFORT} if is_default_effort else {}
     outcome = solve_cpsat(build(search), run=run, on_solution=offer, options=options)
     if outcome.values is not None:
         offer(outcome.values)
-    locks = outcome.status is Status.INFEASIBLE and not search.times
-    cycles = evaluate(instance, planned_orders(view)).violations if locks else ()
+
+    # If every order deadlocks, the deadlock of the path planner's orders serves as an example.
+    is_infeasible = outcome.status is Status.INFEASIBLE and search.plan is None
+    deadlocks = evaluate(instance, planned_orders(view)).violations if is_infeasible else ()
     return replace(
         search.answer(),
-        infeasible=locks,
-        reasons=tuple(always_locks(f"for example, {cycle.where}") for cycle in cycles),
+        infeasible=is_infeasible,
+        reasons=tuple(always_locks(f"for example, {deadlock.where}") for deadlock in deadlocks),
         solver="cpsat",
         solver_bound=None if outcome.bound is None else view.objective(outcome.bound),
         stopped_by=outcome.stopped_by,
-        deterministic=run.budget.workers == 1 and not search.was_cut,
+        deterministic=run.budget.workers == 1 and not search.was_cut_short,
         backends=outcome.backends,
     )
 
 
 def build(search: Search) -> Any:
     """Return the model of all plans no worse than the best; its first variables are the events."""
-    view, heads, model = search.view, search.heads, load_cp_model().CpModel()
+    view = search.view
+    model = load_cp_model().CpModel()
+
     # A longest path passes each event once, and leaves it along its own path or by one wait.
-    horizon = sum(view.free[own[-1]] for own in view.events)
-    horizon += len(heads) * max(view.clearance, view.headway, 1)
-    spare, at = search.cost - view.cost(heads), []
-    for robot, own in zip(view.fields.robots, view.events, strict=True):
-        latest = int(min(horizon, heads[own[-1]] + spare if view.is_mean else search.cost))
-        at += [model.new_int_var(heads[event], latest - view.tail(event), "") for event in own]
-        for a, b in pairwise(own):
-            model.add(at[b] >= at[a] + view.free[b] - view.free[a])
-        if robot.starts_inside:
-            model.add(at[own[0]] == 0)
-    for variable, tick in zip(at, search.times, strict=False):
-        model.add_hint(variable, tick)
-    _add_pairs(model, search, at)
-    _add_capacities(model, search, at, horizon + view.clearance + 1)
-    arrivals = [at[own[-1]] for own in view.events]
-    cost = model.new_int_var(int(search.bound), int(min(search.cost, horizon * len(arrivals))), "")
+    horizon = sum(view.unhindered[events[-1]] for events in view.events)
+    horizon += len(view.unhindered) * max(view.clearance, view.headway, 1)
+
+    ticks = _add_paths(model, search, horizon)
+    _add_orders(model, search, ticks)
+    _add_capacities(model, search, ticks, never=horizon + view.clearance + 1)
+
+    arrivals = [ticks[events[-1]] for events in view.events]
+    max_cost = min(search.cost, horizon * len(arrivals))
+    cost = model.new_int_var(int(search.bound), int(max_cost), "")
     model.add_max_equality(cost, [sum(arrivals)] if view.is_mean else arrivals)
     if search.cost < math.inf:
         model.add_hint(cost, int(search.cost))
@@ -86,39 +109,75 @@ def build(search: Search) -> Any:
     return model
 
 
-def _add_pairs(model: Any, search: Search, at: list[Any]) -> None:
-    """Add a literal for each stretch that two robots share; either value enforces its arcs."""
+def _add_paths(model: Any, search: Search, horizon: int) -> list[Any]:
+    """Add and return a variable for each event, with the travel times along each path."""
+    view = search.view
+    heads = search.heads  # No event can happen before its head.
+    max_delay = search.cost - view.cost(heads)
+
+    ticks = []
+    for robot, events in zip(view.fields.robots, view.events, strict=True):
+        # A later arrival would make the plan worse than the best one known.
+        cutoff = heads[events[-1]] + max_delay if view.is_mean else search.cost
+        latest_arrival = int(min(horizon, cutoff))
+        for event in events:
+            latest = latest_arrival - view.remaining(event)
+            ticks.append(model.new_int_var(heads[event], latest, ""))
+
+        # `unhindered` has the ticks of a robot that never waits.
+        for begin, end in pairwise(events):
+            model.add(ticks[end] >= ticks[begin] + view.unhindered[end] - view.unhindered[begin])
+        if robot.starts_inside:
+            model.add(ticks[events[0]] == 0)
+
+    for variable, tick in zip(ticks, search.times, strict=False):  # No hints without a plan.
+        model.add_hint(variable, tick)
+    return ticks
+
+
+def _add_orders(model: Any, search: Search, ticks: list[Any]) -> None:
+    """Add that, of two stays in a lane or a place for one robot, one follows the other."""
     view = search.view
     literals: dict[tuple[int, int], Any] = {}
     for place, stays in view.stays_in.items():
-        for u, v in combinations(stays, 2) if view.capacity[place] == 1 else ():
+        if view.capacity[place] > 1:
+            continue
+        for u, v in combinations(stays, 2):
+            # Two robots keep their order along a stretch such as an aisle, so it has one literal.
             if (u, v) not in literals:
                 literals |= dict.fromkeys(view.stretch(u, v), model.new_bool_var(""))
                 if search.times:
                     model.add_hint(literals[u, v], is_before(view, search.times, u, v))
-            ahead = literals[u, v]
-            for literal, arcs in ((ahead, view.arcs(u, v)), (~ahead, view.arcs(v, u))):
-                if arcs is None:
+
+            u_is_first = literals[u, v]
+            for literal, arcs in ((u_is_first, view.arcs(u, v)), (~u_is_first, view.arcs(v, u))):
+                if arcs is None:  # This order is impossible.
                     model.add_bool_or([~literal])
-                for a, b, length in arcs or ():
-                    model.add(at[b] >= at[a] + length).only_enforce_if(literal)
+                    continue
+                for earlier, later, gap in arcs:
+                    model.add(ticks[later] >= ticks[earlier] + gap).only_enforce_if(literal)
 
 
-def _add_capacities(model: Any, search: Search, at: list[Any], never: int) -> None:
-    """Add that no hall holds too many; a stay counts until it has cleared or its robot is back."""
+def _add_capacities(model: Any, search: Search, ticks: list[Any], never: int) -> None:
+    """Add that no hall holds too many robots; `never` is a tick after the end of every plan."""
     view = search.view
     for place, stays in view.stays_in.items():
-        if view.capacity[place] > 1:
-            spans = []
-            for number in stays:
-                stay = view.stays[number]
-                end = cleared = never if stay.last else at[stay.leave] + view.clearance
-                if number in view.re_entry:
-                    back = at[view.stays[view.re_entry[number]].enter]
-                    end = model.new_int_var(0, never, "")
-                    model.add_min_equality(end, [cleared, back])
-                size = model.new_int_var(
-                    max(1, view.free[stay.leave] - view.free[stay.enter]), never, ""
-                )
-                spans.append(model.new_interval_var(at[stay.enter], size, end, ""))
-            model.add_cumulative(spans, [1] * len(spans), view.capacity[place])
+        if view.capacity[place] == 1:
+            continue
+
+        intervals = []
+        for index in stays:
+            # A stay takes up a space until its clearance has elapsed, or until the same robot's
+            # next stay takes the space over.
+            stay = view.stays[index]
+            cleared = never if stay.ends_inside else ticks[stay.leave] + view.clearance
+            end = cleared
+            if index in view.re_entry:
+                next_stay = view.stays[view.re_entry[index]]
+                end = model.new_int_var(0, never, "")
+                model.add_min_equality(end, [cleared, ticks[next_stay.enter]])
+
+            min_duration = max(1, view.unhindered[stay.leave] - view.unhindered[stay.enter])
+            duration = model.new_int_var(min_duration, never, "")
+            intervals.append(model.new_interval_var(ticks[stay.enter], duration, end, ""))
+        model.add_cumulative(intervals, [1] * len(intervals), view.capacity[place])

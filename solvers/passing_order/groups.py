@@ -1,4 +1,15 @@
-"""Finds the proof: merges robots that meet into groups, and splits each group's best case."""
+"""A lower bound by conflict-based search within groups of robots.
+
+Ignoring the conflicts between groups relaxes the problem, so the groups' optima bound the fleet's
+cost (the sum or the last of the arrivals). `grow` solves one group by best-first branch and bound.
+`merged` starts with single robots, and merges the groups whose solutions conflict.
+
+A *stay* is a robot's time in a shared place, and a *conflict* is k + 1 overlapping stays in a place
+for k robots. A *case* is a node of the search tree: the earliest tick of each event on the paths,
+given the orders decided so far. At the root these ticks are `heads`. A *split* branches on which
+stay of a conflict follows which. A *stretch* is a run of adjacent places, such as an aisle, along
+which two robots cannot change their order.
+"""
 
 import heapq
 from collections.abc import Callable, Iterator
@@ -8,91 +19,143 @@ from typing import NamedTuple
 
 from planner.models.passing_order.certificate import Case, Group
 from planner.models.passing_order.view import Times, View
-from planner.solvers.passing_order.booking import crowds
+from planner.solvers.passing_order.booking import conflicts_in
 
 SPLITS = 60
-"""Of the tree of a group; beyond them, other groups gain more in the same time."""
+"""Splits per group; beyond them, other groups gain more in the same time."""
 LARGEST_HALL = 8
-"""A split in a hall for k robots has k (k + 1) cases."""
+"""No split is made in a place for more robots, since one for k robots has k (k + 1) children."""
+_IMPOSSIBLE = 2**63
+"""The delay that stands for an order which no plan can keep."""
 
 
 class Tree(NamedTuple):
-    """A group with cost and times of its best open case; no times if every case locks."""
+    """The search tree of a group, with the cost and times of its cheapest leaf."""
 
     group: Group
     cost: int
     times: dict[int, int]
+    """The tick of each event; empty if every branch deadlocks."""
     is_solved: bool = True
+    """Whether these times have no conflict, and so are optimal for the group."""
 
 
 def grow(
-    view: View, heads: list[int], robots: tuple[int, ...], most: int, is_over: Callable[[], bool]
+    view: View,
+    heads: list[int],
+    robots: tuple[int, ...],
+    max_splits: int,
+    is_over: Callable[[], bool],
 ) -> Tree:
-    """Split the cheapest case until it has no conflict, `most` times at most."""
-    places, count = view.by_place(robots), 1
-    queue = [(view.cost(heads, robots), 0, Case.root(view, heads, robots))]
+    """Split the cheapest case until it has no conflict, about `max_splits` times at most."""
+    stays_by_place = view.by_place(robots)
     splits: list[tuple[int, ...]] = []
+
+    # Cases are numbered as they are created. The negated number breaks ties for the newest case.
+    queue = [(view.cost(heads, robots), 0, Case.root(view, heads, robots))]
+    case_count = 1
+    max_cases = 2 * max_splits  # A split usually has two children.
     while queue:
-        cost, number, case = heapq.heappop(queue)
-        found = conflicts(view, case.times, places)
-        small = [crowd for crowd in found if len(crowd) <= LARGEST_HALL + 1]
-        if not small or count > 2 * most or is_over():
-            return Tree(Group(robots=robots, splits=tuple(splits)), cost, case.times, not found)
-        crowd = max(small, key=partial(_harm, view, case.times))
-        splits.append((-number, *crowd))
-        for child in case.split(view, crowd):
-            heapq.heappush(queue, (view.cost(child.times, robots), -count, child))
-            count += 1
-    return Tree(Group(robots=robots, splits=tuple(splits)), 0, {})
+        cost, negated_number, case = heapq.heappop(queue)
+        unresolved = conflicts(view, case.times, stays_by_place)
+        splittable = [conflict for conflict in unresolved if len(conflict) <= LARGEST_HALL + 1]
+        if not splittable or case_count > max_cases or is_over():
+            group = Group(robots=robots, splits=tuple(splits))
+            return Tree(group, cost, case.times, is_solved=not unresolved)
+
+        # The conflict whose cheapest resolution costs most promises to raise the bound most.
+        worst = max(splittable, key=partial(_resolution_costs, view, case.times))
+        splits.append((-negated_number, *worst))
+        for child in case.split(view, worst):
+            heapq.heappush(queue, (view.cost(child.times, robots), -case_count, child))
+            case_count += 1
+
+    return Tree(Group(robots=robots, splits=tuple(splits)), cost=0, times={})
 
 
-def conflicts(view: View, times: Times, places: dict[str, list[int]]) -> list[list[int]]:
-    """Return the crowds of all places, but only one of each stretch."""
-    found = (each for place, stays in places.items() for each in crowds(view, times, place, stays))
-    return list({view.stretch(min(crowd), max(crowd))[0]: crowd for crowd in found}.values())
+def conflicts(view: View, times: Times, stays_by_place: dict[str, list[int]]) -> list[list[int]]:
+    """Return the conflicts in all places, but only one per stretch."""
+    by_stretch = {}
+    for place, stays in stays_by_place.items():
+        for conflict in conflicts_in(view, times, place, stays):
+            stretch = view.stretch(min(conflict), max(conflict))
+            by_stretch[stretch[0]] = conflict  # Its first pair of stays identifies a stretch.
+    return list(by_stretch.values())
 
 
-def _harm(view: View, times: Times, crowd: list[int]) -> list[int]:
-    """Return what each resolution of a conflict costs the robot that gives way, the least first."""
+def _resolution_costs(view: View, times: Times, conflict: list[int]) -> list[int]:
+    """Return an estimate of the cost of each way to resolve a conflict, in increasing order.
+
+    That is the new arrival of the robot that gives way or, if arrivals are summed, its increase.
+    Only the first three stays of a larger conflict are considered.
+    """
     costs = []
-    for u, v in permutations(crowd[:3], 2):
-        needs = [view.arcs(*pair) for pair in view.stretch(u, v)]
-        ends = [times[a] + w + view.tail(b) for arcs in needs for a, b, w in arcs or ()]
-        now = view.cost(times, [view.stays[v].robot]) if view.is_mean else 0
-        costs.append(2**63 if None in needs else max(ends, default=0) - now)
+    for u, v in permutations(conflict[:3], 2):
+        # Putting u before v adds arcs (earlier event, later event, gap) along their whole stretch.
+        arcs_by_pair = [view.arcs(*pair) for pair in view.stretch(u, v)]
+        if None in arcs_by_pair:
+            costs.append(_IMPOSSIBLE)
+            continue
+
+        arrivals = [
+            times[earlier] + gap + view.remaining(later)
+            for arcs in arcs_by_pair
+            for earlier, later, gap in arcs or ()
+        ]
+        cost = max(arrivals, default=0)
+        if view.is_mean:
+            cost -= view.cost(times, [view.stays[v].robot])
+        costs.append(cost)
     return sorted(costs)
 
 
 def merged(view: View, heads: list[int], is_over: Callable[[], bool]) -> Iterator[list[Tree]]:
-    """Yield ever better partitions of the fleet; each round merges at the worst conflicts."""
-    trees = [grow(view, heads, (robot,), SPLITS, is_over) for robot in range(len(view.names))]
+    """Yield the trees of ever coarser partitions of the fleet, one partition per round.
+
+    If a group deadlocks in every order, its tree is yielded alone and ends the search.
+    """
+    tree_of = [grow(view, heads, (robot,), SPLITS, is_over) for robot in range(len(view.names))]
     tried = set()
     while not is_over():
         times = {
-            e: tree.times[e] for tree, own in zip(trees, view.events, strict=True) for e in own
+            event: tree.times[event]
+            for tree, events in zip(tree_of, view.events, strict=True)
+            for event in events
         }
-        found = conflicts(view, times, view.stays_in)
-        found.sort(key=lambda crowd: [] if is_over() else _harm(view, times, crowd), reverse=True)
-        moved: set[int] = set()
-        for crowd in found:
-            parts = _distinct([trees[view.stays[at].robot] for at in crowd])
-            robots = tuple(sorted(robot for part in parts for robot in part.group.robots))
-            is_new = robots not in tried and moved.isdisjoint(robots)
-            if not is_new or not all(part.is_solved for part in parts) or is_over():
+
+        # The worst conflicts come first. Once time is up, the costly key is no longer computed.
+        unresolved = conflicts(view, times, view.stays_in)
+        unresolved.sort(
+            key=lambda conflict: [] if is_over() else _resolution_costs(view, times, conflict),
+            reverse=True,
+        )
+
+        # A robot is merged at most once per round, since that changes its times and conflicts.
+        merged_robots: set[int] = set()
+        for conflict in unresolved:
+            trees = _distinct([tree_of[view.stays[stay].robot] for stay in conflict])
+            robots = tuple(sorted(robot for tree in trees for robot in tree.group.robots))
+            if robots in tried or not merged_robots.isdisjoint(robots):
                 continue
+            # A group that was too hard to solve does not grow further.
+            if not all(tree.is_solved for tree in trees) or is_over():
+                continue
+
             tried.add(robots)
-            tree = grow(view, heads, robots, SPLITS, is_over)
-            if not tree.times:
-                yield [tree]
+            union = grow(view, heads, robots, SPLITS, is_over)
+            if not union.times:
+                yield [union]
                 return
-            if tree.is_solved or tree.cost > view.combine(part.cost for part in parts):
-                moved.update(robots)
+            if union.is_solved or union.cost > view.combine(tree.cost for tree in trees):
+                merged_robots.update(robots)
                 for robot in robots:
-                    trees[robot] = tree
-        if not moved:
+                    tree_of[robot] = union
+
+        if not merged_robots:
             return
-        yield _distinct(trees)
+        yield _distinct(tree_of)
 
 
 def _distinct(trees: list[Tree]) -> list[Tree]:
+    """Return each tree once. Groups are disjoint, so its first robot identifies a tree."""
     return list({tree.group.robots[0]: tree for tree in trees}.values())

@@ -6,7 +6,7 @@ from planner.models.passing_order.plan import OrdersPlan
 from planner.solvers.headline import Baseline, Headline, Outcome, named
 
 MOST_STAYS = 2_000
-"""Stays in shared places up to which the baseline books the paths."""
+"""The baseline is computed only if robots enter shared places at most this often."""
 
 
 def headline(instance: PassingOrder, plan: OrdersPlan, outcome: Outcome) -> Headline:
@@ -20,11 +20,16 @@ def headline(instance: PassingOrder, plan: OrdersPlan, outcome: Outcome) -> Head
         decision = f"Pass `{places[0]}` in the order {named(plan.orders[places[0]])}"
     else:
         decision = f"Fix the passing order of {robots} at {len(places):,} shared places"
-    baseline = Baseline(name="first come, first served", method="first_come")
+
+    is_too_large = len(view.stays) > MOST_STAYS
+    baselines = []
+    if places and not is_too_large:
+        baselines.append(Baseline(name="first come, first served", method="first_come"))
+
     return Headline(
         decision=decision,
         outcome="makespan {}" if outcome.objective == "makespan" else "mean arrival time {}",
-        is_too_large=bool(places) and len(view.stays) > MOST_STAYS,
-        baselines=[baseline] if places and len(view.stays) <= MOST_STAYS else [],
+        is_too_large=is_too_large,
+        baselines=baselines,
         failures={"deadlock": "ends in a deadlock"},
     )

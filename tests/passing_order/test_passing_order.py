@@ -17,7 +17,7 @@ from planner.models.passing_order.table import table, timeline, waited_for
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.passing_order import by_cpsat
-from planner.solvers.passing_order.booking import Bookings, crowds
+from planner.solvers.passing_order.booking import Bookings, conflicts_in
 from planner.solvers.passing_order.by_cpsat import build
 from planner.solvers.passing_order.search import Search
 
@@ -92,7 +92,9 @@ def test_booking_never_locks_robots_that_come_and_go(seed):
     view, bookings = instance.view, Bookings(instance.view, search.heads, search.times)
     bookings.sweep(random.Random(seed), lambda: False)
     assert view.cost(bookings.times) <= search.cost
-    assert not any(list(crowds(view, bookings.times, *each)) for each in view.stays_in.items())
+    assert not any(
+        list(conflicts_in(view, bookings.times, *each)) for each in view.stays_in.items()
+    )
 
 
 @pytest.mark.slow

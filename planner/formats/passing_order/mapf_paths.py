@@ -8,7 +8,6 @@ has `schedule: {agent0: [{x, y, t}, ...]}`, where a gap in `t` is waiting. A cel
 """
 
 import re
-from itertools import groupby
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +34,10 @@ FORMAT = Format(
         "at_goal": "whether robots `stay` (default) on their last cell or `leave` the floor",
     },
 )
-Paths = list[tuple[str, list[tuple[str, int]]]]
+Steps = list[tuple[str, int]]
+"""A robot's path, as pairs of a cell's name and the time step at which the robot is there."""
+Paths = list[tuple[str, Steps]]
+"""Each robot's name and path."""
 _FORM = (
     "Give the paths that a solver wrote, as in `Agent 0: (1,2)->(1,3)` or `0:(2,1),(0,4),`, not a "
     "map or scenario."
@@ -43,6 +45,7 @@ _FORM = (
 _CELL = re.compile(r"\((-?\d+),(-?\d+)(,[\w.+-]+)?\)")
 """Two coordinates and an optional heading."""
 _STEP = re.compile(rf"(?P<step>\d{{1,15}}):(?:{_CELL.pattern},?)+")
+"""A line such as `0:(2,1),(0,4),`."""
 _SETTING = re.compile(r"(\w[\w-]*)=(.*)")
 
 
@@ -56,83 +59,123 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return the instance data of a file of paths. Raises `InputError` (`import-syntax`)."""
-    file, step = Source(source), options.quantity("step", DURATION, "1 s")
-    stays = options.choice("at_goal", ("stay", "leave"), "stay") == "stay"
-    paths = _schedule(file) if re.search(r'\bschedule"?\s*:', file.text) else _lines(file)
+    file = Source(source)
+    step_seconds = options.quantity("step", DURATION, "1 s")
+    stays_at_goal = options.choice("at_goal", ("stay", "leave"), "stay") == "stay"
+
+    is_schedule = re.search(r'\bschedule"?\s*:', file.text)
+    paths = _read_schedule(file) if is_schedule else _read_text(file)
     if not paths:
         file.stop("import-syntax", "the file has no paths", _FORM)
-    robots = []
-    for name, cells in paths:
-        path = [
-            {"places": [cell], "time": f"{step:.12g} s", "planned": f"{at * step:.12g} s"}
-            for cell, at in (next(steps) for _, steps in groupby(cells, lambda each: each[0]))
-        ]
-        if stays:
-            path[-1]["time"] = "0 s"
-        robot = {"name": re.sub(r"[\s,;]+", "_", name), "start": path[0]["planned"]}
-        robots.append(
-            {**robot, "starts_inside": not cells[0][1], "ends_inside": stays, "path": path}
-        )
-    head = {"problem": "passing_order", "schema_version": 1, "name": source.stem}
+
+    values = {
+        "problem": "passing_order",
+        "schema_version": 1,
+        "name": source.stem,
+        "source": source.name,
+        "swaps": False,
+        "clearance": "0 s",
+        "robots": [_robot(name, steps, step_seconds, stays_at_goal) for name, steps in paths],
+    }
     return InstanceData(
-        {**head, "source": source.name, "swaps": False, "clearance": "0 s", "robots": robots},
-        comments={"clearance": "With 0 s a robot may enter a cell while another leaves it."},
+        values, comments={"clearance": "With 0 s a robot may enter a cell while another leaves it."}
     )
 
 
-def _lines(file: Source) -> Paths:
-    lines = {number: "".join(words) for number, words in file.lines()}
+def _robot(name: str, steps: Steps, step_seconds: float, stays_at_goal: bool) -> dict[str, Any]:
+    """Return a robot's fields. Consecutive steps on one cell become a single visit of one step."""
+    path: list[dict[str, Any]] = []
+    previous_cell = None
+    for cell, step in steps:
+        if cell != previous_cell:
+            planned = f"{step * step_seconds:.12g} s"
+            path.append({"places": [cell], "time": f"{step_seconds:.12g} s", "planned": planned})
+        previous_cell = cell
+
+    # A robot that stays has arrived as soon as it enters its last cell.
+    if stays_at_goal:
+        path[-1]["time"] = "0 s"
+
+    _, first_step = steps[0]
+    return {
+        "name": re.sub(r"[\s,;]+", "_", name),
+        "start": path[0]["planned"],
+        "starts_inside": first_step == 0,
+        "ends_inside": stays_at_goal,
+        "path": path,
+    }
+
+
+def _read_text(file: Source) -> Paths:
+    """Return the paths of a file with a line per robot or a line per step."""
+    lines = {number: "".join(words) for number, words in file.lines()}  # Without white space.
     texts = lines.values()
+
+    # A line such as `0:(2,1)` fits both forms, so an arrow in any other line decides.
     has_header = any(text.startswith(("solution=", "solved=")) for text in texts)
     has_arrows = any("->" in text for text in texts)
     if has_header or (not has_arrows and any(map(_STEP.fullmatch, texts))):
         paths = _line_per_step(file, lines)
     else:
         paths = _line_per_robot(file, lines)
-    if any(cell[3] for text in texts for cell in _CELL.finditer(text)):
+
+    if any(heading for text in texts for _, _, heading in _CELL.findall(text)):
         note("The third value of a cell is read as a heading: turns take no time.")
     return paths
 
 
 def _line_per_robot(file: Source, lines: dict[int, str]) -> Paths:
+    """Read lines such as `Agent0:(1,2)->(1,3)`. A cell may also be a single vertex number."""
     paths = []
     for line, text in lines.items():
-        name, _, rest = text.partition(":")
+        name, _, path_text = text.partition(":")
         steps = []
-        for step, written in enumerate(rest.removesuffix("->").split("->")):
-            cell = _CELL.fullmatch(written)
-            if cell is None and not written.isdecimal():
+        for step, written in enumerate(path_text.removesuffix("->").split("->")):
+            if cell := _CELL.fullmatch(written):
+                row, column, _ = cell.groups()
+                steps.append((f"{row}_{column}", step))
+            elif written.isdecimal():
+                steps.append((written, step))
+            else:
                 message = f"`{(written or text)[:40]}` is not a cell of a path"
                 file.stop("import-syntax", message, _FORM, line=line)
-            steps.append((f"{cell[1]}_{cell[2]}" if cell else written, step))
         paths.append((name.replace("Agent", "agent"), steps))
     return paths
 
 
 def _line_per_step(file: Source, lines: dict[int, str]) -> Paths:
+    """Read lines such as `0:(2,1),(0,4),`, which have the cell of every robot at one step."""
     settings, solution = _sections(file, lines)
-    robots = whole(settings.get("agents", ""))
-    places: dict[int, list[str]] = {}
+    robot_count = whole(settings.get("agents", ""))
+    cells_at: dict[int, list[str]] = {}
     for line, text in solution.items():
-        found = _STEP.fullmatch(text)
-        if found is None:
+        match = _STEP.fullmatch(text)
+        if match is None:
             file.stop("import-syntax", f"`{text[:40]}` is not a step", _FORM, line=line)
-        step = int(found["step"])
-        if places and step != (previous := next(reversed(places))) + 1:
+
+        step = int(match["step"])
+        previous = next(reversed(cells_at), None)
+        if previous is not None and step != previous + 1:
             fix = "Give one solution, with a line for every step."
             file.stop("import-count", f"step {step} follows step {previous}", fix, line=line)
-        places[step] = [f"{y}_{x}" for x, y, _ in _CELL.findall(text)]
-        robots = robots or len(places[step])
-        if len(places[step]) != robots:
-            message = f"step {step} has the cells of {len(places[step])} of {robots} robots"
+
+        cells = [f"{y}_{x}" for x, y, _ in _CELL.findall(text)]
+        robot_count = robot_count or len(cells)  # Without a header, the first step decides.
+        if len(cells) != robot_count:
+            message = f"step {step} has the cells of {len(cells)} of {robot_count} robots"
             file.stop("import-count", message, "Give a cell for every robot.", line=line)
+        cells_at[step] = cells
+
+    # The header's makespan shows whether the file is cut off.
     makespan = whole(settings.get("makespan", "")) or 0
-    if places and max(places) < makespan:
-        message = f"the solution ends at step {max(places)}, and its makespan is {makespan}"
+    if cells_at and max(cells_at) < makespan:
+        message = f"the solution ends at step {max(cells_at)}, and its makespan is {makespan}"
         file.stop("import-count", message, "Give the whole file.", line=max(solution))
+
+    cells_by_robot = zip(*cells_at.values(), strict=True)
     return [
-        (f"agent{robot}", [(place, step) for step, place in enumerate(path)])
-        for robot, path in enumerate(zip(*places.values(), strict=True))
+        (f"agent{robot}", [(cell, step) for step, cell in enumerate(path)])
+        for robot, path in enumerate(cells_by_robot)
     ]
 
 
@@ -141,39 +184,58 @@ def _sections(file: Source, lines: dict[int, str]) -> tuple[dict[str, str], dict
 
     Lifelong solvers list goals or tasks in the same form as steps, under keys of their own.
     """
-    has_key = "solution=" in lines.values()
-    is_solution = not has_key
-    settings, solution = {}, {}
+    has_solution_key = "solution=" in lines.values()
+    is_in_solution = not has_solution_key
+    settings = {}
+    solution = {}
     for line, text in lines.items():
         if text == "solved=0":
             fix = "Give the output of a run that solved its instance."
             file.stop("import-unsupported", "the solver found no solution", fix, line=line)
+
         if setting := _SETTING.fullmatch(text):
-            settings[setting[1]] = setting[2]
-            is_solution = not has_key or setting[1] == "solution"
-        elif is_solution:
+            key, value = setting.groups()
+            settings[key] = value
+            if has_solution_key:
+                is_in_solution = key == "solution"
+        elif is_in_solution:
             solution[line] = text
+
     if not solution:
         file.stop("import-syntax", "the log has no steps", "Run the solver without `--log_short`.")
     return settings, solution
 
 
-def _schedule(file: Source) -> Paths:
+def _read_schedule(file: Source) -> Paths:
+    """Read YAML or JSON of the form `schedule: {agent0: [{x: 1, y: 2, t: 0}, ...]}`."""
     from planner.loading.documents.document import from_text
 
-    document, paths = from_text(file.text, str(file.path)), []
+    document = from_text(file.text, str(file.path))
     if document.findings:
         raise InputError(document.findings)
-    schedule = document.data.get("schedule") if isinstance(document.data, dict) else None
-    for name, states in schedule.items() if isinstance(schedule, dict) else ():
-        steps: list[tuple[str, int]] = []
-        for at, state in enumerate(states if isinstance(states, list) and states else [{}]):
-            if not _is_state(state) or state["t"] <= (steps[-1][1] if steps else -1):
+
+    schedule: dict[str, Any] = {}
+    if isinstance(document.data, dict) and isinstance(document.data.get("schedule"), dict):
+        schedule = document.data["schedule"]
+
+    paths = []
+    for name, states in schedule.items():
+        if not isinstance(states, list) or not states:
+            states = [{}]  # This is reported below as an invalid first step.
+
+        steps: Steps = []
+        previous_time = -1
+        for index, state in enumerate(states):
+            if not _is_state(state) or state["t"] <= previous_time:
                 fix = "Write `{x: 1, y: 2, t: 0}` with integers and increasing `t`."
-                where = ("schedule", name, at)
+                where = ("schedule", name, index)
                 raise document.error("import-syntax", where, "this is not a valid next step", fix)
-            steps.append(("_".join(str(state[k]) for k in "yxz" if k in state), state["t"]))
+            cell = "_".join(str(state[axis]) for axis in "yxz" if axis in state)
+            steps.append((cell, state["t"]))
+            previous_time = state["t"]
         paths.append((name, steps))
+
+    # The keys one level below `schedule` are the robots' names, so they are not unknown.
     known = ("x", "y", "z", "t")
     note_unused_keys(unknown_keys(document.data, known, {"schedule": 1}), is_warning=False)
     return paths
