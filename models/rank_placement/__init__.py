@@ -1,4 +1,4 @@
-"""The rank order of a training job: fabric and job, the order, its value and its bounds."""
+"""The rank order of a training job on a fabric: instance, plan, evaluator and bounds."""
 
 from planner.models.base.problem_model import ProblemModel
 from planner.models.rank_placement.certificate import CERTIFICATES, check_certificate

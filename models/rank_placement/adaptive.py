@@ -1,135 +1,196 @@
-"""Adaptive routing: flows balanced over all shortest paths, without a solver.
+"""Adaptive routing: flows balanced over all shortest paths, by multiplicative weights.
 
 Every switch starts by splitting a target's traffic in proportion to the rates of its links. Each
 round then lowers the weight of the links that are close to the busiest one, and a path's share
 follows the product of its weights (iterative scaling). Every round is a valid split, so the time
 is achievable. It can exceed that of the best split, which may also use longer paths.
+
+Paths are never listed. A *state* is a pair of a target and the switch that its traffic has reached,
+and an *arc* is a link that takes a state one hop closer to its target. The states at the same
+distance from their targets form a *layer*, and each round makes two passes over the layers.
 """
 
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.topologies.fabrics.cabling import Cabling
 
-_MOST_ROUNDS = 400
-_FEWEST_ROUNDS = 20
+# All of these constants are tuning values.
 _WORK = 20_000_000
-"""Rounds times arcs of one phase, between these two limits."""
+"""Budget of one phase, in rounds times arcs."""
+_MIN_ROUNDS = 20
+_MAX_ROUNDS = 400
 _MARGINS = (0.2, 0.001)
 """How far below the busiest link's time a link loses weight, in the first and the last round."""
 _MOMENTUM = 0.8
 """Share of a round's change of weight that the next repeats; some paths must lose nearly all."""
-_LEAST_LOG_WEIGHT = -600.0
-"""Of a whole path, so that the product of its weights does not underflow."""
-_REMEMBERED = 1_000
+_MIN_LOG_WEIGHT = -600.0
+"""Limit for a whole path, so that the product of its weights does not underflow."""
+_CACHE_SIZE = 1_000
 
 
 @dataclass(frozen=True, eq=False)
 class _Layer:
-    """The arcs from the (switch, target) pairs at one distance to the pairs one hop closer."""
+    """The arcs from the states at one distance to the states one hop closer."""
 
     demand: FloatArray
-    """Bytes[pair] that start here."""
+    """Bytes [states] that start in each state of this layer."""
     tail: IntArray
+    """The state of this layer that each arc leaves."""
     head: IntArray
+    """The state of the next layer that each arc enters."""
     link: IntArray
+    """The link of each arc."""
     share: FloatArray
-    """Share[arc] of its tail's rate towards the target."""
+    """Each arc's share of the rate of all arcs with the same tail."""
 
 
 class Balancer:
-    """Balances traffic between some switches. Parallel cables count as one link."""
+    """Balances traffic between the switches `ends`, which are sorted.
+
+    Parallel cables count as one link. A state is encoded as the integer
+    (index of its target in `ends`) * (number of switches) + (its switch).
+    """
 
     def __init__(self, cabling: Cabling, ends: IntArray) -> None:
-        self._count = count = len(cabling.switches)
-        pairs, link = np.unique(cabling.tail * count + cabling.head, return_inverse=True)
-        self._tail, self._head = np.divmod(pairs, count)
-        self._rate = np.bincount(link, cabling.rate)
         self._ends = ends
-        self._known: dict[tuple[bytes, bytes, float], float] = {}
-        self.hops = np.full((count, len(ends)), -1, np.int32)
-        """Hops[switch, position of a target in `ends`]; -1 where there is no path."""
-        tails, first = np.unique(self._tail, return_index=True)
-        reached, distance = np.arange(count)[:, None] == ends, 0
-        while reached.any():  # Breadth first, from all targets at once, one bit each.
-            self.hops[reached] = distance
-            onward = np.bitwise_or.reduceat(np.packbits(reached, axis=1)[self._head], first)
-            reached[tails] = np.unpackbits(onward, axis=1, count=len(ends))
-            reached &= self.hops < 0
+        self._switch_count = len(cabling.switches)
+
+        # Merge parallel cables. This also sorts the links by their tail.
+        cable_keys = cabling.tail * self._switch_count + cabling.head
+        link_keys, link_of_cable = np.unique(cable_keys, return_inverse=True)
+        self._tail, self._head = np.divmod(link_keys, self._switch_count)
+        self._rate = np.bincount(link_of_cable, cabling.rate)
+
+        self._cache: dict[tuple[bytes, bytes, float], float] = {}
+        self.hops = self._distances()
+        """Hops [switch, index of a target in `ends`]; -1 where there is no path."""
+
+    def _distances(self) -> NDArray[np.int32]:
+        """Return `hops`, by breadth-first search backwards from all targets at once."""
+        hops = np.full((self._switch_count, len(self._ends)), -1, np.int32)
+        tails, first_link = np.unique(self._tail, return_index=True)
+        frontier = np.arange(self._switch_count)[:, None] == self._ends  # [switch, target]
+        distance = 0
+        while frontier.any():
+            hops[frontier] = distance
+
+            # A switch joins a target's frontier if one of its links enters that frontier. With a
+            # bit per target, this is an OR over the links of each switch.
+            bits = np.packbits(frontier, axis=1)
+            neighbour_bits = np.bitwise_or.reduceat(bits[self._head], first_link)
+            frontier[tails] = np.unpackbits(neighbour_bits, axis=1, count=len(self._ends))
+            frontier &= hops < 0
             distance += 1
+        return hops
 
-    def time(self, source: IntArray, target: IntArray, size: FloatArray, floor: float) -> float:
-        """Return the seconds of the busiest link, but at least `floor`.
+    def time(self, source: IntArray, target: IntArray, size: FloatArray, min_time: float) -> float:
+        """Return the seconds of the busiest link, but at least `min_time`.
 
-        `source` and `target` are switch[flow, rail], and `size` is bytes[flow] on each rail.
+        `source` and `target` are switches [flow, rail], and `size` is bytes [flow] on each rail.
         """
         crosses = source != target
         if not crosses.any():
-            return floor
-        keys = np.searchsorted(self._ends, target[crosses]) * self._count + source[crosses]
-        pairs, pair = np.unique(keys, return_inverse=True)
-        demand = sum_by(pair, np.broadcast_to(size[:, None], crosses.shape)[crosses], len(pairs))
-        key = (pairs.tobytes(), demand.tobytes(), floor)
-        if key not in self._known:
-            if len(self._known) >= _REMEMBERED:
-                self._known.clear()
-            self._known[key] = self._balance(self._layers(pairs, demand), floor)
-        return self._known[key]
+            return min_time
 
-    def _layers(self, pairs: IntArray, demand: FloatArray) -> list[_Layer]:
-        """Return the shortest paths, farthest layer first; a pair is target x count + switch."""
-        first = np.searchsorted(self._tail, np.arange(self._count + 1))
-        hops = self.hops.T.ravel()
-        layers, current = [], pairs[hops[pairs] == hops[pairs].max()]
-        for distance in range(hops[pairs].max(), 0, -1):
-            switch = current % self._count
-            degree = first[switch + 1] - first[switch]
-            tail = np.repeat(np.arange(len(current)), degree)
-            link = np.arange(len(tail)) + (first[switch] - degree.cumsum() + degree)[tail]
-            onward = (current - switch)[tail] + self._head[link]
-            closer = np.flatnonzero(hops[onward] == distance - 1)
-            tail, link, onward = tail[closer], link[closer], onward[closer]
-            starting = np.zeros(len(current))
-            here = hops[pairs] == distance
-            starting[np.searchsorted(current, pairs[here])] = demand[here]
-            is_next = np.zeros(len(hops), bool)
-            is_next[onward] = is_next[pairs[hops[pairs] == distance - 1]] = True
-            current, head = np.flatnonzero(is_next), (is_next.cumsum() - 1)[onward]
+        # Add up the flows that start in the same state.
+        target_index = np.searchsorted(self._ends, target[crosses])
+        flow_states = target_index * self._switch_count + source[crosses]
+        sources, source_of_flow = np.unique(flow_states, return_inverse=True)
+        flow_sizes = np.broadcast_to(size[:, None], crosses.shape)[crosses]
+        demand = sum_by(source_of_flow, flow_sizes, len(sources))
+
+        key = (sources.tobytes(), demand.tobytes(), min_time)
+        if key not in self._cache:
+            if len(self._cache) >= _CACHE_SIZE:
+                self._cache.clear()
+            self._cache[key] = self._balance(self._layers(sources, demand), min_time)
+        return self._cache[key]
+
+    def _layers(self, sources: IntArray, demand: FloatArray) -> list[_Layer]:
+        """Return the layers, the farthest first, for `demand` bytes from the states `sources`."""
+        first_link = np.searchsorted(self._tail, np.arange(self._switch_count + 1))
+        distance_of = self.hops.T.ravel()  # By state.
+        source_distance = distance_of[sources]
+
+        layers = []
+        states = sources[source_distance == source_distance.max()]
+        for distance in range(source_distance.max(), 0, -1):
+            # List all links out of each state's switch; they are consecutive from `first_link`.
+            switch = states % self._switch_count
+            degree = first_link[switch + 1] - first_link[switch]
+            first_arc = degree.cumsum() - degree
+            tail = np.repeat(np.arange(len(states)), degree)
+            link = np.arange(len(tail)) + (first_link[switch] - first_arc)[tail]
+
+            # A link keeps the target and replaces the switch. Keep the links that get closer.
+            next_state = (states - switch)[tail] + self._head[link]
+            closer = np.flatnonzero(distance_of[next_state] == distance - 1)
+            tail, link, next_state = tail[closer], link[closer], next_state[closer]
+
+            starts_here = source_distance == distance
+            layer_demand = np.zeros(len(states))
+            layer_demand[np.searchsorted(states, sources[starts_here])] = demand[starts_here]
+
+            # The next layer has the states that these arcs reach, and those where flows start.
+            is_in_next_layer = np.zeros(len(distance_of), bool)
+            is_in_next_layer[next_state] = True
+            is_in_next_layer[sources[source_distance == distance - 1]] = True
+            index_in_next_layer = is_in_next_layer.cumsum() - 1
+
             rate = self._rate[link]
-            layers.append(_Layer(starting, tail, head, link, rate / np.bincount(tail, rate)[tail]))
+            share = rate / np.bincount(tail, rate)[tail]
+            layers.append(_Layer(layer_demand, tail, index_in_next_layer[next_state], link, share))
+            states = np.flatnonzero(is_in_next_layer)
         return layers
 
-    def _balance(self, layers: list[_Layer], floor: float) -> float:
+    def _balance(self, layers: list[_Layer], min_time: float) -> float:
+        """Return the busiest link's seconds in the best round, but at least `min_time`."""
         arcs = sum(len(layer.link) for layer in layers)
-        rounds = min(max(_WORK // arcs, _FEWEST_ROUNDS), _MOST_ROUNDS)
-        rate, best = self._rate, np.inf
-        log_weight = change = np.zeros(len(rate))
+        rounds = min(max(_WORK // arcs, _MIN_ROUNDS), _MAX_ROUNDS)
+
+        best_time = np.inf
+        log_weight = np.zeros(len(self._rate))
+        change = np.zeros(len(self._rate))
         for margin in np.geomspace(*_MARGINS, rounds):
-            times = _loads(layers, np.exp(log_weight)) / rate
-            best = min(best, float(times.max()))
-            if best <= floor * (1 + 1e-12):
-                return floor
-            excess = np.maximum(times / (best * (1 - margin)), 1e-9)
+            times = _loads(layers, np.exp(log_weight)) / self._rate
+            best_time = min(best_time, float(times.max()))
+            if best_time <= min_time * (1 + 1e-12):
+                return min_time
+
+            # A link above the goal loses weight, and one below it regains weight, up to 1.
+            goal = best_time * (1 - margin)
+            excess = np.maximum(times / goal, 1e-9)  # Positive, for the logarithm.
+
             # A path has one link per layer, so a larger step could overshoot.
             step = _MOMENTUM * change - 2 * np.log(excess) / len(layers)
-            change = np.clip(log_weight + step, _LEAST_LOG_WEIGHT / len(layers), 0) - log_weight
+            change = np.clip(log_weight + step, _MIN_LOG_WEIGHT / len(layers), 0) - log_weight
             log_weight = log_weight + change
-        return best
+        return best_time
 
 
 def _loads(layers: list[_Layer], weight: FloatArray) -> FloatArray:
-    """Return bytes[link] when a path's share is proportional to the product of its weights."""
-    splits, onward = [], np.ones(layers[-1].head.max() + 1)
+    """Return bytes [links] when a path's share is proportional to the product of its weights."""
+    # Backwards from the targets: `path_weight` sums the weights of all paths from each state to
+    # its target. A state splits its traffic in proportion to what each arc adds to that sum.
+    splits = []
+    path_weight = np.ones(layers[-1].head.max() + 1)
     for layer in reversed(layers):
-        through = layer.share * weight[layer.link] * onward[layer.head]
-        onward = np.bincount(layer.tail, through)
-        splits.append(through / onward[layer.tail])
-    loads, carried, heads = np.zeros(len(weight)), np.zeros(0), np.zeros(0, np.int64)
+        arc_weight = layer.share * weight[layer.link] * path_weight[layer.head]
+        path_weight = np.bincount(layer.tail, arc_weight)
+        splits.append(arc_weight / path_weight[layer.tail])
+
+    # Forwards: a state passes on its own demand and what the previous layer's arcs deliver.
+    loads = np.zeros(len(weight))
+    arc_bytes = np.zeros(0)
+    arc_heads = np.zeros(0, np.int64)
     for layer, split in zip(layers, reversed(splits), strict=True):
-        passing = layer.demand + np.bincount(heads, carried, len(layer.demand))
-        carried, heads = passing[layer.tail] * split, layer.head
-        loads += np.bincount(layer.link, carried, len(weight))
+        state_bytes = layer.demand + np.bincount(arc_heads, arc_bytes, len(layer.demand))
+        arc_bytes = state_bytes[layer.tail] * split
+        arc_heads = layer.head
+        loads += np.bincount(layer.link, arc_bytes, len(weight))
     return loads

@@ -1,6 +1,8 @@
 """The nodes that a job may use, and the usual ways to order them.
 
-An `order` is an integer array with one entry per position: an index into `Allocation.names`.
+The job has `nodes` *positions*, the lines of its host file, to be filled from the *candidates*. An
+`order` is an integer array with one entry per position: an index into `Allocation.names`. A *pool*
+is a set of interchangeable candidates, such as those with one GPU type.
 """
 
 import functools
@@ -28,6 +30,7 @@ class Allocation:
     width: int
     """Positions in a pipeline stage."""
     phases: tuple[Phase, ...]
+    """The flows between positions, in the sets that run one after another."""
     tree: Sequence[Sequence[str]]
     """Name[level][candidate] of its pod, leaf or group, from the top level down."""
 
@@ -35,20 +38,23 @@ class Allocation:
     def by_path(self) -> IntArray:
         """All candidates, sorted by the names on their path from the top of the tree."""
         paths = zip(*self.tree, self.names, strict=True)
+        # `natural` compares the numbers within names as numbers; the name itself breaks ties.
         keys = [[(natural(name), name) for name in path] for path in paths]
         return np.array(sorted(range(len(keys)), key=keys.__getitem__))
 
-    def fill(self, ranking: Iterable[int], path: IntArray | None = None) -> IntArray:
+    def fill(self, ranking: Iterable[int], fill_order: IntArray | None = None) -> IntArray:
         """Return the order that gives each position the next candidate of its pool in `ranking`.
 
-        The positions are filled in the order of `path`, by default from the first to the last.
+        The positions are filled as listed in `fill_order`, by default from the first to the last.
         """
-        path = np.arange(self.nodes) if path is None else path
-        ranked = np.fromiter(ranking, np.int64)
+        if fill_order is None:
+            fill_order = np.arange(self.nodes)
+        candidates = np.fromiter(ranking, np.int64)
+
         order = np.empty(self.nodes, np.int64)
         for pool in np.unique(self.pool[: self.nodes]):
-            positions = path[self.pool[path] == pool]
-            order[positions] = ranked[self.pool[ranked] == pool][: len(positions)]
+            positions = fill_order[self.pool[fill_order] == pool]
+            order[positions] = candidates[self.pool[candidates] == pool][: len(positions)]
         return order
 
     def as_given(self) -> IntArray:

@@ -1,4 +1,18 @@
-"""Lower bounds on the communication time of any order, under any routing."""
+"""Lower bounds on the communication time of any rank order, under any routing.
+
+A training step has *phases*, sets of flows between the job's positions, which run one after
+another. Each takes at least its *NIC time*, that of its busiest port. Port k of all nodes is *rail*
+k.
+
+The second bound comes from a *cut*, which divides the switches into *parts*: single leaves, or
+pods. If a part holds m positions, at least `least_leaving(m)` bytes must pass its uplinks. So, for
+any set S of phases,
+
+    step time >= bytes of S that leave the part / its uplink rate + NIC time of the other phases.
+
+This holds for every part and every S. The bound is its minimum over all ways to divide the number
+of positions among the parts.
+"""
 
 import itertools
 
@@ -19,58 +33,92 @@ _FIELDS = {
 
 
 def nic_bounds(cables: Cables) -> FloatArray:
-    """Return the least NIC time of each phase: the busiest positions get the fastest nodes."""
+    """Return the minimum NIC time [phases], where the busiest positions get the fastest nodes."""
     job = cables.allocation
-    least = np.zeros(len(job.phases))
-    for pool in np.unique(job.pool[: job.nodes]):
-        sizes = np.sort(cables.port_bytes[:, job.pool[: job.nodes] == pool], axis=1)
-        rates = np.sort(cables.node_rate[job.pool == pool])[-sizes.shape[1] :]
-        least = np.maximum(least, (sizes / rates).max(axis=1))
-    return least
+    position_pool = job.pool[: job.nodes]  # A position takes only nodes of its own pool.
+    bounds = np.zeros(len(job.phases))
+    for pool in np.unique(position_pool):
+        sizes = np.sort(cables.port_bytes[:, position_pool == pool], axis=1)  # [phase, position]
+        fastest_rates = np.sort(cables.node_rate[job.pool == pool])[-sizes.shape[1] :]
+        bounds = np.maximum(bounds, (sizes / fastest_rates).max(axis=1))
+    return bounds
 
 
 def time_bound(cables: Cables, traffic: TrainingTraffic) -> float:
-    """Return seconds that no order beats.
+    """Return a lower bound in seconds on the communication time of a step."""
+    job = cables.allocation
+    nic_times = nic_bounds(cables)
+    bound = float(nic_times.sum())
 
-    For any leaf or pod and any set of phases, these phases take at least as long as their bytes
-    need to leave it, and the others at least their NIC time. The number of nodes that each leaf
-    or pod takes is chosen as well as possible.
-    """
-    job, nic = cables.allocation, nic_bounds(cables)
+    # Flows that the user lists one by one have no pattern, and count with their NIC time only.
     field_of = _FIELDS | dict.fromkeys(traffic.flows, "flows")
-    fields = [field_of.get(phase.name, "other") for phase in job.phases]
-    structured = sorted(set(fields) - {"flows"})  # Listed flows count with their NIC time only.
-    bound = float(nic.sum())
-    for cut in cables.cuts if structured else ():
-        # Rails that put every node into the same part share its links.
-        rails, alike = np.unique(cut.part[cables.switch].T, axis=0, return_inverse=True)
-        # The least weight of these rails in any phase is valid for every set of phases.
-        copies = np.min([np.bincount(alike.ravel(), each) for each in cables.weights], axis=0)
-        most = min(max(np.bincount(parts).max() for parts in rails), job.nodes)
-        leaving, others = [], []
-        for count in range(len(structured)):
-            for omitted in itertools.combinations(structured, count):
-                without = {field: () if field == "other" else 0.0 for field in omitted}
-                # The flows that close an interleaved pipeline would make the program slow.
-                kept = traffic.model_copy(update=without | {"interleaved": False})
-                leaving.append(least_leaving(kept, job.nodes, most))
-                others.append([nic[np.isin(fields, [*omitted, "flows"])].sum()])
+    phase_fields = [field_of.get(phase.name, "other") for phase in job.phases]
+    if set(phase_fields) <= {"flows"}:
+        return bound
+
+    for cut in cables.cuts:
+        # Rails that put every node into the same part share that part's links. They form a class,
+        # with one row of `class_parts` [class, candidate].
+        class_parts, rail_class = np.unique(cut.part[cables.switch].T, axis=0, return_inverse=True)
+
+        # A class carries a multiple of each flow's size. Its smallest multiple in any phase is
+        # valid for every set of phases.
+        multiples = np.min(
+            [np.bincount(rail_class.ravel(), rail_weights) for rail_weights in cables.weights],
+            axis=0,
+        )
+
+        largest_part = min(max(np.bincount(parts).max() for parts in class_parts), job.nodes)
+        leaving, other_time = _by_phase_set(
+            traffic, job.nodes, largest_part, phase_fields, nic_times
+        )
+
+        # As many bytes must enter a part as must leave it, so the slower direction counts.
         rate = np.minimum(cut.out_rate, cut.in_rate)
         rate[rate == 0] = np.inf  # Such a part holds all candidates, so nothing leaves it.
-        for parts, shared in zip(rails, copies, strict=True):
-            used, free = np.unique(parts, return_counts=True)
-            times = (np.multiply.outer(shared / rate[used], leaving) + others).max(axis=1)
-            bound = max(bound, _least_maximum(times, free, job.nodes))
+
+        for parts, multiple in zip(class_parts, multiples, strict=True):
+            used_parts, capacities = np.unique(parts, return_counts=True)
+            link_time = np.multiply.outer(multiple / rate[used_parts], leaving)  # [part, set, m]
+            step_time = (link_time + other_time[:, np.newaxis]).max(axis=1)  # [part, m]
+            bound = max(bound, _best_division(step_time, capacities, job.nodes))
     return bound
 
 
-def _least_maximum(times: FloatArray, free: IntArray, nodes: int) -> float:
-    """Return the least maximum of times[part, m] over all m <= free[part] that sum to `nodes`."""
-    if free.sum() == nodes:
-        return float(times[np.arange(len(free)), free].max())
-    least = np.append(0.0, np.full(nodes, np.inf))  # By the number of nodes placed so far.
-    for own, most in zip(times, np.minimum(free, nodes), strict=True):
-        before = least.copy()
-        for taken in range(1, most + 1):
-            np.minimum(least[taken:], np.maximum(before[:-taken], own[taken]), out=least[taken:])
-    return float(least[nodes])
+def _by_phase_set(
+    traffic: TrainingTraffic,
+    nodes: int,
+    largest_part: int,
+    phase_fields: list[str],
+    nic_times: FloatArray,
+) -> tuple[FloatArray, FloatArray]:
+    """Return the two terms of the bound for each set of phases that some fields of the job make.
+
+    These are the bytes [set, m] that leave any m positions, for m up to `largest_part`, and the
+    NIC time [set] of the phases outside the set.
+    """
+    fields = sorted(set(phase_fields) - {"flows"})
+    leaving = []
+    other_time = []
+    for omitted_count in range(len(fields)):
+        for omitted in itertools.combinations(fields, omitted_count):
+            no_traffic = {field: () if field == "other" else 0.0 for field in omitted}
+            # The flows that close an interleaved pipeline would make `least_leaving` slow.
+            remaining = traffic.model_copy(update=no_traffic | {"interleaved": False})
+            leaving.append(least_leaving(remaining, nodes, largest_part))
+            other_time.append(nic_times[np.isin(phase_fields, [*omitted, "flows"])].sum())
+    return np.array(leaving), np.array(other_time)
+
+
+def _best_division(times: FloatArray, capacities: IntArray, nodes: int) -> float:
+    """Minimise the maximum of times[part, m] over all m <= capacities[part] that sum to `nodes`."""
+    if capacities.sum() == nodes:  # Every part is full.
+        return float(times[np.arange(len(capacities)), capacities].max())
+
+    # Dynamic program: `best[k]` is the lowest maximum with k nodes in the parts so far.
+    best = np.append(0.0, np.full(nodes, np.inf))
+    for part_times, capacity in zip(times, np.minimum(capacities, nodes), strict=True):
+        previous = best.copy()
+        for m in range(1, capacity + 1):
+            np.minimum(best[m:], np.maximum(previous[:-m], part_times[m]), out=best[m:])
+    return float(best[nodes])

@@ -1,8 +1,18 @@
-"""The candidate nodes on a fabric with cables, and the link loads of an order."""
+"""The communication time of a rank order on a fabric with cables, from its link loads.
+
+An `order` gives each position of the job one of the candidate nodes. A training step has *phases*,
+sets of flows between positions, and each phase takes as long as its busiest link or NIC. Port k of
+all nodes is *rail* k, and a flow sends between the same ports of its two nodes.
+
+With forwarding tables, each flow has one path per rail. With adaptive routing, `cut_routes` first
+treats all uplinks of a leaf or pod as a single link. That gives a lower bound, which is exact on a
+tree with uniform links. On other fabrics a `Balancer` spreads the flows over the shortest paths.
+"""
 
 import functools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -17,14 +27,25 @@ from planner.models.topologies.fabrics.forwarding import Forwarding
 from planner.models.topologies.training_traffic import Phase
 
 Links = NDArray[np.int32]
+_TIE = 1e-10
+"""Relative difference up to which two times count as equal."""
+
+
+class Sites(NamedTuple):
+    """A site is a set of nodes with the same switch on every rail, so their routes start alike."""
+
+    switches: IntArray
+    """Switch[site, rail]."""
+    of_candidate: IntArray
+    """Site[candidate]."""
 
 
 @dataclass(frozen=True, eq=False)
 class Routes:
-    """The links that carry the flows from one node to another, over all rails."""
+    """The links from one node to another. A route is a row of *slots*, one per hop and rail."""
 
     site: IntArray
-    """Site[candidate]. The nodes of a site have the same switch on every rail."""
+    """Site[candidate]."""
     links: Callable[[IntArray, IntArray], Links]
     """Maps the sources' sites and the target candidates to link[flow, slot]; -1 in unused slots."""
     rate: FloatArray
@@ -40,8 +61,11 @@ class Routes:
     def times(self, phase: Phase, order: IntArray) -> FloatArray:
         """Return the seconds that each link needs for a phase."""
         links = self.links(self.site[order[phase.source]], order[phase.target])
-        sizes = np.outer(phase.size, self.weights(phase)).ravel()
-        return np.bincount(links.ravel() + 1, sizes, len(self.rate) + 1)[1:] / self.rate
+        sizes = np.outer(phase.size, self.weights(phase))  # [flow, slot]
+
+        # The shift by one collects the unused slots in a first bin, which is dropped.
+        loads = np.bincount(links.ravel() + 1, sizes.ravel(), len(self.rate) + 1)[1:]
+        return loads / self.rate
 
 
 @dataclass(frozen=True, eq=False)
@@ -49,7 +73,7 @@ class Cut:
     """A partition of the switches, such as into single switches or into pods."""
 
     part: IntArray
-    """Part[switch]."""
+    """Part[switch]; a part has the number of one of its switches."""
     out_rate: FloatArray
     """Rate[part] of all links that leave it."""
     in_rate: FloatArray
@@ -74,10 +98,10 @@ class Cables:
         return self.cabling.host_switch[self.ports]
 
     @functools.cached_property
-    def sites(self) -> tuple[IntArray, IntArray]:
-        """Switch[site, rail] and site[candidate]."""
+    def sites(self) -> Sites:
+        """The candidates, grouped by their switches."""
         switches, site = np.unique(self.switch, axis=0, return_inverse=True)
-        return switches, site.ravel()
+        return Sites(switches, site.ravel())
 
     @functools.cached_property
     def node_rate(self) -> FloatArray:
@@ -87,17 +111,17 @@ class Cables:
     @functools.cached_property
     def weights(self) -> FloatArray:
         """Weight[phase, rail], the multiple of a flow's size that each rail carries."""
-        return np.array([x.rail_weights(self.ports.shape[1]) for x in self.allocation.phases])
+        rails = self.ports.shape[1]
+        return np.array([phase.rail_weights(rails) for phase in self.allocation.phases])
 
     @functools.cached_property
     def port_bytes(self) -> FloatArray:
         """Bytes[phase, position] that the busiest port sends or receives, whichever is more."""
         nodes = self.allocation.nodes
-        both = [
-            [np.bincount(end, phase.size, nodes) for end in (phase.source, phase.target)]
-            for phase in self.allocation.phases
-        ]
-        return np.asarray(np.max(both, axis=1) * self.weights.max(axis=1, keepdims=True))
+        phases = self.allocation.phases
+        sent = [np.bincount(phase.source, phase.size, nodes) for phase in phases]
+        received = [np.bincount(phase.target, phase.size, nodes) for phase in phases]
+        return np.asarray(np.maximum(sent, received) * self.weights.max(axis=1, keepdims=True))
 
     @functools.cached_property
     def balancer(self) -> Balancer:
@@ -106,46 +130,66 @@ class Cables:
 
     @functools.cached_property
     def cuts(self) -> list[Cut]:
-        """The switches one by one, then joined with the tier above the leaves."""
-        tail, head, count = self.cabling.tail, self.cabling.head, len(self.cabling.switches)
-        cuts: list[Cut] = []
-        for part in (np.arange(count), self.tiers.pods()):
-            if cuts and (part[self.switch] == part[self.switch[0]]).all():
-                break
-            crosses = part[tail] != part[head]
-            rate = self.cabling.rate[crosses]
-            rates = (sum_by(part[end[crosses]], rate, count) for end in (tail, head))
-            cuts.append(Cut(part, *rates))
+        """The partition into single switches and, if a rail spans several pods, that into pods."""
+        cuts = [self._cut(np.arange(len(self.cabling.switches)))]
+        pods = self.tiers.pods()
+        candidate_pods = pods[self.switch]  # [candidate, rail]
+        if (candidate_pods != candidate_pods[0]).any():
+            cuts.append(self._cut(pods))
         return cuts
+
+    def _cut(self, part: IntArray) -> Cut:
+        tail_part = part[self.cabling.tail]
+        head_part = part[self.cabling.head]
+        crosses = tail_part != head_part
+        rate = self.cabling.rate[crosses]
+        out_rate = sum_by(tail_part[crosses], rate, len(part))
+        in_rate = sum_by(head_part[crosses], rate, len(part))
+        return Cut(part, out_rate, in_rate)
 
     @functools.cached_property
     def cut_routes(self) -> Routes:
-        """Routes with one link out of, and one into, each part of a cut. No routing is faster."""
-        site_switch, site = self.sites
-        count = len(self.cabling.switches)
-        parts = [cut.part[site_switch] + 2 * at * count for at, cut in enumerate(self.cuts)]
-        links = functools.partial(_cut_links, np.hstack(parts).astype(np.int32), site, count)
+        """Routes with one link out of, and one into, each part of a cut. No routing is faster.
+
+        The links are numbered as an array [cut, direction, part], with the outward direction first.
+        """
+        site_switches, site = self.sites
+        part_count = len(self.cabling.switches)
+        outward = np.hstack(
+            [
+                2 * index * part_count + cut.part[site_switches]
+                for index, cut in enumerate(self.cuts)
+            ]
+        )
+        links = functools.partial(_cut_links, outward.astype(np.int32), site, part_count)
+
+        # No route uses a part without links, as the candidates are connected.
         rate = np.ravel([(cut.out_rate, cut.in_rate) for cut in self.cuts])
+        rate = np.where(rate > 0, rate, np.inf)
+
         rails = self.ports.shape[1]
         slot_rail = np.tile(np.arange(rails), 2 * len(self.cuts))
-        # No route uses a part without links, as the candidates are connected.
-        return Routes(site, links, np.where(rate > 0, rate, np.inf), slot_rail, rails)
+        return Routes(site, links, rate, slot_rail, rails)
 
     @functools.cached_property
     def routes(self) -> Routes:
         """The paths of the tables, or `cut_routes`; raises `CapabilityError` for a broken path."""
         if self.forwarding is None:
             return self.cut_routes
-        site_switch, site = self.sites
-        rails = []
-        for switches, targets in zip(site_switch.T, self.ports.T, strict=True):
-            sources, row = np.unique(switches, return_inverse=True)
+
+        # On each rail, follow the tables once from each distinct switch to each candidate's port.
+        site_switches, site = self.sites
+        by_rail = []  # Link[site, target candidate, hop].
+        for switches, targets in zip(site_switches.T, self.ports.T, strict=True):
+            sources, source_of_site = np.unique(switches, return_inverse=True)
             pairs = np.repeat(sources, len(targets)), np.tile(targets, len(sources))
-            links = table_paths(self.cabling, self.forwarding, *pairs).astype(np.int32)
-            rails.append(links.reshape(len(sources), len(targets), links.shape[1])[row])
-        table = functools.partial(_table_links, np.concatenate(rails, axis=2))
-        slot_rail = np.repeat(np.arange(len(rails)), [links.shape[2] for links in rails])
-        return Routes(site, table, self.cabling.rate, slot_rail, len(rails))
+            paths = table_paths(self.cabling, self.forwarding, *pairs).astype(np.int32)
+            hops = paths.shape[1]
+            by_rail.append(paths.reshape(len(sources), len(targets), hops)[source_of_site])
+
+        links = functools.partial(_table_links, np.concatenate(by_rail, axis=2))
+        slot_rail = np.repeat(np.arange(len(by_rail)), [table.shape[2] for table in by_rail])
+        return Routes(site, links, self.cabling.rate, slot_rail, len(by_rail))
 
     def nic_times(self, order: IntArray) -> FloatArray:
         """Return the times of the busiest ports."""
@@ -158,13 +202,20 @@ class Cables:
 
     def adaptive_times(self, order: IntArray) -> FloatArray:
         """Return the times when flows are balanced over all shortest paths."""
-        switch, least = self.switch[order], self.route_times(self.cut_routes, order)
-        if self.tiers.is_intact:
-            return least
+        cut_times = self.route_times(self.cut_routes, order)
+        if self.tiers.is_intact:  # The uplinks of each leaf and pod are equal, and share evenly.
+            return cut_times
+
+        switch = self.switch[order]
         times = []
-        for phase, weights, bound in zip(self.allocation.phases, self.weights, least, strict=True):
-            used, size = switch[:, weights > 0], phase.size * weights.max()
-            times.append(self.balancer.time(used[phase.source], used[phase.target], size, bound))
+        for phase, weights, cut_time in zip(
+            self.allocation.phases, self.weights, cut_times, strict=True
+        ):
+            # All rails that a phase uses have the same weight.
+            on_used_rails = switch[:, weights > 0]
+            source = on_used_rails[phase.source]
+            target = on_used_rails[phase.target]
+            times.append(self.balancer.time(source, target, phase.size * weights.max(), cut_time))
         return np.array(times)
 
     def times(self, order: IntArray) -> FloatArray:
@@ -184,25 +235,34 @@ class Cables:
     def best_of(self, orders: Sequence[IntArray]) -> IntArray:
         """Return the fastest order; of equally fast ones the first with the least `crossing`."""
         times = np.array([self.route_times(self.routes, order).sum() for order in orders])
+
+        # Under adaptive routing these are only lower bounds. Balance the orders that can still win.
         if self.forwarding is None:
-            # So far these are lower bounds; balance only the orders that can win.
-            best = np.inf
-            for at in np.argsort(times, kind="stable"):
-                if times[at] <= best * (1 + 1e-10):
-                    times[at] = self.adaptive_times(orders[at]).sum()
-                    best = min(best, times[at])
-        fastest = np.flatnonzero(times <= times.min() * (1 + 1e-10))
-        tied: list[IntArray] = [orders[at] for at in fastest.tolist()]
+            best_time = np.inf
+            for index in np.argsort(times, kind="stable"):
+                if times[index] <= best_time * (1 + _TIE):
+                    times[index] = self.adaptive_times(orders[index]).sum()
+                    best_time = min(best_time, times[index])
+
+        # Single precision keeps rounding errors from breaking a tie.
+        fastest = np.flatnonzero(times <= times.min() * (1 + _TIE))
+        tied: list[IntArray] = [orders[index] for index in fastest.tolist()]
         return min(tied, key=lambda order: np.float32(self.crossing(order)))
 
 
-def _table_links(table: Links, sources: IntArray, targets: IntArray) -> Links:
-    return table[sources, targets]
+def _table_links(table: Links, source_sites: IntArray, targets: IntArray) -> Links:
+    return table[source_sites, targets]
 
 
 def _cut_links(
-    outward: Links, site: IntArray, count: int, sources: IntArray, targets: IntArray
+    outward: Links, site: IntArray, part_count: int, source_sites: IntArray, targets: IntArray
 ) -> Links:
-    """`outward` is link[site, cut and rail]; the link into a part comes `count` links later."""
-    source, target = outward[sources], outward[site[targets]]
-    return np.hstack([np.where(source != target, link, -1) for link in (source, target + count)])
+    """Return link[flow, slot]: out of the source's parts and into the target's, where they differ.
+
+    `outward` [site, cut and rail] has the link out of each part that a site is in.
+    """
+    out_of_source = outward[source_sites]
+    out_of_target = outward[site[targets]]
+    into_target = out_of_target + part_count
+    crosses = out_of_source != out_of_target
+    return np.hstack([np.where(crosses, out_of_source, -1), np.where(crosses, into_target, -1)])

@@ -1,7 +1,11 @@
-"""The bounds. Verification computes them again from the instance."""
+"""The certificates of lower bounds on any rank order.
+
+A *counting bound* counts the bytes that must pass the NICs and leave the leaves, pods or groups in
+every order. A certificate holds only a value, which verification recomputes from the instance.
+"""
 
 from dataclasses import replace
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import CheckedBound
@@ -39,29 +43,46 @@ CERTIFICATES = (CountingCertificate, PodCountingCertificate, EnumerationCertific
 Proof = CountingCertificate | PodCountingCertificate | EnumerationCertificate
 
 
-def counting_bound(instance: RankPlacement, *, whole_pods: bool = True) -> tuple[str, float]:
-    """Return the name of the objective, and a value that no order beats."""
+class CountingBound(NamedTuple):
+    """The name of an objective, and a value of it that no order beats."""
+
+    objective: str
+    value: float
+
+
+def counting_bound(instance: RankPlacement, *, whole_pods: bool = True) -> CountingBound:
+    """Return the bound on the traffic between groups or, with cables, on the time.
+
+    Without `whole_pods`, a leaf that has no hosts is not part of a pod. The links to it then count
+    as uplinks, which gives the weaker bound of a `CountingCertificate`.
+    """
     if instance.grouping:
-        return TRAFFIC, instance.grouping.bound[0]
+        return CountingBound(TRAFFIC, instance.grouping.bound.value)
+
     cables = instance.cables
     if not whole_pods:
-        cables = replace(cables, tiers=Tiers(cables.cabling, cables.cabling.host_switch))
-    return TIME, time_bound(cables, instance.workload.training)
+        cables = replace(cables, tiers=Tiers(cables.cabling, leaves=cables.cabling.host_switch))
+    return CountingBound(TIME, time_bound(cables, instance.workload.training))
 
 
 def check_certificate(instance: RankPlacement, proof: Proof) -> CheckedBound:
     """Return the recomputed bound, rounded down."""
     objective, counted = counting_bound(instance, whole_pods=proof.kind != "counting")
-    is_counted = not isinstance(proof, EnumerationCertificate)
-    least = counted if is_counted else optimum(instance)
-    if least is None:
+    is_enumerated = isinstance(proof, EnumerationCertificate)
+    recomputed = optimum(instance) if is_enumerated else counted
+    if recomputed is None:
         return refused("certificate-kind", "there are too many orders to enumerate")
-    flows = sum(len(phase.size) for phase in instance.allocation.phases)
-    bounds = {objective: least}
-    for at, level in enumerate(instance.grouping.further if instance.grouping else (), start=1):
-        bounds[traffic_name(at)] = level.bound[0]
+
+    # Each further level of groups has an objective of its own.
+    bounds = {objective: recomputed}
+    if instance.grouping:
+        for number, level in enumerate(instance.grouping.further, start=1):
+            bounds[traffic_name(number)] = level.bound.value
+
+    # The objective is rounded once per flow, and a few more times for rates and phases.
+    operations = sum(len(phase.size) for phase in instance.allocation.phases) + 8
     return CheckedBound(
-        bounds={name: lower(bound, flows + 8) for name, bound in bounds.items()},
-        source="certificate" if is_counted else "enumeration",
-        violations=tuple(compare_values(objective, proof.value, least)),
+        bounds={name: lower(bound, operations) for name, bound in bounds.items()},
+        source="enumeration" if is_enumerated else "certificate",
+        violations=tuple(compare_values(objective, proof.value, recomputed)),
     )

@@ -1,4 +1,4 @@
-"""All orders of a tiny job."""
+"""The optimal rank order of a tiny job, by trying all orders."""
 
 import itertools
 import math
@@ -16,26 +16,37 @@ MOST_BALANCED = 120
 
 
 def all_orders(job: Allocation) -> list[IntArray] | None:
-    """Return every order that keeps the pools; `None` where there are too many."""
-    if math.perm(min(len(job.names), MOST_ORDERS + 1), min(job.nodes, 8)) > MOST_ORDERS:
+    """Return every order with each position's node from its pool; `None` if there are too many."""
+    # Either clamped number alone exceeds `MOST_ORDERS`, so clamping only avoids a huge product.
+    candidates = min(len(job.names), MOST_ORDERS + 1)
+    positions = min(job.nodes, 8)
+    if math.perm(candidates, positions) > MOST_ORDERS:
         return None
+
     orders = np.array(list(itertools.permutations(range(len(job.names)), job.nodes)))
-    return list(orders[(job.pool[orders] == job.pool[: job.nodes]).all(axis=1)])
+    keeps_pools = (job.pool[orders] == job.pool[: job.nodes]).all(axis=1)
+    return list(orders[keeps_pools])
 
 
 def best_order(instance: RankPlacement) -> IntArray | None:
     """Return an optimal order; `None` where there are too many."""
     orders = all_orders(instance.allocation)
-    is_adaptive = not instance.grouping and instance.cables.forwarding is None
-    if is_adaptive and len(orders or ()) > MOST_BALANCED:
+    if orders is None:
         return None
-    return None if orders is None else (instance.grouping or instance.cables).best_of(orders)
+    if instance.grouping:
+        return instance.grouping.best_of(orders)
+
+    is_adaptive = instance.cables.forwarding is None
+    if is_adaptive and len(orders) > MOST_BALANCED:
+        return None
+    return instance.cables.best_of(orders)
 
 
 def optimum(instance: RankPlacement) -> float | None:
-    """Return the least objective; `None` where there are too many orders."""
+    """Return the best objective; `None` where there are too many orders."""
     order = best_order(instance)
     if order is None:
         return None
-    by_phase = instance.grouping.leaving if instance.grouping else instance.cables.times
-    return float(by_phase(order).sum())
+    if instance.grouping:
+        return float(instance.grouping.leaving(order).sum())
+    return float(instance.cables.times(order).sum())

@@ -1,4 +1,9 @@
-"""What a rank order is worth."""
+"""The objective and metrics of a rank order.
+
+On a fabric with cables the objective is the communication time of a training step. On groups of
+nodes, which have no link rates, there is one objective per level of groups: the bytes that leave
+their group. An `order` is the index of the candidate node at each position of the job.
+"""
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective
@@ -74,13 +79,20 @@ _MODEL = (
 
 def evaluate(instance: RankPlacement, plan: OrderPlan) -> Evaluation:
     """Return the objective of an order; it is unknown unless each position has its own node."""
-    broken = violations(instance.allocation, plan)
-    is_order = all(each.code == "order-pool" for each in broken)
-    order = plan.order(instance.allocation) if is_order else None
-    groups = instance.grouping
-    found = _on_groups(groups, order) if groups else _on_cables(instance.cables, order)
-    notes = (_DOMAINS,) if instance.topology.domains else found.notes
-    return found.model_copy(update={"violations": broken, "notes": notes})
+    violated = violations(instance.allocation, plan)
+
+    # A node of the wrong pool is the only violation with which an order can still be evaluated.
+    order = None
+    if all(violation.code == "order-pool" for violation in violated):
+        order = plan.order(instance.allocation)
+
+    if instance.grouping:
+        evaluation = _on_groups(instance.grouping, order)
+    else:
+        evaluation = _on_cables(instance.cables, order)
+
+    notes = (_DOMAINS,) if instance.topology.domains else evaluation.notes
+    return evaluation.model_copy(update={"violations": violated, "notes": notes})
 
 
 def traffic_name(level: int) -> str:
@@ -91,14 +103,18 @@ def traffic_name(level: int) -> str:
 def _on_groups(grouping: Grouping, order: IntArray | None) -> Evaluation:
     sent = sum(float(phase.size.sum()) for phase in grouping.allocation.phases)
     metrics: dict[str, Metric] = {"total_traffic": sent}
-    if order is not None:
-        metrics["phase_traffic"] = grouping.leaving(order).tolist()
-        metrics["groups_used"] = len(set(grouping.group[order].tolist()))
-        if grouping.further:
-            metrics["crossings"] = [level.crossings(order) for level in grouping.levels]
+    if order is None:
+        unknown = Objective(name=TRAFFIC, value=None, unit="B")
+        return Evaluation(objectives=(unknown,), metrics=metrics, notes=(_NO_TIME,))
+
+    metrics["phase_traffic"] = grouping.leaving(order).tolist()
+    metrics["groups_used"] = len(set(grouping.group[order].tolist()))
+    if grouping.further:
+        metrics["crossings"] = [level.crossings(order) for level in grouping.levels]
+
     objectives = tuple(
         Objective(name=traffic_name(level), value=total, unit="B")
-        for level, total in enumerate([None] if order is None else grouping.by_level(order))
+        for level, total in enumerate(grouping.by_level(order))
     )
     return Evaluation(objectives=objectives, metrics=metrics, notes=(_NO_TIME,))
 
@@ -114,5 +130,6 @@ def _on_cables(cables: Cables, order: IntArray | None) -> Evaluation:
             metrics["adaptive_time"] = float(cables.adaptive_times(order).sum())
         metrics["phase_times"] = times.tolist()
         metrics["leaf_crossing"] = cables.crossing(order)
+
     objective = Objective(name=TIME, value=total, unit="s")
     return Evaluation(objectives=(objective,), metrics=metrics, notes=(_MODEL,))

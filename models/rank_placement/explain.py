@@ -1,4 +1,8 @@
-"""Which link or NIC sets the time of each phase, or which traffic leaves the groups."""
+"""Which link or NIC sets the time of each phase, or which traffic leaves the groups.
+
+A phase is a set of flows between the job's positions that run together, such as the data-parallel
+ring. An `order` is the index of the candidate node at each position.
+"""
 
 import numpy as np
 
@@ -25,27 +29,34 @@ def explain(
     """Return the bottleneck of each phase, the one with the most time to gain first."""
     if violations(instance.allocation, plan):
         return []
-    if instance.grouping:
-        order = plan.order(instance.allocation)
-        return [why for level in instance.grouping.levels for why in _between_groups(level, order)]
-    cables, order = instance.cables, plan.order(instance.allocation)
-    times, nic_times = cables.times(order), cables.nic_times(order)
+
+    order = plan.order(instance.allocation)
+    if not instance.grouping:
+        return _on_cables(instance.cables, order)
+
     reasons = []
-    for at in np.argsort(nic_times - times, kind="stable").tolist():
-        name = cables.allocation.phases[at].name
-        takes = f"`{name}` takes {readable(times[at], DURATION)}"
-        if times[at] <= nic_times[at] * (1 + 1e-9):
-            node = order[(cables.port_bytes[at] / cables.node_rate[order]).argmax()]
-            rate = readable(cables.node_rate[node], LINK_RATE)
-            message = f"{takes}, at the full rate of the NICs ({rate})."
-            if cables.node_rate[node] < cables.node_rate[order].max():
-                slow = cables.allocation.names[node]
-                message = f"{takes}, limited by a slower NIC of `{slow}` ({rate})."
+    for level in instance.grouping.levels:
+        reasons += _between_groups(level, order)
+    return reasons
+
+
+def _on_cables(cables: Cables, order: IntArray) -> list[Reason]:
+    """Return the bottleneck of each phase, by how far its time exceeds that of its NICs."""
+    times = cables.times(order)
+    nic_times = cables.nic_times(order)
+
+    reasons = []
+    for index in np.argsort(nic_times - times, kind="stable").tolist():
+        name = cables.allocation.phases[index].name
+        message = f"`{name}` takes {readable(times[index], DURATION)}"
+        if times[index] <= nic_times[index] * (1 + 1e-9):
             code, field = "phase-nic", "workload.training"
+            message += f", {_limiting_nic(cables, order, index)}."
         else:
-            nic = f"; its NICs need {readable(nic_times[at], DURATION)}" if nic_times[at] else ""
-            message = f"{takes}{nic}. {_busiest(cables, order, at, times[at])}"
             code, field = "phase-link", "topology"
+            if nic_times[index]:
+                message += f"; its NICs need {readable(nic_times[index], DURATION)}"
+            message += f". {_busiest_links(cables, order, index, times[index])}"
         reasons.append(Reason(code=code, constraint=field, where=name, message=message))
     return reasons
 
@@ -53,47 +64,72 @@ def explain(
 def _between_groups(grouping: Grouping, order: IntArray) -> list[Reason]:
     """Return the traffic of each phase that leaves the groups, the largest first."""
     job = grouping.allocation
-    group = grouping.group[order]
+    group = grouping.group[order]  # By position.
     leaving = grouping.leaving(order)
     groups = counted(len(grouping.members), "group")
+
     reasons = []
-    for at in np.argsort(-leaving, kind="stable").tolist():
-        phase = job.phases[at]
-        is_cut = group[phase.source] != group[phase.target]
-        message = f"All traffic of `{phase.name}` stays within the {groups}."
-        if is_cut.any():
-            by_group = np.bincount(group[phase.source], phase.size * is_cut)
-            name = job.leaves[grouping.members[by_group.argmax()][0]]
+    for index in np.argsort(-leaving, kind="stable").tolist():
+        phase = job.phases[index]
+        crosses = group[phase.source] != group[phase.target]
+        if crosses.any():
+            sent_by_group = np.bincount(group[phase.source[crosses]], phase.size[crosses])
+            first_member = grouping.members[sent_by_group.argmax()][0]
+            name = job.leaves[first_member]  # On groups, `leaves` has the group of each node.
             message = (
-                f"In `{phase.name}`, {is_cut.sum():,} of {counted(len(is_cut), 'flow')} per port "
-                f"cross between groups, with {readable(leaving[at], SIZE)}. The group that sends "
-                f"most is `{name}`, with {readable(by_group.max(), SIZE)}."
+                f"In `{phase.name}`, {crosses.sum():,} of {counted(len(crosses), 'flow')} per port "
+                f"cross between groups, with {readable(leaving[index], SIZE)}. The group that "
+                f"sends most is `{name}`, with {readable(sent_by_group.max(), SIZE)}."
             )
+        else:
+            message = f"All traffic of `{phase.name}` stays within the {groups}."
         reasons.append(
             Reason(code="phase-groups", constraint="topology", where=phase.name, message=message)
         )
     return reasons
 
 
-def _busiest(cables: Cables, order: IntArray, at: int, time: float) -> str:
-    """Return a sentence on the links that take `time` in the phase `at`."""
+def _limiting_nic(cables: Cables, order: IntArray, phase_index: int) -> str:
+    """Return a phrase on the NIC that takes longest in a phase."""
+    node_rates = cables.node_rate[order]
+    position = (cables.port_bytes[phase_index] / node_rates).argmax()
+    rate = readable(node_rates[position], LINK_RATE)
+    if node_rates[position] < node_rates.max():
+        return f"limited by a slower NIC of `{cables.allocation.names[order[position]]}` ({rate})"
+    return f"at the full rate of the NICs ({rate})"
+
+
+def _busiest_links(cables: Cables, order: IntArray, phase_index: int, phase_time: float) -> str:
+    """Return a sentence on the links that set the time of a phase."""
     job, cabling, routes = cables.allocation, cables.cabling, cables.routes
-    phase = job.phases[at]
-    times = routes.times(phase, order)
-    link = int(times.argmax())
+    phase = job.phases[phase_index]
+    link_times = routes.times(phase, order)
+    link = int(link_times.argmax())
+
+    # Under adaptive routing, a link of `routes` stands for all links out of or into a leaf or pod.
+    # If none of these explains the time, the bottleneck is elsewhere.
     if cables.forwarding is None:
-        if times[link] < time * (1 - 1e-3):
+        if link_times[link] < phase_time * (1 - 1e-3):
             return "Links above the leaves are the bottleneck."
-        # Cut routes have a link per cut, direction and part, in this order.
-        level, is_inward, part = np.unravel_index(
-            link, (len(cables.cuts), 2, len(cabling.switches))
-        )
-        place = f"{'the pod of ' * bool(level)}`{cabling.switches[int(part)]}`"
+
+        link_shape = (len(cables.cuts), 2, len(cabling.switches))
+        is_pod, is_inward, switch = np.unravel_index(link, link_shape)
+        place = f"`{cabling.switches[int(switch)]}`"
+        if is_pod:
+            place = f"the pod of {place}"
         return f"The links {'into' if is_inward else 'out of'} {place} are full."
-    sources, targets = order[phase.source], order[phase.target]
-    links = routes.links(routes.site[sources], targets)[:, routes.weights(phase) > 0]
-    flows = np.flatnonzero((links == link).any(axis=1))
-    pairs = [f"`{job.names[sources[flow]]}` to `{job.names[targets[flow]]}`" for flow in flows[:3]]
-    more = f" and {len(flows) - 3:,} more" if len(flows) > 3 else ""
-    tail, head = (cabling.switches[int(end[link])] for end in (cabling.tail, cabling.head))
-    return f"The link from `{tail}` to `{head}` carries {', '.join(pairs)}{more}."
+
+    # With tables, name the flows that pass this link on a rail that the phase uses.
+    sources = order[phase.source]
+    targets = order[phase.target]
+    flow_links = routes.links(routes.site[sources], targets)[:, routes.weights(phase) > 0]
+    flows = np.flatnonzero((flow_links == link).any(axis=1))
+    carried = ", ".join(
+        f"`{job.names[sources[flow]]}` to `{job.names[targets[flow]]}`" for flow in flows[:3]
+    )
+    if len(flows) > 3:
+        carried += f" and {len(flows) - 3:,} more"
+
+    tail = cabling.switches[int(cabling.tail[link])]
+    head = cabling.switches[int(cabling.head[link])]
+    return f"The link from `{tail}` to `{head}` carries {carried}."

@@ -1,10 +1,17 @@
-"""A lower bound on the bytes that leave the groups, by two dynamic programs.
+"""A lower bound on the bytes that leave the groups of nodes, by two dynamic programs.
 
-The first bounds the bytes that leave any m positions. The second divides the positions among the
-groups. Both ignore pools, which can only make the optimum larger.
+The job's positions form a grid, with one row per pipeline stage. Rings and all-to-all exchanges
+stay within a row, and pipeline flows connect the same column of adjacent rows.
+
+1. `least_leaving` bounds the bytes that leave any set of m positions, from only the number of them
+   in each stage.
+2. `lower_bound` chooses how many positions each group takes, so that the sum of these is smallest.
+
+Both ignore that a position may need a node of a certain pool, which can only raise the optimum.
 """
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
 
@@ -15,86 +22,125 @@ MOST_STEPS = 40_000_000
 """Table entries that the first program may compute; above it, a weaker bound is used."""
 
 
-def lower_bound(
-    traffic: TrainingTraffic, nodes: int, free: Sequence[int]
-) -> tuple[float, IntArray]:
-    """Return the bound in bytes per port, and the number of nodes per group that gives it.
+class GroupBound(NamedTuple):
+    """A lower bound, and the division of the job that gives it."""
 
-    `free` has the candidates of each group; together they are at least `nodes`.
+    value: float
+    """Bytes per port that leave the groups."""
+    shares: IntArray
+    """The number of positions that each group takes."""
+
+
+def lower_bound(traffic: TrainingTraffic, nodes: int, capacities: Sequence[int]) -> GroupBound:
+    """Return the bound for a job of `nodes` nodes, in groups with `capacities` candidate nodes."""
+    leaving = least_leaving(traffic, nodes, min(max(capacities), nodes))
+    if sum(capacities) == nodes:  # Every group is full.
+        return GroupBound(float(leaving[list(capacities)].sum()), np.array(capacities))
+
+    # All groups have the same costs, so the k-th largest may take the k-th largest share, which is
+    # at most nodes / k.
+    largest_first = np.argsort(np.negative(capacities), kind="stable")[:nodes]
+
+    # Knapsack: `best[n]` is the fewest bytes with n positions in the groups so far, and
+    # `best_share[n]` is how many of these positions the latest group takes.
+    best = np.full(nodes + 1, np.inf)
+    best[0] = 0.0
+    best_shares = []
+    for k, group in enumerate(largest_first, start=1):
+        previous = best.copy()
+        best_share = np.zeros(nodes + 1, np.min_scalar_type(capacities[group]))
+        for share in range(1, min(capacities[group], nodes // k) + 1):
+            total = previous[:-share] + leaving[share]
+            is_better = total < best[share:]
+            np.copyto(best[share:], total, where=is_better)
+            best_share[share:][is_better] = share
+        best_shares.append(best_share)
+
+    # Recover the shares, from the last group to the first.
+    shares = np.zeros(len(capacities), np.int64)
+    for group, best_share in zip(largest_first[::-1], best_shares[::-1], strict=True):
+        shares[group] = best_share[nodes - shares.sum()]
+    return GroupBound(float(best[nodes]), shares)
+
+
+def least_leaving(traffic: TrainingTraffic, nodes: int, max_size: int) -> FloatArray:
+    """Return a lower bound on the bytes that leave any m positions, for m from 0 to `max_size`.
+
+    If x_s of the positions are in stage s, they send at least `within[s, x_s]` to the rest of that
+    stage. Also, at least |x_s - x_(s+1)| of them lack their partner in the adjacent stage, and each
+    of these sends `pipeline_size`. The program minimises the sum over all x that add up to m.
     """
-    cut = least_leaving(traffic, nodes, min(max(free), nodes))
-    if sum(free) == nodes:
-        return float(cut[list(free)].sum()), np.array(free)
-    # All groups have the same costs, so the k-th largest may take the k-th largest share.
-    largest_first = np.argsort(np.negative(free), kind="stable")[:nodes]
-    least = np.full(nodes + 1, np.inf)  # By the number of positions placed so far.
-    least[0] = 0.0
-    choices = []
-    for rank, group in enumerate(largest_first, start=1):
-        before = least.copy()
-        taken = np.zeros(nodes + 1, np.min_scalar_type(free[group]))
-        for share in range(1, min(free[group], nodes // rank) + 1):
-            total = before[:-share] + cut[share]
-            is_better = total < least[share:]
-            np.copyto(least[share:], total, where=is_better)
-            taken[share:][is_better] = share
-        choices.append(taken)
-    shares = np.zeros(len(free), np.int64)
-    for group, taken in zip(largest_first[::-1], choices[::-1], strict=True):
-        shares[group] = taken[nodes - shares.sum()]
-    return float(least[nodes]), shares
-
-
-def least_leaving(traffic: TrainingTraffic, nodes: int, most: int) -> FloatArray:
-    """Return a lower bound on the bytes that leave any m positions, for m from 0 to `most`."""
     width = nodes // traffic.pipeline
     within = _within_stages(traffic, width)
-    counts = np.arange(min(width, most) + 1)
-    steps = traffic.pipeline * len(counts) * (most + 1)
     if traffic.pipeline == 1:
-        return within[0, : most + 1]
+        return within[0, : max_size + 1]
+
+    counts = np.arange(min(width, max_size) + 1)  # The possible values of x_s.
+    steps = traffic.pipeline * len(counts) * (max_size + 1)
     if steps > MOST_STEPS:
-        # Some stage is divided, or else whole stages border on one that is outside.
-        divided = within[:, 1:width].min(initial=np.inf)
-        whole = min(divided, width * traffic.pipeline_size)
-        sizes = np.arange(most + 1)
-        return np.where(sizes % width, divided, whole * (sizes % nodes > 0))
+        return _weak_bound(traffic, nodes, max_size, within)
+
+    # `table[x, m, variant]` is the fewest bytes with m positions so far, x of them in the latest
+    # stage. An interleaved pipeline also connects its last stage with its first, so it needs one
+    # variant for each x_0. If that is too slow, these flows are left out.
     if traffic.interleaved and steps * len(counts) <= MOST_STEPS:
-        first = counts[:, np.newaxis]  # One table for each count in the first stage.
-        closing = traffic.effective_wraparound_size * np.abs(counts[:, np.newaxis] - counts)
+        table = np.full((len(counts), max_size + 1, len(counts)), np.inf)
+        table[counts, counts, counts] = within[0, counts]
+        wraparound = traffic.effective_wraparound_size * np.abs(counts[:, np.newaxis] - counts)
     else:
-        first = counts[np.newaxis, :]
-        closing = np.zeros((len(counts), 1))
-    # table[positions in this stage, positions so far, choice for the first stage]
-    table = np.full((len(counts), most + 1, len(first)), np.inf)
-    table[first, first, np.arange(len(first))[:, np.newaxis]] = within[0, first]
+        table = np.full((len(counts), max_size + 1, 1), np.inf)
+        table[counts, counts, 0] = within[0, counts]
+        wraparound = np.zeros((len(counts), 1))
+
     for stage in range(1, traffic.pipeline):
-        # Each position more or fewer than in the stage before lacks a partner there.
-        for count in counts[1:]:
-            np.minimum(table[count], table[count - 1] + traffic.pipeline_size, out=table[count])
-        for count in counts[-2::-1]:
-            np.minimum(table[count], table[count + 1] + traffic.pipeline_size, out=table[count])
-        for count in counts[1:]:
-            table[count, count:] = table[count, :-count] + within[stage, count]
-            table[count, :count] = np.inf
-    least: FloatArray = (table + closing[:, np.newaxis, :]).min(axis=(0, 2))
-    return least
+        # Change x from the previous stage's value one step at a time, upwards and then downwards.
+        for x in counts[1:]:
+            np.minimum(table[x], table[x - 1] + traffic.pipeline_size, out=table[x])
+        for x in reversed(counts[:-1]):
+            np.minimum(table[x], table[x + 1] + traffic.pipeline_size, out=table[x])
+
+        # Add this stage's x positions to m, and their bytes within the stage.
+        for x in counts[1:]:
+            table[x, x:] = table[x, :-x] + within[stage, x]
+            table[x, :x] = np.inf
+
+    bounds: FloatArray = (table + wraparound[:, np.newaxis, :]).min(axis=(0, 2))
+    return bounds
+
+
+def _weak_bound(
+    traffic: TrainingTraffic, nodes: int, max_size: int, within: FloatArray
+) -> FloatArray:
+    """Return `least_leaving` from the cheapest single border that m positions must have."""
+    width = nodes // traffic.pipeline
+    sizes = np.arange(max_size + 1)
+    dividing_a_stage = within[:, 1:width].min(initial=np.inf)
+    bounds = np.full(max_size + 1, dividing_a_stage)
+
+    # A multiple of the width may instead consist of whole stages, next to one that is outside.
+    bounds[sizes % width == 0] = min(dividing_a_stage, width * traffic.pipeline_size)
+    bounds[sizes % nodes == 0] = 0.0  # Nothing leaves the empty set or the whole job.
+    return bounds
 
 
 def _within_stages(traffic: TrainingTraffic, width: int) -> FloatArray:
-    """Return the least bytes that x positions send to the rest of their stage, as [stage, x].
+    """Return the fewest bytes that x positions send to the rest of their stage, as [stage, x].
 
-    Each phase loses least if x fills its groups one by one, so that only one of them is divided.
+    A stage is divided into teams that form a ring or exchange all-to-all. The fewest bytes leave
+    if the x positions fill such teams one by one, so that only one team is divided.
     """
     exchanges = [
         ("ring", width, traffic.data_size),
         ("all_to_all", traffic.expert_group, traffic.expert_size),
-        *((each.pattern, each.group, each.size) for each in traffic.other),
+        *((other.pattern, other.group, other.size) for other in traffic.other),
     ]
-    least = np.zeros((traffic.pipeline, width + 1))
-    for pattern, group, size in exchanges:
-        inside = np.arange(width + 1) % group
-        flows = inside > 0 if pattern == "ring" else inside * (group - inside)
-        partners = 1 if pattern == "ring" else max(group - 1, 1)
-        least += np.reshape(size, (-1, 1)) / partners * flows
-    return least
+    leaving = np.zeros((traffic.pipeline, width + 1))
+    for pattern, team_size, size in exchanges:
+        bytes_per_node = np.reshape(size, (-1, 1))  # One row for all stages, or one for each.
+        inside = np.arange(width + 1) % team_size  # Positions in the divided team.
+        if pattern == "ring":
+            leaving += np.where(inside > 0, bytes_per_node, 0.0)  # One flow leaves a divided ring.
+        else:
+            bytes_per_flow = bytes_per_node / max(team_size - 1, 1)
+            leaving += bytes_per_flow * (inside * (team_size - inside))
+    return leaving

@@ -1,4 +1,9 @@
-"""A job on groups of nodes whose cables and rates are unknown: the bytes that leave the groups."""
+"""A job on groups of nodes whose cables and rates are unknown: the bytes that leave the groups.
+
+`Groups` is the input, and `Grouping` evaluates orders on it. An `order` gives each position of the
+job one of the candidate nodes. A *level* is one partition of the nodes into groups, such as pods or
+leaves. A node's *path* lists its groups from the coarsest level down, and then its own name.
+"""
 
 import functools
 from collections.abc import Iterable, Iterator, Mapping
@@ -14,7 +19,7 @@ from planner.models.base.record import Name, Record
 from planner.models.descriptions.hostlist import Hosts
 from planner.models.descriptions.levels import group_of
 from planner.models.rank_placement.allocation import Allocation
-from planner.models.rank_placement.group_bound import lower_bound
+from planner.models.rank_placement.group_bound import GroupBound, lower_bound
 from planner.models.topologies.training_traffic import TrainingTraffic
 
 
@@ -40,23 +45,28 @@ class Groups(Record):
         """Yield an error for the first node that a level lists twice, adds or lacks."""
         levels: dict[tuple[str | int, ...], Mapping[str, Hosts]]
         levels = {("topology", "groups"): self.groups, ("topology", "domains"): self.domains}
-        levels |= {
-            ("topology", "further_groups", at): x for at, x in enumerate(self.further_groups)
-        }
+        for index, groups in enumerate(self.further_groups):
+            levels["topology", "further_groups", index] = groups
+
         for loc, groups in levels.items():
-            seen: dict[str, str] = {}
-            for name, host in ((name, host) for name, hosts in groups.items() for host in hosts):
-                if host in seen:
-                    message, fix = (
-                        f"`{host}` is already in the group `{seen[host]}`",
-                        "List it once.",
-                    )
-                    yield Issue(code="name-repeated", loc=(*loc, name), message=message, fix=fix)
-                    return
-                seen[host] = name
-            known = self.group_of.keys()
-            if odd := seen.keys() - known if "domains" in loc else seen.keys() ^ known:
-                message = f"this level and `groups` differ in the node `{min(odd)}`"
+            seen_in: dict[str, str] = {}
+            for name, hosts in groups.items():
+                for host in hosts:
+                    if host in seen_in:
+                        message = f"`{host}` is already in the group `{seen_in[host]}`"
+                        fix = "List it once."
+                        yield Issue(
+                            code="name-repeated", loc=(*loc, name), message=message, fix=fix
+                        )
+                        return
+                    seen_in[host] = name
+
+            # A node need not be in an NVLink domain, but every other level must list all nodes.
+            mismatched = seen_in.keys() - self.group_of.keys()
+            if "domains" not in loc:
+                mismatched |= self.group_of.keys() - seen_in.keys()
+            if mismatched:
+                message = f"this level and `groups` differ in the node `{min(mismatched)}`"
                 yield Issue(code="unknown-node", loc=loc, message=message, fix="List it in both.")
                 return
 
@@ -78,32 +88,37 @@ class Grouping:
     @functools.cached_property
     def group(self) -> IntArray:
         """The group of each candidate; groups are numbered in the order of their paths."""
-        names = dict.fromkeys(self.allocation.leaves[at] for at in self.allocation.by_path)
-        number = {name: at for at, name in enumerate(names)}
-        return np.array([number[name] for name in self.allocation.leaves])
+        group_names = self.allocation.leaves  # On groups, a node's group stands in for its leaf.
+        distinct = dict.fromkeys(group_names[node] for node in self.allocation.by_path)
+        number = {name: index for index, name in enumerate(distinct)}
+        return np.array([number[name] for name in group_names])
 
     @functools.cached_property
     def members(self) -> list[IntArray]:
         """The candidates of each group, in the order of their paths."""
         by_path = self.allocation.by_path
-        ranking = by_path[np.argsort(self.group[by_path], kind="stable")]
-        return np.split(ranking, np.bincount(self.group).cumsum()[:-1])
+        by_group = by_path[np.argsort(self.group[by_path], kind="stable")]
+        return np.split(by_group, np.bincount(self.group).cumsum()[:-1])
 
     @functools.cached_property
-    def bound(self) -> tuple[float, IntArray]:
-        """Bytes that leave the groups in any order, and the nodes per group that give the bound."""
+    def bound(self) -> GroupBound:
+        """A lower bound on the bytes that leave the groups in any order."""
         return lower_bound(self.traffic, self.allocation.nodes, np.bincount(self.group).tolist())
 
     def leaving(self, order: IntArray) -> FloatArray:
         """Return the bytes of each phase that leave their group."""
         group = self.group[order]
-        phases = self.allocation.phases
-        return np.array([p.size[group[p.source] != group[p.target]].sum() for p in phases])
+        sizes = [
+            phase.size[group[phase.source] != group[phase.target]].sum()
+            for phase in self.allocation.phases
+        ]
+        return np.array(sizes)
 
     def crossings(self, order: IntArray) -> int:
         """Return the number of flows per port that leave their group."""
         group = self.group[order]
-        return sum(int((group[p.source] != group[p.target]).sum()) for p in self.allocation.phases)
+        phases = self.allocation.phases
+        return sum(int((group[phase.source] != group[phase.target]).sum()) for phase in phases)
 
     def by_level(self, order: IntArray) -> list[float]:
         """Return the bytes that leave the groups of each level."""
@@ -117,19 +132,23 @@ class Grouping:
     def best_fit(self) -> IntArray:
         """Return the order by path of a best-fit choice of nodes.
 
-        For each pool it takes the groups with most candidates, and last the smallest that suffices.
+        Each position needs a node of a given pool. For each pool, this takes the groups with most
+        such candidates, and last the smallest group that suffices.
         """
-        pool = self.allocation.pool
-        is_chosen = np.zeros(len(pool), bool)
-        for each, needed in enumerate(np.bincount(pool[: self.allocation.nodes])):
-            missing = needed
-            offers = sorted((at[pool[at] == each] for at in self.members), key=len, reverse=True)
+        job = self.allocation
+        is_chosen = np.zeros(len(job.pool), bool)
+        for pool, positions in enumerate(np.bincount(job.pool[: job.nodes])):
+            available = [members[job.pool[members] == pool] for members in self.members]
+            available.sort(key=len, reverse=True)
+
+            missing = positions
             while missing:
-                if len(offers[0]) < missing:
-                    taken = offers.pop(0)
+                if len(available[0]) < missing:
+                    chosen = available.pop(0)
                 else:
-                    taken = min((at for at in offers if len(at) >= missing), key=len)[:missing]
-                is_chosen[taken] = True
-                missing -= len(taken)
-        ranking = self.allocation.by_path
-        return self.allocation.fill(ranking[is_chosen[ranking]])
+                    sufficient = [nodes for nodes in available if len(nodes) >= missing]
+                    chosen = min(sufficient, key=len)[:missing]
+                is_chosen[chosen] = True
+                missing -= len(chosen)
+
+        return job.fill(job.by_path[is_chosen[job.by_path]])

@@ -1,4 +1,12 @@
-"""The instance of rank placement: a fabric, a training job, and how the fabric routes."""
+"""The instance of rank placement: a fabric, a training job, and how the fabric routes.
+
+The job has a number of *positions*, the lines of its host file. Each is filled with one of the
+*candidates*, the nodes that the job may use. Port k of every node forms *rail* k.
+
+The instance is compiled in one of two ways. If the topology has links with rates, `cables` gives
+the time of an order. If it only has groups of nodes, or has NVLink domains, `grouping` gives the
+bytes that leave the groups. Both hold an `Allocation`, with the candidates and the job's traffic.
+"""
 
 import functools
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -35,9 +43,10 @@ INPUT_ERRORS = {
     ),
 }
 MOST_PATHS = 10_000_000
-"""Sites times candidates times rails; each path takes about 40 bytes."""
+"""Limit on the stored paths, which take about 40 bytes each. There is one to each port of each
+candidate from each *site*, a set of nodes that have the same switches."""
 MOST_ARCS = 200_000_000
-"""Links times the job's leaves, up to which adaptive routing is balanced beyond `MOST_PATHS`."""
+"""Adaptive routing may exceed `MOST_PATHS` if links times the job's leaves are at most this."""
 
 _HOSTS = ("workload", "training", "hosts")
 
@@ -89,6 +98,8 @@ class RankPlacement(Instance):
     def grouping(self) -> Grouping | None:
         """The job on `groups` or `domains`; `None` where the objective is a time."""
         traffic = self.workload.training
+
+        # A level maps each candidate to its group. Levels are compared in the order of this list.
         if isinstance(self.topology, Groups):
             names = traffic.hosts or tuple(self.topology.group_of)
             levels = [self.topology.group_of, *map(group_of, self.topology.further_groups)]
@@ -98,15 +109,13 @@ class RankPlacement(Instance):
         else:
             return None
         if self.topology.domains:
-            domain = {name: name for name in names} | group_of(self.topology.domains)
-            distinct = dividing(map(level_of, [domain, *levels]), names)
-            is_one_domain = len({domain[name] for name in names}) == 1
-            levels = [domain] if is_one_domain else list(map(group_of, distinct))
+            levels = _with_domains(group_of(self.topology.domains), levels, names)
+
         first, *further = ([level[name] for name in names] for level in levels)
-        tree = sorted([first, *further], key=lambda groups: len(set(groups)))
-        job = self._allocate(names, first, tree)
-        others = (Grouping(replace(job, leaves=groups), traffic) for groups in further)
-        return Grouping(job, traffic, tuple(others))
+        coarsest_first = sorted([first, *further], key=lambda groups: len(set(groups)))
+        job = self._allocate(names, first, coarsest_first)
+        further_levels = (Grouping(replace(job, leaves=groups), traffic) for groups in further)
+        return Grouping(job, traffic, tuple(further_levels))
 
     @functools.cached_property
     def cables(self) -> Cables:
@@ -115,7 +124,9 @@ class RankPlacement(Instance):
         cabling = compile_cabling(self.topology)
         names, ports = cabling.job_ports(self.workload.training)
         tiers = Tiers.of(self.topology, cabling)
-        pods, leaves = tiers.names_above(ports[:, 0])
+
+        first_ports = ports[:, 0]
+        pods, leaves = tiers.names_above(first_ports)
         tables = None if self.routing == "adaptive" else self.topology.forwarding
         return Cables(self._allocate(names, leaves, (pods, leaves)), cabling, ports, tables, tiers)
 
@@ -124,10 +135,12 @@ class RankPlacement(Instance):
     ) -> Allocation:
         traffic = self.workload.training
         nodes = traffic.nodes or len(names)
-        pool_of = {name: at for at, pool in enumerate(self.limits.pools) for name in pool}
-        pool = np.array([pool_of.get(name, len(self.limits.pools)) for name in names])
-        width = nodes // traffic.pipeline
-        return Allocation(names, leaves, pool, nodes, width, phases(traffic, nodes), tree)
+        stage_width = nodes // traffic.pipeline
+
+        pool_of = {name: index for index, pool in enumerate(self.limits.pools) for name in pool}
+        unlisted_pool = len(self.limits.pools)
+        pool = np.array([pool_of.get(name, unlisted_pool) for name in names])
+        return Allocation(names, leaves, pool, nodes, stage_width, phases(traffic, nodes), tree)
 
     @property
     def has_stages(self) -> bool:
@@ -137,13 +150,14 @@ class RankPlacement(Instance):
     def summary(self) -> str:
         """Return for example `96 of 109 nodes on 8 leaves, 4 stages`."""
         job = self.allocation
-        chosen = f"{job.nodes:,} of " if job.nodes < len(job.names) else ""
+        nodes = counted(len(job.names), "node")
+        if job.nodes < len(job.names):
+            nodes = f"{job.nodes:,} of {nodes}"
+
         nouns = ("group", "groups") if self.grouping else ("leaf", "leaves")
         leaves = counted(len(set(job.leaves)), *nouns)
-        stages = counted(job.nodes // job.width, "stage")
-        if not self.has_stages:
-            stages = "listed flows"
-        return f"{chosen}{counted(len(job.names), 'node')} on {leaves}, {stages}"
+        stages = counted(job.nodes // job.width, "stage") if self.has_stages else "listed flows"
+        return f"{nodes} on {leaves}, {stages}"
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
         """Yield which servers are not candidates, if the user has not listed the candidates."""
@@ -156,6 +170,7 @@ class RankPlacement(Instance):
         if self.topology.domains and self.routing:
             message = "with `domains` the objective is traffic, which no routing changes"
             yield Issue(code="one-of", loc=("routing",), message=message, fix="Keep one of them.")
+
         if isinstance(topology, Groups):
             yield from self._check_groups(topology)
             return
@@ -172,7 +187,8 @@ class RankPlacement(Instance):
             message = "`groups` have no cables to route over"
             fix = "Remove `routing`, or import the fabric's `ibnetdiscover` output."
             yield Issue(code="out-of-range", loc=("routing",), message=message, fix=fix)
-        servers = dict.fromkeys(topology.group_of, range(1))
+
+        servers = dict.fromkeys(topology.group_of, range(1))  # Each counts as having one port.
         yield from (
             list(topology.issues())
             or list(check_training(self.workload.training, servers))
@@ -180,48 +196,82 @@ class RankPlacement(Instance):
         )
 
     def _check_pools(self, servers: Mapping[str, Container[Any]]) -> Iterator[Issue]:
+        """Yield the first unknown and the first repeated node of each pool."""
         seen: set[str] = set()
-        for at, pool in enumerate(self.limits.pools):
-            loc = ("limits", "pools", at)
-            for name in [name for name in pool if name not in servers][:1]:
-                yield unknown_node(loc, name, "server", Naming(list(servers), "server"))
-            for name in [name for name in pool if name in seen][:1]:
-                message, fix = f"`{name}` is in two pools", "List each node in one pool."
+        for index, pool in enumerate(self.limits.pools):
+            loc = ("limits", "pools", index)
+            unknown = [name for name in pool if name not in servers]
+            if unknown:
+                yield unknown_node(loc, unknown[0], "server", Naming(list(servers), "server"))
+
+            repeated = [name for name in pool if name in seen]
+            if repeated:
+                message = f"`{repeated[0]}` is in two pools"
+                fix = "List each node in one pool."
                 yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
             seen.update(pool)
 
     def _check_paths(self) -> Iterator[Issue]:
-        cables, names = self.cables, self.allocation.names
-        code, remove = "placement-no-path", "Remove it from `hosts`."
-        if self.routing == "tables" and cables.forwarding is None:
+        """Yield the first reason why the traffic between the candidates cannot be routed."""
+        cables = self.cables
+        names = self.allocation.names
+        code = "placement-no-path"
+        has_tables = cables.forwarding is not None
+        if self.routing == "tables" and not has_tables:
             message = "`routing: tables` needs `topology.forwarding`"
             fix = "Import the fabric with `--option tables=FILE`, or set `routing: adaptive`."
             yield Issue(code="missing-key", loc=("routing",), message=message, fix=fix)
             return
-        for node, rail in np.argwhere(cables.switch < 0)[:1]:
+
+        uncabled_ports = np.argwhere(cables.switch < 0)
+        if len(uncabled_ports):
+            node, rail = uncabled_ports[0]
             message = f"port {rail} of `{names[node]}` has no working cable"
-            yield Issue(code=code, loc=_HOSTS, message=message, fix=remove)
+            yield Issue(code=code, loc=_HOSTS, message=message, fix="Remove it from `hosts`.")
             return
-        if cables.forwarding is None and cables.tiers.is_intact:
+
+        # A tree with all its links is connected, and adaptive routing on it needs no paths.
+        if not has_tables and cables.tiers.is_intact:
             return
-        arcs = len(cables.cabling.rate) * len(np.unique(cables.switch))
-        paths = len(cables.sites[0]) * cables.ports.size
-        if paths > MOST_PATHS and (cables.forwarding is not None or arcs > MOST_ARCS):
+
+        leaves = np.unique(cables.switch)
+        arcs = len(cables.cabling.rate) * len(leaves)
+        paths = len(cables.sites.switches) * cables.ports.size
+        if paths > MOST_PATHS and (has_tables or arcs > MOST_ARCS):
             message = f"the candidates have {paths:,} paths; the limit is {MOST_PATHS:,}"
             fix = "List fewer `hosts`. `groups`, and an intact tree without tables, have no limit."
             yield Issue(code="out-of-range", loc=_HOSTS, message=message, fix=fix)
             return
-        # All pairs of a rail are connected if every node reaches the first, and the first all.
-        column = np.searchsorted(np.unique(cables.switch), cables.switch)
-        hops = cables.balancer.hops
-        is_apart = (hops[cables.switch, column[0]] < 0) | (hops[cables.switch[0], column] < 0)
-        for node, rail in np.argwhere(is_apart)[:1]:
+
+        # All pairs of a rail are connected if every node reaches the first node and back.
+        hops = cables.balancer.hops  # [switch, index in `leaves`]; -1 without a path.
+        leaf_index = np.searchsorted(leaves, cables.switch)  # [candidate, rail]
+        hops_to_first = hops[cables.switch, leaf_index[0]]
+        hops_from_first = hops[cables.switch[0], leaf_index]
+        disconnected_ports = np.argwhere((hops_to_first < 0) | (hops_from_first < 0))
+        if len(disconnected_ports):
+            node, rail = disconnected_ports[0]
             message = f"no path connects `{names[node]}` with `{names[0]}` on port {rail}"
             yield Issue(code=code, loc=_HOSTS, message=message, fix="Remove one from `hosts`.")
             return
+
+        # Computing the routes follows the tables. The last sentence of its error is the fix.
         try:
             _ = cables.routes
         except CapabilityError as error:
             message, _, fix = str(error).rpartition(". ")
             fix += " `routing: adaptive` needs no tables."
             yield Issue(code=code, loc=("topology", "forwarding"), message=message, fix=fix)
+
+
+def _with_domains(
+    listed_domains: dict[str, str], levels: list[dict[str, str]], names: Sequence[str]
+) -> list[dict[str, str]]:
+    """Put the NVLink domains before `levels`, each of which maps a node to its group."""
+    # A node in no listed domain is a domain of its own.
+    domain_of = {name: name for name in names} | listed_domains
+    if len({domain_of[name] for name in names}) == 1:  # No traffic leaves a single domain.
+        return [domain_of]
+
+    # `dividing` drops the levels that have one group, or the same groups as an earlier level.
+    return list(map(group_of, dividing(map(level_of, [domain_of, *levels]), names)))

@@ -42,23 +42,23 @@ PLANS = (OrderPlan,)
 def violations(allocation: Allocation, plan: OrderPlan) -> tuple[Violation, ...]:
     """Return the rules that a plan breaks. It has a value only if all are `order-pool`."""
     order = plan.order(allocation)
-    count = f"{len(order):,} hosts for {allocation.nodes:,} nodes"
-    found = {
-        ("order-length", "workload.training.nodes"): [count] * (len(order) != allocation.nodes),
-        ("order-unknown", "workload.training.hosts"): [
-            plan.hosts[at] for at in np.flatnonzero(order < 0)
-        ],
-        ("order-repeated", "workload.training.hosts"): [
-            name for name, times in Counter(plan.hosts).items() if times > 1
-        ],
-    }
-    if not any(found.values()):
-        misplaced = np.flatnonzero(allocation.pool[order] != allocation.pool[: len(order)])
-        found["order-pool", "limits.pools"] = [
-            f"{plan.hosts[at]} at position {at}" for at in misplaced
-        ]
-    return tuple(
-        Violation(code=code, constraint=field, where=where)
-        for (code, field), places in found.items()
-        for where in places[:_MOST_LISTED]
-    )
+    violated = []
+    if len(order) != allocation.nodes:
+        count = f"{len(order):,} hosts for {allocation.nodes:,} nodes"
+        violated += _listed("order-length", "workload.training.nodes", [count])
+
+    unknown = [plan.hosts[position] for position in np.flatnonzero(order < 0)]
+    violated += _listed("order-unknown", "workload.training.hosts", unknown)
+    repeated = [name for name, times in Counter(plan.hosts).items() if times > 1]
+    violated += _listed("order-repeated", "workload.training.hosts", repeated)
+    if violated:
+        return tuple(violated)
+
+    # Position i needs a node of the same pool as candidate i.
+    wrong_pool = np.flatnonzero(allocation.pool[order] != allocation.pool[: len(order)])
+    misplaced = [f"{plan.hosts[position]} at position {position}" for position in wrong_pool]
+    return tuple(_listed("order-pool", "limits.pools", misplaced))
+
+
+def _listed(code: str, field: str, offenders: list[str]) -> list[Violation]:
+    return [Violation(code=code, constraint=field, where=name) for name in offenders[:_MOST_LISTED]]

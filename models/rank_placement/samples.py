@@ -9,10 +9,16 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     """Return four of up to five nodes on three leaves, with random tables, rates and pools."""
     hosts = [f"n{at}" for at in range(rng.integers(4, 6))]
     leaf_of = rng.integers(3, size=len(hosts)).tolist()
-    leaves, spines = ["a", "b", "c"], ["s0", "s1"]
+    leaves = ["a", "b", "c"]
+    spines = ["s0", "s1"]
+
+    # Next hops are indices in `leaves + spines`. A host's own leaf is its own next hop, and any
+    # other leaf picks a random spine. Both spines forward to the host's leaf.
     from_leaves = [
-        [leaf if own == leaf else 3 + int(rng.integers(2)) for own in leaf_of] for leaf in range(3)
+        [leaf if target == leaf else len(leaves) + int(rng.integers(2)) for target in leaf_of]
+        for leaf in range(len(leaves))
     ]
+
     topology = {
         "kind": "leaf_spine",
         "leaves": leaves,
@@ -21,7 +27,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "nic_rate": "100 Gbit/s",
         "host_rates": {host: "50 Gbit/s" for host in hosts if rng.random() < 0.15},
         "hosts": {
-            leaves[leaf]: [host for host, own in zip(hosts, leaf_of, strict=True) if own == leaf]
+            leaves[leaf]: [host for index, host in enumerate(hosts) if leaf_of[index] == leaf]
             for leaf in sorted(set(leaf_of))
         },
         "forwarding": {

@@ -1,4 +1,11 @@
-"""The search for an order on a fabric with cables."""
+"""The search for a rank order on a fabric with cables.
+
+It takes the best of the usual orders: as given, by name and by leaf. If that misses the lower
+bound, a tiny job is enumerated, and any other is improved by guided local search (`Descent`). The
+search is limited by its *effort*, a count of array entries that is the same on every machine.
+"""
+
+from collections.abc import Callable
 
 from planner.models.base.arrays import IntArray
 from planner.models.rank_placement.certificate import (
@@ -10,16 +17,18 @@ from planner.models.rank_placement.certificate import (
 from planner.models.rank_placement.enumeration import best_order
 from planner.models.rank_placement.instance import RankPlacement
 from planner.models.rank_placement.plan import OrderPlan
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.rank_placement.descent import Descent
 from planner.solvers.rank_placement.starts import best_start
 
 _EFFORT_PER_NODE = 500_000
 """About 30 ms of search."""
-_MOST_EFFORT = 400_000_000
-_MOST_ROUTES = 1024
+_MAX_EFFORT = 400_000_000
+"""A tuning value."""
+_MAX_TRADE_ROUTES = 1024
+"""Trade-off rounds evaluate whole orders, so they run only on tables with up to so many routes."""
 _TRADE_EFFORT = 90_000
-"""Per squared node count, up to about 5 s; only for tables with at most `_MOST_ROUTES` routes."""
+"""The effort of trade-off rounds per squared node count, up to about 5 s."""
 _WITH_TIME_LIMIT = 10
 """The effort is multiplied by this if the user has set a time limit."""
 
@@ -27,56 +36,94 @@ _WITH_TIME_LIMIT = 10
 def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
     """Return the best order found. A usual order is kept unless another is strictly better."""
     cables, job = instance.cables, instance.allocation
-    bound = counting_bound(instance)[1]
-    enough = bound * (1 + max(run.budget.gap, 1e-9))
+    bound = counting_bound(instance).value
+    good_enough = bound * (1 + max(run.budget.gap, 1e-9))
     proof: Proof = PodCountingCertificate(value=bound)
 
     def report(phase: str, order: IntArray) -> float:
+        """Report an order, and return its time."""
         time = float(cables.times(order).sum())
         answer = Answer(plan=OrderPlan.of(job, order), objective=time, certificate=proof)
         run.report(phase, answer=answer, bound=bound)
         return time
 
-    begun = run.elapsed()
+    started_at = run.elapsed()
     order = cables.best_of([job.as_given(), job.by_name(), job.by_leaf()])
-    time, stopped = report("usual orders", order), None
-    # The final order is closer to its limits than the usual ones, and takes longer to balance.
-    reserve = 4 * (run.elapsed() - begun) if cables.forwarding is None else 0.0
-    if time > enough and (stopped := run.stopping()) is None:
-        block = instance.workload.training.expert_group
-        descent = Descent(cables, best_start(cables, order, block), block, run.rng("descent"))
-        effort = min(_EFFORT_PER_NODE * job.nodes, _MOST_EFFORT)
-        is_small = cables.forwarding and len(cables.sites[0]) * len(job.names) <= _MOST_ROUTES
-        period = effort + (_TRADE_EFFORT * min(job.nodes, 32) ** 2 if is_small else 0)
-        limit = period * (1 if run.budget.time_limit is None else _WITH_TIME_LIMIT)
-        exact = best_order(instance)
-        for is_better in descent.steps(effort, period) if exact is None else ():
-            # Under adaptive routing the search sees only cuts, and a true time is costly.
-            if is_better and cables.forwarding is not None:
-                report("search", descent.order)
-            if descent.best.sum() <= enough or descent.loads.effort > limit:
-                break
-            is_late = (left := run.remaining()) is not None and left < reserve
-            if stopped := run.stopping() or ("time" if is_late else None):
-                break
-        order = cables.best_of([order, descent.order if exact is None else exact])
-        if exact is not None and (least := float(cables.times(exact).sum())) > enough:
-            proof = EnumerationCertificate(value=least)
+    time = report("usual orders", order)
+
+    # Under adaptive routing an evaluation is slow, so keep time for that of the final order. It is
+    # closer to its limits than the usual orders, and takes longer to balance.
+    reserve = 4 * (run.elapsed() - started_at) if cables.forwarding is None else 0.0
+
+    stopped_by = run.stopping() if time > good_enough else None
+    if time > good_enough and stopped_by is None:
+        optimal_order = best_order(instance)  # `None` unless the job is tiny.
+        if optimal_order is None:
+            improved, stopped_by = _local_search(instance, run, order, good_enough, reserve, report)
+            order = cables.best_of([order, improved])
+        else:
+            order = cables.best_of([order, optimal_order])
+            optimal_time = float(cables.times(optimal_order).sum())
+            if optimal_time > good_enough:  # The counting bound does not prove it.
+                proof = EnumerationCertificate(value=optimal_time)
         time = report("search", order)
-    has_gap = time > max(enough, proof.value * (1 + 1e-4))
+
+    has_gap = time > max(good_enough, proof.value * (1 + 1e-4))
     return Answer(
         plan=OrderPlan.of(job, order),
         objective=time,
         certificate=proof,
-        stopped_by=stopped,
+        stopped_by=stopped_by,
         notes=(_why_gap(instance, run),) if has_gap else (),
     )
 
 
+def _local_search(
+    instance: RankPlacement,
+    run: Run,
+    usual_order: IntArray,
+    good_enough: float,
+    reserve: float,
+    report: Callable[[str, IntArray], float],
+) -> tuple[IntArray, StopReason | None]:
+    """Return the best order of the local search, and the reason if the run cut it short.
+
+    It ends at the time `good_enough`, at its limit on effort, or `reserve` seconds before the run.
+    """
+    cables, job = instance.cables, instance.allocation
+    has_tables = cables.forwarding is not None
+    expert_group = instance.workload.training.expert_group
+    start = best_start(cables, usual_order, expert_group)
+    descent = Descent(cables, start, expert_group, run.rng("descent"))
+
+    # A period has descent rounds and then, for small tables, trade-off rounds.
+    descent_effort = min(_EFFORT_PER_NODE * job.nodes, _MAX_EFFORT)
+    period = descent_effort
+    if has_tables and len(cables.sites.switches) * len(job.names) <= _MAX_TRADE_ROUTES:
+        period += _TRADE_EFFORT * min(job.nodes, 32) ** 2
+    max_effort = period if run.budget.time_limit is None else period * _WITH_TIME_LIMIT
+
+    for is_better in descent.steps(descent_effort, period):
+        # Under adaptive routing the search sees only lower bounds, and a true time is costly.
+        if is_better and has_tables:
+            report("search", descent.order)
+        if descent.best.sum() <= good_enough or descent.loads.effort > max_effort:
+            break
+
+        remaining = run.remaining()
+        if reason := run.stopping():
+            return descent.order, reason
+        if remaining is not None and remaining < reserve:
+            return descent.order, "time"
+    return descent.order, None
+
+
 def _why_gap(instance: RankPlacement, run: Run) -> str:
     ignored = "the forwarding tables" if instance.cables.forwarding else "single links"
-    longer = " `--time-limit` searches longer." if run.budget.time_limit is None else ""
-    return (
+    text = (
         f"The bound counts NICs and the total uplink rate of leaves and pods, but not {ignored}, "
-        f"so it may be out of reach. The report names the bottlenecks.{longer}"
+        "so it may be out of reach. The report names the bottlenecks."
     )
+    if run.budget.time_limit is None:
+        text += " `--time-limit` searches longer."
+    return text

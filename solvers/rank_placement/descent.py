@@ -1,13 +1,22 @@
-"""Guided local search on link loads.
+"""Guided local search for a rank order with low link loads.
 
-A round sets a target time per phase, and minimises the weighted overload of the links. Each step
-scores a batch of moves exactly and makes the best; where none helps, overloaded links gain weight.
-A trade-off round lets one phase take the time that the others save, and can move whole pipelines.
+An order gives each position of the job a node. The positions form a grid: a row is a stage, and a
+column is a pipeline. A training step has *phases*, sets of flows between positions, and each takes
+as long as its busiest link. The objective is the sum of these times.
+
+The search runs in rounds. Each sets a target time per phase, and minimises the weighted overload of
+the links above their targets. A step scores a batch of moves exactly and makes the best. Where no
+move helps, the overloaded links gain weight. There are two kinds of round:
+
+1. A *descent* round has no target above the best times. It exchanges nodes of overloaded flows.
+2. A *trade-off* round lets one phase take the time that the others save. It evaluates whole orders,
+   and so can also move whole pipelines.
 """
 
 import itertools
 from collections.abc import Iterator
 from functools import cached_property
+from typing import NamedTuple
 
 import numpy as np
 
@@ -17,6 +26,7 @@ from planner.models.rank_placement.bound import nic_bounds
 from planner.models.rank_placement.cables import Cables
 from planner.solvers.rank_placement.loads import Loads
 
+# These constants, and the probabilities of the moves, are tuning values.
 _BATCH = 64
 """Pairs of nodes that a step tries."""
 _PATIENCE = 200
@@ -28,174 +38,300 @@ _LOCALITY = 1e-3
 _NODES_PER_MOVE = 48
 """A step makes one more exchange for so many nodes, since distant ones rarely interact."""
 _STEP_EFFORT = 8_000
+"""The fixed cost of a step, in the unit of `Loads.effort`: array entries processed."""
 _TIE = 1e-9
+"""Relative difference up to which two times count as equal."""
 _TRADE_WEIGHT_STEP = 0.3
+"""Weight that an overloaded link gains in a trade-off round; in a descent round it gains 1."""
 _SAMPLED_MOVES = 4_000
+"""Random moves that are generated once for all trade-off rounds."""
 _MARGIN = 1e-5
 """Trade-offs treat times this close as equal, since exported sizes have six digits."""
+
+
+class _TradeOff(NamedTuple):
+    """The task of a trade-off round."""
+
+    start: IntArray
+    """The order from which it starts."""
+    target: FloatArray
+    """Seconds [phases] to reach, except in the slack phase."""
+    slack_phase: int
+    """The phase that may take whatever the others leave of `total`."""
+    total: float
+    """The objective to beat."""
 
 
 class Descent:
     """The search on `cables.routes`; `order` is the best one found and `best` its phase times."""
 
     def __init__(
-        self, cables: Cables, start: IntArray, block: int, rng: np.random.Generator
+        self, cables: Cables, start: IntArray, expert_group: int, rng: np.random.Generator
     ) -> None:
         self.loads = Loads(cables)
-        self._job, self._block, self._rng = cables.allocation, block, rng
-        self._floor = nic_bounds(cables)
+        """The current order, followed by the spare nodes, and its link loads."""
+        self._job = cables.allocation
+        self._expert_group = expert_group
+        self._rng = rng
+        self._min_times = nic_bounds(cables)
+        """Seconds [phases] that the NICs need in any order."""
+
+        # A site is a set of nodes on the same leaves. Each is a slice of `_nodes_by_site`.
         self._site = cables.routes.site
-        self._by_site = np.argsort(self._site, kind="stable")
+        self._nodes_by_site = np.argsort(self._site, kind="stable")
         self._site_size = np.bincount(self._site)
         self._site_start = self._site_size.cumsum() - self._site_size
-        smallest = np.array([phase.size.min() for phase in self._job.phases])
-        smallest = smallest * cables.weights.max(axis=1)
+
+        # `cables.weights` [phase, rail] is the multiple of a flow's size that each port sends.
+        smallest_flow = np.array([phase.size.min() for phase in self._job.phases])
         rate = cables.routes.rate
-        self._one_flow = smallest / rate[np.isfinite(rate)].max(initial=1)
-        """Seconds[phase] that one flow takes on the fastest link."""
+        fastest_rate = rate[np.isfinite(rate)].max(initial=1)
+        self._one_flow = smallest_flow * cables.weights.max(axis=1) / fastest_rate
+        """Seconds [phases] that the smallest flow takes on the fastest link."""
+
         self.loads.reset(start)
-        self.order, self.best = start, self._times()
+        self.order = start
+        self.best = self._current_times()
 
     def steps(self, descent_effort: int, period: int) -> Iterator[bool]:
-        """Yield whether each step improved `order`; trade-offs fill the rest of each `period`."""
-        retries: list[tuple[IntArray, FloatArray, int, float]] = []
-        for number in itertools.count():
-            excess = self.best - self._floor
+        """Yield after each step whether it improved `order`; end only at the NIC bound.
+
+        Of every `period` of effort, descent rounds get the first `descent_effort`, and trade-off
+        rounds the rest.
+        """
+        retries: list[_TradeOff] = []
+        for round_number in itertools.count():
+            excess = self.best - self._min_times
             if excess.sum() <= _TIE * self.best.sum():
                 return
-            target = self._floor
-            if number % 2:  # A modest goal: one flow less on the busiest links of some phases.
-                is_lowered = self._rng.random(len(excess)) < 0.3
-                is_lowered[self._rng.choice(len(excess), p=excess / excess.sum())] = True
-                target = np.maximum(self._floor, self.best - self._one_flow * is_lowered)
+
+            # Ambitious and modest targets alternate.
+            target = self._modest_target(excess) if round_number % 2 else self._min_times
+
             if self.loads.effort % period <= descent_effort:
-                self.loads.reset(self.order)
-                yield from self._round(np.repeat(target * (1 + _TIE), self.loads.shape[1]))
+                yield from self._descend(target)
             else:
-                trade = (self.order, target, number // 2 % len(target), self.best.sum())
-                yield from self._trade(*trade)
-                # Restarts of the last success get further than rounds that begin at its result.
-                retries = retries if self.order is trade[0] else [trade, trade]
+                slack_phase = round_number // 2 % len(target)  # Each gets both kinds of target.
+                trade_off = _TradeOff(self.order, target, slack_phase, self.best.sum())
+                yield from self._trade(trade_off)
+
+                # Repeating the last successful round gets further than starting from its result.
+                has_improved = self.order is not trade_off.start
+                if has_improved:
+                    retries = [trade_off, trade_off]
                 for retry in retries:
-                    yield from self._trade(*retry)
+                    yield from self._trade(retry)
+
             self.loads.effort += _STEP_EFFORT
             yield False
 
-    def _round(self, target: FloatArray) -> Iterator[bool]:
-        loads, weight = self.loads, np.ones(len(target))
-        idle, is_stuck, blame = 0, True, np.zeros(0)
-        while idle < _PATIENCE:
-            if is_stuck or idle % 4 == 3:
-                blame = loads.flow_costs(weight * np.maximum(loads.seconds - target, 0)).cumsum()
-                if not blame[-1]:
+    def _modest_target(self, excess: FloatArray) -> FloatArray:
+        """Return the best times, with one flow less on the busiest links of some random phases."""
+        is_lowered = self._rng.random(len(excess)) < 0.3
+        # At least one of them must be a phase that is above its bound.
+        is_lowered[self._rng.choice(len(excess), p=excess / excess.sum())] = True
+        lowered = np.where(is_lowered, self.best - self._one_flow, self.best)
+        return np.maximum(self._min_times, lowered)
+
+    def _descend(self, phase_target: FloatArray) -> Iterator[bool]:
+        """Run a descent round from the best order, and yield whether each step improved it."""
+        loads = self.loads
+        loads.reset(self.order)
+
+        # A cell is one link in one phase. `target`, `weight` and `loads.seconds` are [cells].
+        _, link_count = loads.shape
+        target = np.repeat(phase_target * (1 + _TIE), link_count)
+        weight = np.ones(len(target))
+
+        cumulative_blame = np.zeros(0)
+        is_stuck = True
+        idle_steps = 0
+        while idle_steps < _PATIENCE:
+            # A flow's blame is the weighted overload on its route. To save time, it is updated
+            # only when the weights have changed, and on every fourth idle step.
+            if is_stuck or idle_steps % 4 == 3:
+                overload = np.maximum(loads.seconds - target, 0)
+                cumulative_blame = loads.flow_costs(weight * overload).cumsum()
+                if not cumulative_blame[-1]:  # The target is reached.
                     return
-            these, those = self._moves(blame)
-            change = loads.changes(these, those)
-            before = loads.seconds[change.cell] - target[change.cell]
-            overload = np.maximum(before + change.seconds, 0) - np.maximum(before, 0)
-            cost = weight[change.cell] * overload + _LOCALITY * change.seconds
-            delta = sum_by(change.move, cost, len(these))
-            self._make_best(these, those, delta)
-            is_stuck = these.shape[1] == 1 and delta.min(initial=0) > -0.1 * self._one_flow.min()
+
+            these, those = self._sample_exchanges(cumulative_blame)
+            change = loads.changes(these, those)  # One entry per move and affected cell.
+            excess = loads.seconds[change.cell] - target[change.cell]
+            added_overload = np.maximum(excess + change.seconds, 0) - np.maximum(excess, 0)
+            added_cost = weight[change.cell] * added_overload + _LOCALITY * change.seconds
+            move_costs = sum_by(change.move, added_cost, len(these))
+            self._make_best(these, those, move_costs)
+
+            # A local minimum is assumed if no exchange of single nodes gains a tenth of a flow.
+            exchanges_single_nodes = these.shape[1] == 1
+            is_stuck = (
+                exchanges_single_nodes and move_costs.min(initial=0) > -0.1 * self._one_flow.min()
+            )
             if is_stuck:
-                weight = 1 + (weight - 1) * _DECAY + (loads.seconds > target)
+                weight = 1 + (weight - 1) * _DECAY
+                weight[loads.seconds > target] += 1
+
             loads.effort += _STEP_EFFORT + len(target) // 16
-            is_better = self._keep_if_best(loads.order, self._times())
-            idle = 0 if is_better else idle + 1
+            is_better = self._keep_if_best(loads.order, self._current_times())
+            idle_steps = 0 if is_better else idle_steps + 1
             yield is_better
 
-    def _trade(self, start: IntArray, goal: FloatArray, slack: int, total: float) -> Iterator[bool]:
-        """Seek the times `goal`; the phase `slack` starts with the rest of `total`, then less."""
-        self.loads.reset(start)
-        order, weight, patience = self.loads.order, np.ones((1, 1)), _PATIENCE
-        target = goal * (1 + _MARGIN)
-        target[slack] += total * (1 - _MARGIN) - target.sum()
-        while patience:
-            orders = np.vstack([order[self._rng.choice(self._permutations, 2 * _BATCH)], order])
-            seconds = self.loads.of_orders(orders.T.copy())
-            # Any overload costs 1, or links that are barely too slow would be ignored.
-            penalty = (seconds > target[:, None]) * (1 + (seconds - target[:, None]) / total)
-            cost = np.einsum("lp,lpt->t", weight, penalty)
-            if cost[best := cost.argmin()] == cost[-1]:  # The last trial is the current order.
-                weight = 1 + (weight - 1) * _DECAY + _TRADE_WEIGHT_STEP * (penalty[..., best] > 0)
-            order, patience = orders[best], patience - 1
-            times = np.maximum(seconds[..., best].max(axis=0), self._floor)
+    def _trade(self, trade_off: _TradeOff) -> Iterator[bool]:
+        """Run a trade-off round, and yield whether each step improved the best order."""
+        slack_phase, total = trade_off.slack_phase, trade_off.total
+        target = trade_off.target * (1 + _MARGIN)
+        target[slack_phase] += total * (1 - _MARGIN) - target.sum()
+
+        self.loads.reset(trade_off.start)
+        order = self.loads.order
+        weight = np.ones((1, 1))  # Broadcasts to [link, phase].
+        steps_left = _PATIENCE
+        while steps_left:
+            # The trials are random neighbours of the current order, and last that order itself.
+            neighbours = order[self._rng.choice(self._permutations, 2 * _BATCH)]
+            trials = np.vstack([neighbours, order])
+            seconds = self.loads.of_orders(trials.T.copy())  # [link, phase, trial]
+
+            # Any overload costs at least 1, or links that are barely too slow would be ignored.
+            is_overloaded = seconds > target[:, None]
+            penalty = is_overloaded * (1 + (seconds - target[:, None]) / total)
+            costs = np.einsum("lp,lpt->t", weight, penalty)
+            best_trial = costs.argmin()
+            if costs[best_trial] == costs[-1]:  # No neighbour is better.
+                gain = np.where(is_overloaded[..., best_trial], _TRADE_WEIGHT_STEP, 0.0)
+                weight = 1 + (weight - 1) * _DECAY + gain
+            order = trials[best_trial]
+            steps_left -= 1
+
+            # Once all targets are met, ask a little more of the slack phase, and extend the round.
+            times = np.maximum(seconds[..., best_trial].max(axis=0), self._min_times)
             if (times <= target).all():
-                target[slack], patience = times[slack] * (1 - _MARGIN), 3 * _PATIENCE
+                target[slack_phase] = times[slack_phase] * (1 - _MARGIN)
+                steps_left = 3 * _PATIENCE
+
             self.loads.effort += _STEP_EFFORT // 4
             yield self._keep_if_best(order, times)
 
     @cached_property
     def _permutations(self) -> IntArray:
-        """Origin[move, position] of the new nodes: node swaps, and moves of pipelines."""
-        rng, job, pool = self._rng, self._job, self._job.pool[self.loads.order]
-        pipelines, identity = np.arange(job.nodes).reshape(-1, job.width).T, np.arange(len(pool))
+        """The moves of trade-off rounds: [move, position] is where the new node comes from."""
+        pool = self._job.pool[self.loads.order]  # A position takes only nodes of its pool.
+        identity = np.arange(len(pool))
         moves = np.tile(identity, (_SAMPLED_MOVES, 1))
-        for move, kind in zip(moves, rng.random(_SAMPLED_MOVES), strict=True):
-            rotated, other = (np.roll(pipelines, by, 1) for by in rng.integers(job.nodes, size=2))
-            if kind < 0.2:  # Rotate or reverse some pipelines, which keeps most of their flows.
-                chosen = rng.random(job.width) < rng.random()
-                move[pipelines[chosen]] = rotated[chosen, :: rng.choice([1, -1])]
-                continue
-            these, those = rng.integers([job.nodes, len(pool)])
-            if kind < 0.7:  # Exchange parts of two pipelines, half of them in the same stages.
-                pair = [rng.choice(rotated), rng.choice(rotated if kind < 0.45 else other)]
-                these, those = np.array(pair)[:, : rng.integers(len(rotated.T)) + 1]
-            move[these], move[those] = those, these
+        for move, draw in zip(moves, self._rng.random(_SAMPLED_MOVES), strict=True):
+            self._randomise(move, draw)
+
+        # An exchange of overlapping parts need not give a permutation.
         is_valid = ((np.sort(moves) == identity) & (pool[moves] == pool)).all(axis=1)
-        return np.vstack([identity, moves[is_valid & (moves != identity).any(axis=1)]])
+        changes_order = (moves != identity).any(axis=1)
+        return np.vstack([identity, moves[is_valid & changes_order]])
+
+    def _randomise(self, move: IntArray, draw: float) -> None:
+        """Turn the identity `move` into a random move, whose kind `draw` in [0, 1) selects."""
+        rng, job = self._rng, self._job
+        stages = job.nodes // job.width
+        pipelines = np.arange(job.nodes).reshape(stages, job.width).T  # Position[pipeline, stage].
+        shift, other_shift = rng.integers(job.nodes, size=2)
+        rotated = np.roll(pipelines, shift, axis=1)
+
+        # Rotate, and perhaps reverse, some pipelines. That keeps most of their flows.
+        if draw < 0.2:
+            is_chosen = rng.random(job.width) < rng.random()
+            direction = rng.choice([1, -1])
+            move[pipelines[is_chosen]] = rotated[is_chosen, ::direction]
+            return
+
+        # Exchange two nodes, of which one may be spare, or else parts of two pipelines. Half of
+        # these parts are in the same stages.
+        these, those = rng.integers([job.nodes, len(move)])
+        if draw < 0.7:
+            partners = rotated if draw < 0.45 else np.roll(pipelines, other_shift, axis=1)
+            one_pipeline = rng.choice(rotated)
+            other_pipeline = rng.choice(partners)
+            length = rng.integers(stages) + 1
+            these, those = one_pipeline[:length], other_pipeline[:length]
+        move[these], move[those] = those, these
 
     def _keep_if_best(self, order: IntArray, times: FloatArray) -> bool:
-        if is_better := bool(times.sum() < self.best.sum() * (1 - _TIE)):
-            self.order, self.best = order[: self._job.nodes].copy(), times
+        is_better = bool(times.sum() < self.best.sum() * (1 - _TIE))
+        if is_better:
+            self.order = order[: self._job.nodes].copy()
+            self.best = times
         return is_better
 
-    def _times(self) -> FloatArray:
+    def _current_times(self) -> FloatArray:
         busiest = self.loads.seconds.reshape(self.loads.shape).max(axis=1, initial=0)
-        return np.asarray(np.maximum(busiest, self._floor))
+        return np.asarray(np.maximum(busiest, self._min_times))
 
-    def _make_best(self, these: IntArray, those: IntArray, delta: FloatArray) -> None:
+    def _make_best(self, these: IntArray, those: IntArray, move_costs: FloatArray) -> None:
         """Make the best exchanges that do no harm and have no position in common."""
+        max_moves = 1 + self._job.nodes // _NODES_PER_MOVE
+        tolerance = 1e-12 * self.best.sum()
         chosen: list[int] = []
-        taken: set[int] = set()
-        for move in np.argsort(delta, kind="stable")[: 1 + self._job.nodes // _NODES_PER_MOVE]:
+        used_positions: set[int] = set()
+        for move in np.argsort(move_costs, kind="stable")[:max_moves]:
             positions = {*these[move].tolist(), *those[move].tolist()}
-            if delta[move] <= 1e-12 * self.best.sum() and not positions & taken:
+            if move_costs[move] <= tolerance and not positions & used_positions:
                 chosen.append(int(move))
-                taken |= positions
+                used_positions |= positions
+
         if chosen:
             self.loads.exchange(these[chosen].ravel(), those[chosen].ravel())
 
-    def _moves(self, blame: FloatArray) -> tuple[IntArray, IntArray]:
-        """Return position[move, k] of both sides of some exchanges; `blame` is cumulative by flow.
+    def _sample_exchanges(self, cumulative_blame: FloatArray) -> tuple[IntArray, IntArray]:
+        """Return the two sides of some exchanges, each as position[move, k].
 
-        Most batches exchange single nodes; the others parts of pipelines, or runs within stages.
+        Most batches exchange single nodes (k = 1). The others exchange `height` consecutive stages
+        of two pipelines, or `length` consecutive nodes within stages.
         """
-        loads, rng, job = self.loads, self._rng, self._job
+        rng, job = self._rng, self._job
         stages = job.nodes // job.width
         height = length = 1
-        if (shape := rng.random()) < 1 / 8:
+        draw = rng.random()
+        if draw < 1 / 8:
             height = int(rng.integers(1, stages + 1))
-        elif shape < 1 / 4:
-            length = self._block if self._block > 1 else int(rng.integers(min(job.width, 8))) + 1
+        elif draw < 1 / 4 and self._expert_group > 1:
+            length = self._expert_group
+        elif draw < 1 / 4:
+            length = int(rng.integers(min(job.width, 8))) + 1
+
         count = max(_BATCH // (height * length), 8)
-        flow = np.searchsorted(blame, rng.random(count) * blame[-1])
-        ends = np.array([loads.source[flow], loads.target[flow]])
-        moved, anchor = ends[rng.integers(2, size=(2, count)), np.arange(count)]
-        # Half of the partners share their leaves with an end of the flow.
-        site = self._site[loads.order[anchor]]
-        near = self._by_site[self._site_start[site] + rng.integers(self._site_size[site])]
-        node = np.where(rng.random(count) < 0.5, near, rng.integers(len(self._site), size=count))
-        sides = np.array([moved, np.argsort(loads.order)[node]])[:, :, None]
+        sides = self._sample_pairs(cumulative_blame, count)[:, :, None]  # [side, move, k]
+
+        # Extend each position to a block of the grid. Spare positions are mapped into the grid.
         if height * length > 1:
             stage, column = np.divmod(sides % job.nodes, job.width)
             if height > 1:
-                first = stage[:1] - rng.integers(height, size=(count, 1))
-                stage = first.clip(0, stages - height) + np.arange(height)
+                # Both sides get the same stages, around that of the first side.
+                first_stage = stage[0] - rng.integers(height, size=(count, 1))
+                block_stages = first_stage.clip(0, stages - height) + np.arange(height)
+                sides = block_stages * job.width + column
             else:
-                column = (column - column % self._block + np.arange(length)) % job.width
-            sides = stage * job.width + column
+                first_column = column - column % self._expert_group
+                sides = stage * job.width + (first_column + np.arange(length)) % job.width
+
+        # The sides must not overlap, and each node must stay in a position of its pool.
         these, those = sides
-        is_allowed = (job.pool[loads.order[these]] == job.pool[loads.order[those]]).all(axis=1)
+        order = self.loads.order
+        is_allowed = (job.pool[order[these]] == job.pool[order[those]]).all(axis=1)
         is_allowed &= (these[:, :, None] != those[:, None]).all(axis=(1, 2))
         return these[is_allowed], those[is_allowed]
+
+    def _sample_pairs(self, cumulative_blame: FloatArray, count: int) -> IntArray:
+        """Return positions [2, count]: an end of a flow drawn by its blame, and a partner."""
+        loads, rng = self.loads, self._rng
+        flow = np.searchsorted(cumulative_blame, rng.random(count) * cumulative_blame[-1])
+        ends = np.array([loads.source[flow], loads.target[flow]])
+        moved, anchor = ends[rng.integers(2, size=(2, count)), np.arange(count)]
+
+        # Half of the partners are on the leaves of `anchor`, a second draw among the flow's ends.
+        site = self._site[loads.order[anchor]]
+        near_node = self._nodes_by_site[
+            self._site_start[site] + rng.integers(self._site_size[site])
+        ]
+        is_near = rng.random(count) < 0.5
+        any_node = rng.integers(len(self._site), size=count)
+
+        position_of_node = np.argsort(loads.order)
+        return np.array([moved, position_of_node[np.where(is_near, near_node, any_node)]])

@@ -1,15 +1,21 @@
-"""Search for an order in which few bytes leave the groups.
+"""Graph partitioning by space-filling paths and local search: few bytes leave the node groups.
 
-A layout lays pieces of the groups, one after another, along a path through the grid of stages and
-positions. The best layouts are improved by rearranging their pieces, then by swapping nodes.
-With several levels, each is first searched within the groups of those before it. Then pieces move
-freely, to choose among orders that are equal on the first levels.
+The job's positions form a grid, with one row per pipeline stage, and an order gives each position a
+node. A *layout* cuts the groups of nodes into *pieces*, and lays these one after another along a
+path that snakes through the grid. The search has three steps:
+
+1. Evaluate layouts with paths and pieces of many shapes.
+2. Improve the best layouts by rearranging their pieces at random.
+3. Improve the resulting orders by swapping single nodes, with Kernighan-Lin gains.
+
+The groups may have several *levels*, such as pods and leaves, whose traffic is minimised
+lexicographically. The search then runs in several passes; see `_passes`.
 """
 
-import functools
 import itertools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
 from scipy import sparse
@@ -20,32 +26,47 @@ from planner.models.rank_placement.groups import Grouping
 from planner.models.rank_placement.plan import OrderPlan
 from planner.solvers.contract import Answer, Run
 
+# All of these constants are tuning values.
 LAYOUTS_IMPROVED = 12
+"""Layouts that reach steps 2 and 3 in the first pass."""
+WORK = 30_000_000
+"""Array entries that step 2 or step 3 may process for one layout in the first pass."""
 LATER_LAYOUTS_IMPROVED = 3
 LATER_WORK = 10_000_000
-"""The limits of the stages after the first."""
+"""The same two limits in later passes."""
 REARRANGEMENTS = 1500
-"""Trials per layout. Larger jobs get fewer, so that the trials handle at most `WORK` entries."""
+"""Trials per layout in step 2, unless the limit on work allows fewer."""
 SWEEPS = 12
-"""Swaps tried per layout and position, within the same limit."""
-WORK = 30_000_000
+"""Trials per layout and position in step 3, unless the limit on work allows fewer."""
 PIECE_WORK = 20
 """Entries that take as long to handle as one piece."""
 LEVEL_WEIGHT = 1e-4
-"""Weight of a level relative to the one before it, where a search sees several."""
+"""Weight of a level relative to the one before it, where a pass improves several."""
+
+
+class _Pass(NamedTuple):
+    """The role of the levels in one run of the three steps."""
+
+    moved: Grouping
+    """The level whose groups are cut into pieces."""
+    fixed: Sequence[Grouping]
+    """The levels on which each position keeps its group."""
+    improved: Sequence[Grouping]
+    """The levels whose traffic is minimised."""
 
 
 def solve_on_groups(grouping: Grouping, run: Run) -> Answer:
     """Return the best order found, with the bound. It is never worse than a baseline."""
     job = grouping.allocation
-    proof = CountingCertificate(value=grouping.bound[0])
-    reported = None
+    proof = CountingCertificate(value=grouping.bound.value)
+    reported_order = None
     for order in _incumbents(grouping, run):
-        if order is not reported:
-            reported = order
-            least = grouping.by_level(order)[0]
-            best = Answer(plan=OrderPlan.of(job, order), objective=least, certificate=proof)
+        if order is not reported_order:
+            reported_order = order
+            traffic = float(grouping.leaving(order).sum())
+            best = Answer(plan=OrderPlan.of(job, order), objective=traffic, certificate=proof)
             run.report("search", answer=best, bound=proof.value)
+
         if _at_bounds(grouping.levels, order, run):
             break
         if reason := run.stopping():
@@ -54,147 +75,198 @@ def solve_on_groups(grouping: Grouping, run: Run) -> Answer:
 
 
 def _at_bounds(levels: Sequence[Grouping], order: IntArray, run: Run) -> bool:
-    return all(x.leaving(order).sum() <= x.bound[0] * (1 + run.budget.gap) for x in levels)
+    """Return whether the traffic of all these levels is within the allowed gap of its bound."""
+    return all(
+        level.leaving(order).sum() <= level.bound.value * (1 + run.budget.gap) for level in levels
+    )
+
+
+def _passes(levels: Sequence[Grouping]) -> list[_Pass]:
+    """Return the passes for these levels, which are listed by priority."""
+    # First, each level is searched within the groups of the levels before it.
+    nested = [_Pass(level, levels[:index], (level,)) for index, level in enumerate(levels)]
+    if len(levels) == 1:
+        return nested
+
+    # Then pieces move freely, to choose among orders that are equal on the first levels. That may
+    # give other groups on those levels, so the further levels are searched again.
+    unrestricted = [_Pass(level, (), levels) for level in levels]
+    return [*nested, *unrestricted, *nested[1:]]
 
 
 def _incumbents(grouping: Grouping, run: Run) -> Iterator[IntArray]:
     """Yield the best order so far: first of the usual ones, then after every step of the search."""
-    job, levels, rng = grouping.allocation, grouping.levels, run.rng("groups")
+    job = grouping.allocation
+    rng = run.rng("groups")
     best = grouping.best_of([job.as_given(), job.by_name(), grouping.best_fit(), job.by_leaf()])
     yield best
-    # A stage has the level whose groups it moves, the levels it keeps, and those it improves.
-    nested = [(level, levels[:at], (level,)) for at, level in enumerate(levels)]
-    free = [(level, (), levels) for level in levels if grouping.further]
-    for moved, kept, improved in (*nested, *free, *nested[1:]):
-        if _at_bounds(improved, best, run):
+
+    for search_pass in _passes(grouping.levels):
+        if _at_bounds(search_pass.improved, best, run):
             continue
-        search = GroupSearch(moved, kept, improved, best, rng)
+
+        search = GroupSearch(search_pass, best, rng)
         for order in search.orders():
-            # The sorted one spares the lower levels, in case the run ends before their stages.
-            tried = [order, search.sorted_within_groups(order)] if grouping.further else [order]
-            best = grouping.best_of([best, *(each[: job.nodes] for each in tried)])
+            candidates = [best, order[: job.nodes]]
+            # Sorting helps the further levels at no cost, in case the run ends before their passes.
+            if grouping.further:
+                candidates.append(search.sorted_within_groups(order)[: job.nodes])
+            best = grouping.best_of(candidates)
             yield best
-            if _at_bounds(improved, best, run):
+            if _at_bounds(search_pass.improved, best, run):
                 break
 
 
 @dataclass(frozen=True, eq=False)
 class Layout:
-    """Pieces of groups along a path. The candidates past the end of the path stay unused."""
+    """Pieces of groups along a path. The nodes that land on spare positions stay unused."""
 
     path: IntArray
     """All positions, then the spare ones; sorted by pool."""
     pieces: list[IntArray]
-    """The candidates of each piece."""
+    """The nodes of each piece."""
 
 
 class GroupSearch:
-    """Orders here list all candidates: those after the job's positions are spare."""
+    """One pass from the order `start`. Orders here also list the spare nodes, at the end."""
 
-    def __init__(
-        self,
-        moved: Grouping,
-        kept: Sequence[Grouping],
-        improved: Sequence[Grouping],
-        start: IntArray,
-        rng: np.random.Generator,
-    ) -> None:
+    def __init__(self, search_pass: _Pass, start: IntArray, rng: np.random.Generator) -> None:
+        moved, fixed, improved = search_pass
         self.allocation = moved.allocation
         self.traffic = moved.traffic
-        self.group = moved.group
-        self.members = moved.members
-        self.shares = moved.bound[1]
-        self.improved = [(LEVEL_WEIGHT**at, level.group) for at, level in enumerate(improved)]
-        self.is_first = not kept and len(improved) == 1
-        labels = np.column_stack([self.allocation.pool, *(level.group for level in kept)])
-        self.pool = np.unique(labels, axis=0, return_inverse=True)[1].ravel()
-        """Pool[candidate], split by the kept groups. A position keeps its pool in `start`."""
-        self.start = np.append(start, np.setdiff1d(np.arange(len(self.group)), start))
         self.rng = rng
-        phases = self.allocation.phases
+        self.is_first_pass = not fixed and len(improved) == 1
+
+        self.group = moved.group
+        """The group of each node, on the moved level."""
+        self.members = moved.members
+        """The nodes of each group."""
+        self.bound_shares = moved.bound.shares
+        """How many nodes each group contributes in the solution of the lower bound."""
+        self.weighted_levels = [
+            (LEVEL_WEIGHT**index, level.group) for index, level in enumerate(improved)
+        ]
+        """For each improved level: its weight, and the group of each node."""
+
+        # A position may only take a node of the same pool as its node in `start`. Dividing the
+        # user's pools by the groups of the fixed levels keeps these levels unchanged.
+        labels = np.column_stack([self.allocation.pool, *(level.group for level in fixed)])
+        _, pool = np.unique(labels, axis=0, return_inverse=True)
+        self.pool = pool.ravel()
+        self.start = np.append(start, np.setdiff1d(np.arange(len(self.group)), start))
+
         shape = (len(self.group), len(self.group))
-        sent = sum(
-            (sparse.csr_array((p.size, (p.source, p.target)), shape) for p in phases),
-            sparse.csr_array(shape),
-        )
+        sent = sparse.csr_array(shape)
+        for phase in self.allocation.phases:
+            sent = sent + sparse.csr_array((phase.size, (phase.source, phase.target)), shape)
         self.between = sparse.csr_array(sent + sent.T)
         """Bytes between two positions, both ways together."""
         self.pairs = sparse.triu(self.between, format="coo")
+        """The same, with each pair of positions listed once."""
 
     def leaving(self, order: IntArray) -> float:
         """Return the weighted bytes that leave the groups of the improved levels."""
         total = 0.0
-        for weight, level in self.improved:
-            group = level[order]
+        for weight, group_of_node in self.weighted_levels:
+            group = group_of_node[order]
             is_cut = group.take(self.pairs.row) != group.take(self.pairs.col)
             total += weight * float((self.pairs.data * is_cut).sum())
         return total
 
     def orders(self) -> Iterator[IntArray]:
-        """Yield promising orders."""
-        scored = []
+        """Run the three steps, and yield the order of each layout and of each improvement."""
+        traffic_of: dict[Layout, float] = {}
         for layout in self._layouts():
-            order = self._laid(layout)
-            scored.append((self.leaving(order), layout))
+            order = self._order_of(layout)
+            traffic_of[layout] = self.leaving(order)
             yield order
-        scored.sort(key=lambda each: each[0])
-        size = (self.pairs.nnz + len(self.group)) * len(self.improved)
-        work = WORK if self.is_first else LATER_WORK
-        swaps = min(SWEEPS * self.allocation.nodes, work // size)
-        for _, layout in scored[: LAYOUTS_IMPROVED if self.is_first else LATER_LAYOUTS_IMPROVED]:
-            trials = work // (size + PIECE_WORK * len(layout.pieces))
-            order = self._rearranged(layout, min(REARRANGEMENTS, trials))
+
+        max_layouts = LAYOUTS_IMPROVED if self.is_first_pass else LATER_LAYOUTS_IMPROVED
+        max_work = WORK if self.is_first_pass else LATER_WORK
+        work_per_trial = (self.pairs.nnz + len(self.group)) * len(self.weighted_levels)
+        swaps = min(SWEEPS * self.allocation.nodes, max_work // work_per_trial)
+        for layout in sorted(traffic_of, key=traffic_of.__getitem__)[:max_layouts]:
+            affordable = max_work // (work_per_trial + PIECE_WORK * len(layout.pieces))
+            order = self._rearranged(layout, min(REARRANGEMENTS, affordable))
             yield order
             yield self._swapped(order, swaps)
+
         yield self._swapped(self.start, swaps)
 
     def sorted_within_groups(self, order: IntArray) -> IntArray:
-        """Return the order in which each group fills the same positions by path."""
-        by_path = self.allocation.by_path
-        positions, ranks = (np.lexsort((self.pool[x], self.group[x])) for x in (order, by_path))
-        return np.asarray(by_path[ranks][np.argsort(positions)])
+        """Return the order in which each group fills the same positions, but sorted by subgroup."""
+        nodes = self.allocation.by_path  # Sorted by their groups on all levels, then by name.
+
+        # Two stable sorts by group and pool pair the k-th such position with the k-th such node.
+        positions = np.lexsort((self.pool[order], self.group[order]))
+        sorted_order = np.empty_like(nodes)
+        sorted_order[positions] = nodes[np.lexsort((self.pool[nodes], self.group[nodes]))]
+        return sorted_order
 
     def _layouts(self) -> Iterator[Layout]:
+        """Yield layouts for strips of several heights, with pieces of several sizes."""
         stages = self.traffic.pipeline
         width = self.allocation.width
-        experts = self.traffic.expert_group
-        heights = {stages, *(h for h in (1, 2, 3, 4, 6, 8, 16) if h < stages)}
-        sizes = np.bincount(self.group)
-        pieces = functools.cache(lambda unit: [self._pieces(unit, x) for x in (sizes, self.shares)])
-        for height, step in itertools.product(sorted(heights), sorted({1, experts})):
-            path = self._path(height, step)
-            for unit in sorted({1, step, height * step, width, height * width}):
-                yield from (Layout(path, each) for each in pieces(unit))
+        heights = {stages, *(height for height in (1, 2, 3, 4, 6, 8, 16) if height < stages)}
+        block_widths = {1, self.traffic.expert_group}
 
-    def _path(self, height: int, step: int) -> IntArray:
-        """Return a path to and fro along strips of `height` stages, `step` columns at a time."""
+        # A group contributes either all its nodes, or as many as the lower bound suggests.
+        share_options = (np.bincount(self.group), self.bound_shares)
+        pieces_by_unit: dict[int, list[list[IntArray]]] = {}
+        for height, block_width in itertools.product(sorted(heights), sorted(block_widths)):
+            path = self._path(height, block_width)
+
+            # Pieces are multiples of a node, a block's row, a block, a stage or a strip.
+            for unit in sorted({1, block_width, height * block_width, width, height * width}):
+                if unit not in pieces_by_unit:
+                    pieces_by_unit[unit] = [self._pieces(unit, shares) for shares in share_options]
+                for pieces in pieces_by_unit[unit]:
+                    yield Layout(path, pieces)
+
+    def _path(self, height: int, block_width: int) -> IntArray:
+        """Return a path along strips of `height` stages, in blocks of `block_width` columns."""
         stage, column = np.divmod(np.arange(self.allocation.nodes), self.allocation.width)
         strip = stage // height
-        block = np.where(strip % 2, -1, 1) * (column // step)
-        downwards = np.where(block % 2, -stage, stage)
+        block = column // block_width
+
+        # The path snakes: odd strips run from right to left, and odd blocks from bottom to top.
+        block_rank = np.where(strip % 2, -block, block)
+        stage_rank = np.where(block % 2, -stage, stage)
+        positions = np.lexsort((column, stage_rank, block_rank, strip))  # The last key comes first.
+
         spare = np.arange(self.allocation.nodes, len(self.group))
-        path = np.concatenate([np.lexsort((column, downwards, block, strip)), spare])
+        path = np.concatenate([positions, spare])
         return path[np.argsort(self.pool[self.start[path]], kind="stable")]
 
     def _pieces(self, unit: int, shares: IntArray) -> list[IntArray]:
-        """Return each group's share in whole units, then the remainders, then what is left."""
-        kinds: tuple[list[IntArray], ...] = ([], [], [])
-        for members, share in zip(self.members, shares, strict=True):
-            cuts = [share // unit * unit, share]
-            for kind, piece in zip(kinds, np.split(members, cuts), strict=True):
-                kind += [piece] * (len(piece) > 0)
-        return [piece for kind in kinds for piece in sorted(kind, key=len, reverse=True)]
+        """Cut each group into up to three pieces, and return these kind by kind, largest first.
 
-    def _laid(self, layout: Layout) -> IntArray:
-        ranking = np.concatenate(layout.pieces)
-        order = np.empty_like(ranking)
-        order[layout.path] = ranking[np.argsort(self.pool[ranking], kind="stable")]
+        The kinds are the largest multiple of `unit` within the group's share, the remainder of the
+        share, and the surplus beyond the share.
+        """
+        multiples, remainders, surpluses = [], [], []
+        for members, share in zip(self.members, shares, strict=True):
+            rounded_share = share // unit * unit
+            multiples.append(members[:rounded_share])
+            remainders.append(members[rounded_share:share])
+            surpluses.append(members[share:])
+
+        pieces = []
+        for kind in (multiples, remainders, surpluses):
+            pieces += sorted((piece for piece in kind if len(piece)), key=len, reverse=True)
+        return pieces
+
+    def _order_of(self, layout: Layout) -> IntArray:
+        # The path is sorted by pool, so sorting the nodes likewise matches their pools.
+        nodes = np.concatenate(layout.pieces)
+        order = np.empty_like(nodes)
+        order[layout.path] = nodes[np.argsort(self.pool[nodes], kind="stable")]
         return order
 
     def _rearranged(self, layout: Layout, trials: int) -> IntArray:
         """Return the order after random swaps and moves of pieces that add no bytes."""
-        order = self._laid(layout)
-        least = self.leaving(order)
+        order = self._order_of(layout)
+        traffic = self.leaving(order)
         for _ in range(trials):
             pieces = list(layout.pieces)
             one, other = self.rng.integers(len(pieces), size=2)
@@ -202,50 +274,68 @@ class GroupSearch:
                 pieces[one], pieces[other] = pieces[other], pieces[one]
             else:
                 pieces.insert(other, pieces.pop(one))
-            trial = Layout(layout.path, pieces)
-            laid = self._laid(trial)
-            if (leaving := self.leaving(laid)) <= least:
-                layout = trial
-                order = laid
-                least = leaving
+
+            trial_layout = Layout(layout.path, pieces)
+            trial_order = self._order_of(trial_layout)
+            trial_traffic = self.leaving(trial_order)
+            if trial_traffic <= traffic:
+                layout = trial_layout
+                order = trial_order
+                traffic = trial_traffic
         return order
 
     def _swapped(self, order: IntArray, trials: int) -> IntArray:
         """Return the order after giving random positions their best swap that adds no bytes."""
         order = order.copy()
         pool = self.pool[order]
-        cuts = [(weight, Cut(self.between, level[order])) for weight, level in self.improved]
-        for one in self.rng.integers(self.allocation.nodes, size=trials):
-            if not any(cut.is_on_border[one] for _, cut in cuts):
+        cuts = self._weighted_cuts(order)
+        for position in self.rng.integers(self.allocation.nodes, size=trials):
+            if not any(cut.is_on_border[position] for _, cut in cuts):
                 continue
-            saved = np.sum([weight * cut.savings(one) for weight, cut in cuts], axis=0)
+
+            # The partner must be in another group, but in the same pool.
+            savings = np.sum([weight * cut.savings(position) for weight, cut in cuts], axis=0)
             group = self.group[order]
-            saved[(group == group[one]) | (pool != pool[one])] = -np.inf
-            if saved.max() < 0:
+            savings[(group == group[position]) | (pool != pool[position])] = -np.inf
+            if savings.max() < 0:
                 continue
-            other = self.rng.choice(np.flatnonzero(saved == saved.max()))
-            order[[one, other]] = order[[other, one]]
-            cuts = [(weight, Cut(self.between, level[order])) for weight, level in self.improved]
+
+            partner = self.rng.choice(np.flatnonzero(savings == savings.max()))
+            order[[position, partner]] = order[[partner, position]]
+            cuts = self._weighted_cuts(order)
         return order
+
+    def _weighted_cuts(self, order: IntArray) -> list[tuple[float, "Cut"]]:
+        return [(weight, Cut(self.between, group[order])) for weight, group in self.weighted_levels]
 
 
 class Cut:
     """The Kernighan-Lin gains of swaps, for the `group` of each position on one level."""
 
     def __init__(self, between: sparse.csr_array, group: IntArray) -> None:
-        self.between, self.group = between, group
-        rows = np.repeat(np.arange(len(group)), np.diff(between.indptr))
-        is_inside = group[rows] == group[between.indices]
-        self.kept = np.bincount(rows, between.data * is_inside, len(group))
-        self.is_on_border = np.bincount(rows[~is_inside], minlength=len(group)) > 0
+        self.between = between
+        self.group = group
 
-    def savings(self, one: int) -> FloatArray:
-        """Return the bytes saved by swapping the position `one` with each other."""
+        rows = np.repeat(np.arange(len(group)), np.diff(between.indptr))  # By stored entry.
+        is_internal = group[rows] == group[between.indices]
+        self.internal = np.bincount(rows, between.data * is_internal, len(group))
+        """Bytes between each position and its own group."""
+        self.is_on_border = np.bincount(rows[~is_internal], minlength=len(group)) > 0
+        """Whether each position has traffic with another group."""
+
+    def savings(self, a: int) -> FloatArray:
+        """Return the bytes saved by swapping the position a with each position b.
+
+        That is bytes(a, group of b) - internal(a) + bytes(b, group of a) - internal(b), less twice
+        bytes(a, b), which still cross after the swap.
+        """
         between, group = self.between, self.group
-        row = slice(between.indptr[one], between.indptr[one + 1])
-        partners = between.indices[row]
-        one_to_group = np.bincount(group[partners], between.data[row], len(group))
-        to_ones_group = between @ (group == group[one])
-        saved = one_to_group[group] - self.kept[one] + to_ones_group - self.kept
-        saved[partners] -= 2 * between.data[row]
-        return np.where(group == group[one], 0.0, saved)
+        row = slice(between.indptr[a], between.indptr[a + 1])
+        neighbours = between.indices[row]
+        a_to_group = np.bincount(group[neighbours], between.data[row], len(group))
+        is_in_group_of_a = group == group[a]
+        to_group_of_a = between @ is_in_group_of_a
+
+        saved = a_to_group[group] - self.internal[a] + to_group_of_a - self.internal
+        saved[neighbours] -= 2 * between.data[row]
+        return np.where(is_in_group_of_a, 0.0, saved)

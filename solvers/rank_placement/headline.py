@@ -1,4 +1,8 @@
-"""The headline: the order, against the usual ones, and what adaptive routing changes."""
+"""The headline: the order against the usual ones, and what adaptive routing changes.
+
+With cables the objective is the communication time of a step. On groups of nodes it is the traffic
+between the groups, level by level. A node's *path* lists its groups from the top level down.
+"""
 
 import math
 from collections.abc import Iterator
@@ -19,51 +23,76 @@ _LITTLE = 0.05
 def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Headline:
     """Return what to do with the nodes, and the communication time or the traffic."""
     job = instance.allocation
-    groups = instance.grouping
-    key = "leaf" if not groups else "path" if groups.further else "group"
-    usual = [
-        ("sorted by name", job.by_name()),
-        (f"sorted by {key}", job.by_leaf()),
-        *([(f"sorted by {key}", groups.best_fit())] if groups else []),
-        ("in the given order", job.as_given()),  # Last, since an import may have sorted the hosts.
-    ]
-    how = next((how for how, order in usual if OrderPlan.of(job, order) == plan), None)
+    grouping = instance.grouping
+    if not grouping:
+        sort_key = "leaf"
+    elif grouping.further:
+        sort_key = "path"
+    else:
+        sort_key = "group"
+
     nodes = counted(len(job.names), "node")
     nodes = f"{job.nodes:,} of {nodes}" if job.nodes < len(job.names) else f"the {nodes}"
-    decision = f"Use {nodes} {how or 'in this order'}"
+    description = _describe_order(instance, plan, sort_key)
+    decision = f"Use {nodes} {description}"
+
+    # A plan is not compared with the baseline that it equals.
     baselines = [
-        Baseline(name=f"the order by {name}", method=method)
-        for name, method in {key: "by_leaf", "name": "by_name"}.items()
-        if how != f"sorted by {name}"
+        Baseline(name=f"the order by {key}", method=method)
+        for key, method in {sort_key: "by_leaf", "name": "by_name"}.items()
+        if description != f"sorted by {key}"
     ]
-    if groups:
-        between = "NVLink domains" if instance.topology.domains else "groups"
-        needs = "" if instance.topology.domains else "; a time needs the fabric's cables and rates"
-        remarks = [*_level_remarks(groups, plan.order(job)), f"This is traffic, not time{needs}."]
+
+    if not grouping:
+        remarks = [_step_remark(instance, outcome), _adaptive_remark(instance, outcome)]
         return Headline(
             decision=decision,
-            outcome=f"{{}} of traffic between {between} per port and step",
+            outcome="{} of modelled communication per step",
             baselines=baselines,
-            comparative=LESS,
-            remark=" ".join(remarks),
+            remark=" ".join(remarks).strip(),
         )
+
+    if instance.topology.domains:
+        between = "NVLink domains"
+        caveat = "This is traffic, not time."
+    else:
+        between = "groups"
+        caveat = "This is traffic, not time; a time needs the fabric's cables and rates."
     return Headline(
         decision=decision,
-        outcome="{} of modelled communication per step",
+        outcome=f"{{}} of traffic between {between} per port and step",
         baselines=baselines,
-        remark=f"{_step_remark(instance, outcome)} {_adaptive_remark(instance, outcome)}".strip(),
+        comparative=LESS,
+        remark=" ".join([*_level_remarks(grouping, plan.order(job)), caveat]),
     )
+
+
+def _describe_order(instance: RankPlacement, plan: OrderPlan, sort_key: str) -> str:
+    """Return the words for the first usual order that equals the plan, if there is one."""
+    job = instance.allocation
+    usual = [("sorted by name", job.by_name()), (f"sorted by {sort_key}", job.by_leaf())]
+    if instance.grouping:
+        usual.append((f"sorted by {sort_key}", instance.grouping.best_fit()))
+    # The given order comes last, since an import may have sorted the hosts.
+    usual.append(("in the given order", job.as_given()))
+
+    for description, order in usual:
+        if OrderPlan.of(job, order) == plan:
+            return description
+    return "in this order"
 
 
 def _level_remarks(grouping: Grouping, order: IntArray) -> Iterator[str]:
     """Yield the traffic of each further level; the status of a result covers only the first."""
     by_path = grouping.best_fit()
     for number, level in enumerate(grouping.further, start=2):
-        own, usual = (float(level.leaving(each).sum()) for each in (order, by_path))
-        proof = "optimal" if own <= level.bound[0] * (1 + 1e-9) else "not proved optimal"
-        other = "" if (order == by_path).all() else f"; by path {readable(usual, SIZE)}"
+        traffic = float(level.leaving(order).sum())
+        status = "optimal" if traffic <= level.bound.value * (1 + 1e-9) else "not proved optimal"
         groups = counted(len(level.members), "group")
-        yield f"Level {number} ({groups}): {readable(own, SIZE)}, {proof}{other}."
+        text = f"Level {number} ({groups}): {readable(traffic, SIZE)}, {status}"
+        if (order != by_path).any():
+            text += f"; by path {readable(float(level.leaving(by_path).sum()), SIZE)}"
+        yield f"{text}."
 
 
 def _step_remark(instance: RankPlacement, outcome: Outcome) -> str:
@@ -71,31 +100,41 @@ def _step_remark(instance: RankPlacement, outcome: Outcome) -> str:
     step_time = instance.workload.training.step_time
     if not step_time:
         return ""
+
     job = instance.allocation
     usual = min(instance.cables.times(order).sum() for order in (job.by_leaf(), job.by_name()))
     share = (usual - outcome.value) / step_time
     step = readable(step_time, DURATION)
-    if not 1e-9 < share < 1:
+    if not 1e-9 < share < 1:  # There is no saving, or the step time is too short to contain it.
         return f"The whole step is predicted to take {step}."
-    return f"That saves at most {math.ceil(1000 * share) / 10:g} % of the predicted {step} step."
+    return f"That saves at most {_percent_rounded_up(share):g} % of the predicted {step} step."
 
 
 def _adaptive_remark(instance: RankPlacement, outcome: Outcome) -> str:
+    """Return how the order by leaf does under adaptive routing, where that is worth saying."""
     cables = instance.cables
     by_leaf = float(cables.adaptive_times(cables.allocation.by_leaf()).sum())
+
+    # The plan was made for forwarding tables, so say whether it would still pay without them.
     if cables.forwarding is not None:
-        own = outcome.metrics["adaptive_time"]
-        other = f"and the order by leaf {readable(by_leaf, DURATION)}"
-        if math.isclose(own, by_leaf, rel_tol=0.005):
-            other = "about the same as the order by leaf"
-        return f"With adaptive routing it would take {readable(own, DURATION)}, {other}."
-    bound = counting_bound(instance)[1]
+        planned = outcome.metrics["adaptive_time"]
+        if math.isclose(planned, by_leaf, rel_tol=0.005):
+            comparison = "about the same as the order by leaf"
+        else:
+            comparison = f"and the order by leaf {readable(by_leaf, DURATION)}"
+        return f"With adaptive routing it would take {readable(planned, DURATION)}, {comparison}."
+
+    bound = counting_bound(instance).value
     if by_leaf <= bound * (1 + 1e-6):
         return "With adaptive routing no order is faster than sorting by leaf."
     if by_leaf < bound * (1 + _LITTLE):
-        percent = math.ceil(1000 * (by_leaf / bound - 1)) / 10
         return (
             "With adaptive routing there is little to gain: no order is more than "
-            f"{percent:g} % faster than sorting by leaf."
+            f"{_percent_rounded_up(by_leaf / bound - 1):g} % faster than sorting by leaf."
         )
     return ""
+
+
+def _percent_rounded_up(share: float) -> float:
+    """Return a share in per cent with one decimal, so that "at most" remains true."""
+    return math.ceil(1000 * share) / 10

@@ -1,4 +1,16 @@
-"""The link loads of an order, kept up to date while nodes are exchanged."""
+"""The link loads of a rank order, updated incrementally while nodes are exchanged.
+
+Flows run between the job's positions, and the order says which node is at each. Spare nodes follow
+at further positions, which have no flows. Loads are kept per *cell*, one link in one phase of the
+training step, whose number is phase * links + link.
+
+A flow's links depend only on its target node and on its sender's *site*, the set of nodes on the
+same leaves. So a *route* is the integer site * nodes + target node. It expands to a row of links,
+with one *slot* per hop and port, and -1 in unused slots.
+
+If the nodes' NICs differ in rate, the order also matters to them. Each node's NIC is then one more
+link, which is loaded by a flow from the node's position to itself, from an extra site.
+"""
 
 from dataclasses import dataclass
 from functools import cached_property
@@ -11,8 +23,8 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.models.rank_placement.cables import Cables
 
-_ENTRY_BITS = 24
-"""Low bits of a sort key that hold the number of its flow, so that no `argsort` is needed."""
+_TERM_BITS = 24
+"""Low bits of a sort key that hold the index of its term, so that no `argsort` is needed."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -25,141 +37,206 @@ class Changes:
 
 
 class Loads:
-    """A cell is one link in one phase. Positions from `nodes` on hold the spare candidates."""
+    """The node at each position (`order`), and the time that each cell needs (`seconds`)."""
 
     def __init__(self, cables: Cables) -> None:
         job, routes = cables.allocation, cables.routes
-        count = len(job.names)
-        scaled = zip(job.phases, cables.weights.max(axis=1), strict=True)
-        flows = [(each.source, each.target, each.size * scale) for each, scale in scaled]
-        carries = np.array([routes.weights(each) > 0 for each in job.phases])  # [phase, slot]
-        phase_of = list(range(len(flows)))
-        self._site, self._fabric_links, rate = routes.site, routes.links, routes.rate
-        self._nic_site, self._first_nic = len(cables.sites[0]), len(rate)
-        self._has_nics = bool((cables.node_rate != cables.node_rate[0]).any())
-        if self._has_nics:
-            # The order matters to the NICs: a flow from a position to itself loads its node's.
+        self._node_count = len(job.names)
+        self._site = routes.site
+        self._fabric_links = routes.links
+        self._has_nic_links = bool((cables.node_rate != cables.node_rate[0]).any())
+        self._nic_site = len(cables.sites.switches)
+        self._first_nic_link = len(routes.rate)
+
+        # All ports that a phase uses carry the same multiple of its flows' sizes.
+        multiples = cables.weights.max(axis=1)
+        sources = [phase.source for phase in job.phases]
+        targets = [phase.target for phase in job.phases]
+        sizes = [phase.size * multiples[index] for index, phase in enumerate(job.phases)]
+        phase_indices = list(range(len(job.phases)))
+        uses_slot = np.array([routes.weights(phase) > 0 for phase in job.phases])  # [phase, slot]
+        rate = routes.rate
+        site_count = len(cables.sites.switches)
+
+        if self._has_nic_links:
+            for index, port_bytes in enumerate(cables.port_bytes):
+                sources.append(np.arange(job.nodes))
+                targets.append(np.arange(job.nodes))
+                sizes.append(port_bytes)
+                phase_indices.append(index)
+            uses_slot = np.pad(uses_slot, ((0, 0), (0, 1)), constant_values=True)
             rate = np.append(rate, cables.node_rate)
-            flows += [(np.arange(job.nodes),) * 2 + (sizes,) for sizes in cables.port_bytes]
-            phase_of *= 2
-            carries = np.pad(carries, ((0, 0), (0, 1)), constant_values=True)
-        self._route_count = (self._nic_site + self._has_nics) * count
-        self.source, self.target, self._size = map(np.concatenate, zip(*flows, strict=True))
-        phase = np.repeat(phase_of, [len(each[0]) for each in flows])
-        self._first_cell = phase * len(rate)
-        self._masks, mask_of = np.unique(carries, axis=0, return_inverse=True)
-        self._mask = mask_of.ravel()[phase]
-        """Row[flow] of `_masks`, which tells the slots of a route that carry the flow."""
-        self._pace = np.tile(1 / rate, len(job.phases))
+            site_count += 1
+
         self.shape = (len(job.phases), len(rate))
-        ends = np.concatenate([self.source, self.target])
-        slot = rank_by(ends)
-        self._incident = np.full((count, slot.max() + 1), -1)
-        """Flow[position, slot] that starts or ends there; -1 in unused slots."""
-        self._incident[ends, slot] = np.tile(np.arange(len(self.source)), 2)
-        self._incident[self.target, slot[len(self.source) :]] = np.where(
-            self.source == self.target, -1, np.arange(len(self.source))
-        )
-        self._by_pool = np.argsort(job.pool, kind="stable")  # So spare positions keep their pools.
+        """The cells, as (phases, links)."""
+        self._seconds_per_byte = np.tile(1 / rate, len(job.phases))
+        self._route_count = site_count * self._node_count
+
+        # These arrays have one entry per flow, over all phases.
+        self.source = np.concatenate(sources)
+        self.target = np.concatenate(targets)
+        self._size = np.concatenate(sizes)
+        self._phase = np.repeat(phase_indices, [len(flows) for flows in sources])
+        self._first_cell = self._phase * len(rate)
+
+        # A phase may use only some ports, and so only some slots of a route.
+        self._slot_masks, mask_of_phase = np.unique(uses_slot, axis=0, return_inverse=True)
+        self._mask_of_flow = mask_of_phase.ravel()[self._phase]
+
+        self._flows_at = self._incident_flows()
+        self._nodes_by_pool = np.argsort(job.pool, kind="stable")
         self.effort = 0
-        """Array entries processed: a measure of time that is the same on every machine."""
+        """Array entries processed, with tuned weights: a time that is the same on every machine."""
         self.reset(job.as_given())
+
+    def _incident_flows(self) -> IntArray:
+        """Return the flows [position, k] that start or end at each position, padded with -1."""
+        flows = np.arange(len(self.source))
+        ends = np.concatenate([self.source, self.target])
+        column = rank_by(ends)  # The number of earlier entries with the same position.
+        flows_at = np.full((self._node_count, column.max() + 1), -1)
+
+        # A flow from a position to itself is listed only once.
+        at_target = np.where(self.source == self.target, -1, flows)
+        flows_at[ends, column] = np.concatenate([flows, at_target])
+        return flows_at
 
     def reset(self, order: IntArray) -> None:
         """Start from an order of the job's positions."""
-        self.order = np.append(order, np.setdiff1d(self._by_pool, order, assume_unique=True))
+        # Sorted by pool, each spare position has a node of the same pool after every reset.
+        spare_nodes = np.setdiff1d(self._nodes_by_pool, order, assume_unique=True)
+        self.order = np.append(order, spare_nodes)
         self._route = self._routes(self.order[self.source], self.order[self.target])
+
         flow, cell = self._cells(np.arange(len(self.source)), self._route)
-        self.seconds = np.bincount(cell, self._size[flow], len(self._pace)) * self._pace
-        """Seconds[cell]."""
+        cell_bytes = np.bincount(cell, self._size[flow], len(self._seconds_per_byte))
+        self.seconds = cell_bytes * self._seconds_per_byte
 
     def flow_costs(self, price: FloatArray) -> FloatArray:
         """Return for each flow the sum of price[cell] along its route."""
         flows = np.flatnonzero(self._has_links(self._route))
-        entry, cell = self._cells(flows, self._route[flows])
-        return sum_by(flows[entry], price[cell], len(self.source))
+        index, cell = self._cells(flows, self._route[flows])
+        return sum_by(flows[index], price[cell], len(self.source))
 
     def changes(self, these: IntArray, those: IntArray) -> Changes:
         """Return the effect of exchanging the nodes at position[move, k] of the two arrays."""
-        moves, positions = np.arange(len(these))[:, None], np.hstack([these, those])
-        trial = np.tile(self.order, (len(these), 1))
-        trial[moves, positions] = self.order[np.hstack([those, these])]
-        incident = self._incident[positions]
-        move, end, slot = np.nonzero(incident >= 0)
-        flow = incident[move, end, slot]
-        source = self.source[flow]
-        sender = trial[move, source]
-        route = self._routes(sender, trial[move, self.target[flow]])
-        # A flow whose two ends both move is listed twice; it counts at its source.
-        is_first = (source == positions[move, end]) | (sender == self.order[source])
-        changed = np.flatnonzero(is_first & (route != self._route[flow]))
-        move, flow = np.tile(move[changed], 2), np.tile(flow[changed], 2)
-        route = np.append(route[changed], self._route[flow[: len(changed)]])
-        size = self._size[flow] * np.repeat([1, -1], len(changed))
+        move, flow, new_route = self._rerouted_flows(these, those)
+
+        # Each such flow gives two terms: its bytes are added on the new route, and taken off the
+        # old one. Routes without links are dropped.
+        route = np.append(new_route, self._route[flow])
         used = np.flatnonzero(self._has_links(route))
-        entry, cell = self._cells(flow[used], route[used])
-        keys = np.sort((move[used][entry] * len(self._pace) + cell) << _ENTRY_BITS | entry)
-        entry, keys = keys & (1 << _ENTRY_BITS) - 1, keys >> _ENTRY_BITS
-        starts = np.flatnonzero(np.diff(keys, prepend=-1))
-        move = move[used][entry[starts]]
-        cell = keys[starts] - move * len(self._pace)
-        self.effort += incident.size + len(keys)
-        return Changes(move, cell, np.add.reduceat(size[used][entry], starts) * self._pace[cell])
+        term_move = np.tile(move, 2)[used]
+        term_flow = np.tile(flow, 2)[used]
+        term_bytes = np.append(self._size[flow], -self._size[flow])[used]
+        term, cell = self._cells(term_flow, route[used])
+
+        # Sort the terms' links by (move, cell), and add up each run of equal keys.
+        cell_count = len(self._seconds_per_byte)
+        packed = np.sort(((term_move[term] * cell_count + cell) << _TERM_BITS) | term)
+        keys = packed >> _TERM_BITS
+        sorted_term = packed & ((1 << _TERM_BITS) - 1)
+        run_starts = np.flatnonzero(np.diff(keys, prepend=-1))
+        run_move = term_move[sorted_term[run_starts]]
+        run_cell = keys[run_starts] - run_move * cell_count
+        run_bytes = np.add.reduceat(term_bytes[sorted_term], run_starts)
+
+        self.effort += len(keys)
+        return Changes(run_move, run_cell, run_bytes * self._seconds_per_byte[run_cell])
+
+    def _rerouted_flows(
+        self, these: IntArray, those: IntArray
+    ) -> tuple[IntArray, IntArray, IntArray]:
+        """Return the move, the flow and its new route, for each route that an exchange changes."""
+        positions = np.hstack([these, those])
+        new_order = np.tile(self.order, (len(these), 1))  # [move, position]
+        new_order[np.arange(len(these))[:, None], positions] = self.order[np.hstack([those, these])]
+
+        incident = self._flows_at[positions]  # [move, exchanged position, k]
+        move, exchanged, k = np.nonzero(incident >= 0)
+        flow = incident[move, exchanged, k]
+        source = self.source[flow]
+        sender = new_order[move, source]
+        route = self._routes(sender, new_order[move, self.target[flow]])
+        self.effort += incident.size
+
+        # A flow whose two ends both move is listed twice; it counts at its source.
+        counts_here = (source == positions[move, exchanged]) | (sender == self.order[source])
+        changed = np.flatnonzero(counts_here & (route != self._route[flow]))
+        return move[changed], flow[changed], route[changed]
 
     def of_orders(self, orders: IntArray) -> FloatArray:
         """Return seconds[distinct link, phase, trial] for the orders node[position, trial]."""
-        routes, phases, trials = self._route_pace.shape[1], self.shape[0], orders.shape[1]
-        route = self._routes(orders[self.source], orders[self.target])
-        key = (self._mask[:, None] * self._route_count + route) * (phases * trials)
-        key += self._first_cell[:, None] // self.shape[1] * trials + np.arange(trials)
-        sizes = np.bincount(key.ravel(), np.repeat(self._size, trials), routes * phases * trials)
-        self.effort += key.size // 4 + (sizes.size + self._route_pace.nnz * phases * trials) // 32
-        return np.reshape(self._route_pace @ sizes.reshape(routes, -1), (-1, phases, trials))
+        matrix = self._route_matrix
+        _, columns = matrix.shape
+        phases, _ = self.shape
+        _, trials = orders.shape
+
+        # Add up the bytes by [column of the matrix, phase, trial].
+        route = self._routes(orders[self.source], orders[self.target])  # [flow, trial]
+        column = self._mask_of_flow[:, None] * self._route_count + route
+        key = column * (phases * trials)
+        key += self._phase[:, None] * trials + np.arange(trials)
+        sizes = np.bincount(key.ravel(), np.repeat(self._size, trials), columns * phases * trials)
+
+        self.effort += key.size // 4 + (sizes.size + matrix.nnz * phases * trials) // 32
+        return np.reshape(matrix @ sizes.reshape(columns, -1), (-1, phases, trials))
 
     @cached_property
-    def _route_pace(self) -> sparse.csr_array:
-        """Seconds[distinct link, mask and route] per byte; links that load alike count once."""
-        links = self._links(np.arange(self._route_count))
-        links = np.vstack([np.where(mask, links, -1) for mask in self._masks])
-        used = np.unique(links[links >= 0])
-        pace = [(links == link).sum(axis=1) * self._pace[link] for link in used]
-        return sparse.csr_array(np.unique(pace, axis=0))
+    def _route_matrix(self) -> sparse.csr_array:
+        """Seconds per byte [link, slot mask * routes + route]; equal rows are kept only once."""
+        route_links = self._links(np.arange(self._route_count))
+        links = np.vstack([np.where(mask, route_links, -1) for mask in self._slot_masks])
+        rows = [
+            (links == link).sum(axis=1) * self._seconds_per_byte[link]
+            for link in np.unique(links[links >= 0])
+        ]
+        return sparse.csr_array(np.unique(rows, axis=0))
 
     def exchange(self, these: IntArray, those: IntArray) -> None:
         """Exchange the nodes at two lists of distinct positions."""
         positions = np.append(these, those)
         self.order[positions] = self.order[np.append(those, these)]
-        flows = np.unique(self._incident[positions])
+
+        flows = np.unique(self._flows_at[positions])
         flows = flows[flows >= 0]
-        route = self._routes(self.order[self.source[flows]], self.order[self.target[flows]])
-        entry, cell = self._cells(np.tile(flows, 2), np.append(route, self._route[flows]))
-        size = np.append(self._size[flows], -self._size[flows])
-        np.add.at(self.seconds, cell, size[entry] * self._pace[cell])
-        self._route[flows] = route
+        new_route = self._routes(self.order[self.source[flows]], self.order[self.target[flows]])
+
+        # Add each flow's bytes on its new route, and take them off its old one.
+        term, cell = self._cells(np.tile(flows, 2), np.append(new_route, self._route[flows]))
+        term_bytes = np.append(self._size[flows], -self._size[flows])
+        np.add.at(self.seconds, cell, term_bytes[term] * self._seconds_per_byte[cell])
+        self._route[flows] = new_route
 
     def _routes(self, sender: IntArray, receiver: IntArray) -> IntArray:
+        """Return the routes between some nodes."""
         site = np.where(sender == receiver, self._nic_site, self._site[sender])
-        return np.asarray(site * len(self._site) + receiver)
+        return np.asarray(site * self._node_count + receiver)
 
     def _has_links(self, routes: IntArray) -> BoolArray:
-        site, target = np.divmod(routes, len(self._site))
+        """Return which routes use a link; those within a site do not."""
+        site, target = np.divmod(routes, self._node_count)
         return np.asarray(site != self._site[target])
 
     def _links(self, routes: IntArray) -> NDArray[np.integer]:
-        """Return link[route, slot]; a route is site x candidates + target."""
-        site, target = np.divmod(routes, len(self._site))
-        if not self._has_nics:
+        """Return link[route, slot]."""
+        site, target = np.divmod(routes, self._node_count)
+        if not self._has_nic_links:
             return self._fabric_links(site, target)
+
+        # The last slot is the NIC. Its flow starts at the target's own site, so uses no other link.
         is_nic = site == self._nic_site
         links = self._fabric_links(np.where(is_nic, self._site[target], site), target)
-        return np.column_stack([links, np.where(is_nic, self._first_nic + target, -1)])
+        return np.column_stack([links, np.where(is_nic, self._first_nic_link + target, -1)])
 
     def _cells(self, flows: IntArray, routes: IntArray) -> tuple[IntArray, IntArray]:
-        """Return an entry per link of some flows' routes: the index in `flows`, and the cell."""
+        """Return, for each link of some flows' routes, the index in `flows` and the cell."""
         links = self._links(routes)
-        if not self._masks.all():
-            links = np.where(self._masks[self._mask[flows]], links, -1)
+        if not self._slot_masks.all():
+            links = np.where(self._slot_masks[self._mask_of_flow[flows]], links, -1)
+
         used = np.flatnonzero(links >= 0)
-        entry = used // max(links.shape[1], 1)
+        index = used // max(links.shape[1], 1)  # The row of each used slot.
         self.effort += len(used) // 4
-        return entry, self._first_cell[flows][entry] + links.ravel()[used]
+        return index, self._first_cell[flows][index] + links.ravel()[used]

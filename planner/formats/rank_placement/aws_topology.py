@@ -1,5 +1,10 @@
 """The reply of EC2's DescribeInstanceTopology as groups of nodes."""
 
+# An example. `NetworkNodes` lists an instance's switches from the top level down.
+#
+#     {"Instances": [{"InstanceId": "i-01", "InstanceType": "p5.48xlarge",
+#                     "AvailabilityZone": "us-east-1a", "NetworkNodes": ["nn-1", "nn-2", "nn-3"]}]}
+
 import re
 from pathlib import Path
 
@@ -53,36 +58,44 @@ def read(source: Path, options: Options) -> InstanceData:
         file.stop("import-count", "this is only one page of the instances", _FIX, path="NextToken")
     if not reply.Instances:
         file.stop("import-count", "no instance is listed", "Check the region and the filters.")
-    unused = (key for each in (reply, *reply.Instances) for key in each.model_extra or ())
+
+    unused = (key for record in (reply, *reply.Instances) for key in record.model_extra or ())
     note_unused_keys(unused, is_warning=False)
-    names = _host_names([each.InstanceId for each in reply.Instances], options)
-    nodes = [
-        Node(names[each.InstanceId], (each.AvailabilityZone, *each.NetworkNodes), each.InstanceType)
-        for each in reply.Instances
-        if each.InstanceId in names
-    ]
+
+    names = _host_names([instance.InstanceId for instance in reply.Instances], options)
+    nodes = []
+    for instance in reply.Instances:
+        if instance.InstanceId in names:
+            path = (instance.AvailabilityZone, *instance.NetworkNodes)
+            nodes.append(Node(names[instance.InstanceId], path, instance.InstanceType))
     return cloud_data(file, nodes, options)
 
 
-def _host_names(instances: list[str], options: Options) -> dict[str, str]:
-    """Return the host name of each instance that has one."""
+def _host_names(instance_ids: list[str], options: Options) -> dict[str, str]:
+    """Return the host name of each instance that has one, from lines such as `i-01 gpu1`."""
     if "names" not in options:
         note(
             "warning: the nodes are named by instance ID; for a host file add `--option "
             "names=FILE`, with an ID and its host name on each line"
         )
-        return {each: each for each in instances}
-    file, known = Source(Path(options.text("names", ""))), set(instances)
+        return {instance: instance for instance in instance_ids}
+
+    file = Source(Path(options.text("names", "")))
+    known_ids = set(instance_ids)
     fix = "Write each instance ID once, with its host name or address on the same line."
     names: dict[str, str] = {}
     for line, words in file.lines():
+        # The cells may come in any order, and be separated as in CSV, YAML or a printed table.
         cells = dict.fromkeys(re.findall(r'[^\s,;:"|]+', " ".join(words)))
-        for instance in known.intersection(cells):
+        for instance in known_ids.intersection(cells):
+            # The AWS CLI prints `None` for a missing value.
             hosts = [cell for cell in cells if cell not in (instance, "None")]
-            if len(hosts) != 1 or names.setdefault(instance, hosts[0]) != hosts[0]:
+            if len(hosts) != 1 or (instance in names and names[instance] != hosts[0]):
                 file.stop("import-syntax", f"{quote(instance)} needs one name", fix, line=line)
+            names[instance] = hosts[0]
+
     if not names:
         file.stop("import-reference", "the file names none of the instances", fix)
-    if unnamed := [each for each in instances if each not in names]:
+    if unnamed := [instance for instance in instance_ids if instance not in names]:
         note(f"Left out, as {quote(file.name)} does not name them: {choices(unnamed)}.")
     return names

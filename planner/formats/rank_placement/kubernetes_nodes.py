@@ -1,6 +1,20 @@
 """The topology labels of Kubernetes nodes as groups of nodes."""
 
+# An example. Each level of the network is one label, whose value names the node's group.
+#
+#     kind: List
+#     items:
+#     - kind: Node
+#       metadata:
+#         name: gpu1
+#         labels:
+#           network.topology.nvidia.com/spine: spine1
+#           network.topology.nvidia.com/leaf: leaf3
+#       status:
+#         allocatable: {nvidia.com/gpu: "8"}
+
 from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 
 from pydantic import AliasPath, BaseModel, Field
@@ -39,6 +53,7 @@ _DOMAINS = (
     "accelerator.topograph.run/domain",
     "network.topology.nvidia.com/accelerator",
 )
+"""Label keys that name a node's NVLink domain."""
 _ZONE = "topology.kubernetes.io/zone"
 _MACHINE = "node.kubernetes.io/instance-type"
 _PRODUCT = "nvidia.com/gpu.product"
@@ -59,18 +74,27 @@ class _Node(BaseModel, defer_build=True):
     states: list[dict[str, object]] = Field([], validation_alias=AliasPath("status", "conditions"))
 
     def label(self, key: str) -> str:
+        """Return the value of a label; empty if it is missing."""
         return "" if self.labels.get(key) is None else str(self.labels[key]).strip()
 
     def is_usable(self) -> bool:
-        ready = [str(each.get("status")) for each in self.states if each.get("type") == "Ready"]
+        """Return whether it is schedulable and ready; without a `Ready` condition, it is ready."""
+        ready = [str(state.get("status")) for state in self.states if state.get("type") == "Ready"]
         return not self.is_cordoned and ready in ([], ["True"])
 
     def keeps_pods(self) -> bool:
-        return all(each.get("effect") != "NoExecute" for each in self.taints or ())
+        """Return whether it has no taint that evicts running pods."""
+        return all(taint.get("effect") != "NoExecute" for taint in self.taints or ())
+
+    def lists_gpus(self) -> bool:
+        """Return whether it has a GPU resource, even with a count of zero."""
+        return any(key.endswith("/gpu") for key in self.capacity | self.allocatable)
 
     def gpus(self) -> int:
-        usable = self.allocatable or self.capacity
-        return sum(whole(str(n)) or 0 for key, n in usable.items() if key.endswith("/gpu"))
+        """Return the number of usable GPUs, of any vendor."""
+        resources = self.allocatable or self.capacity
+        counts = [count for key, count in resources.items() if key.endswith("/gpu")]
+        return sum(whole(str(count)) or 0 for count in counts)
 
 
 class _List(BaseModel, defer_build=True):
@@ -90,37 +114,67 @@ def read(source: Path, options: Options) -> InstanceData:
     if listed.next_page:
         message = "this is only one page of the nodes"
         file.stop("import-count", message, _FIX, path="metadata.continue")
-    items = only(listed.items, _Node.is_usable, "are cordoned or not ready")
-    if "hosts" not in options:  # The job may tolerate the taint of a dedicated pool.
+
+    items = _usable_nodes(file, listed.items, options)
+    label_counts = Counter(key for item in items for key in item.labels if item.label(key))
+    domain_key = max(_DOMAINS, key=label_counts.__getitem__)
+    level_keys = _level_keys(label_counts, domain_key, options)
+    items = only(items, lambda item: any(map(item.label, level_keys)), "have no topology labels")
+
+    # The zone is the top level, but does not by itself count as a topology label.
+    if label_counts[_ZONE] and "labels" not in options:
+        level_keys.insert(0, _ZONE)
+
+    note(f"Levels from the top: {choices(level_keys, len(level_keys))}.", is_warning=False)
+    unused = label_counts.keys() - {*level_keys, domain_key, _MACHINE, _PRODUCT}
+    note_unused_keys(sorted(unused), "Labels", is_warning=False)
+    if incomplete := [item.name for item in items if not all(map(item.label, level_keys))]:
+        note(f"A missing label is read as the group `unknown`: {choices(incomplete)}.")
+
+    nodes = [
+        Node(
+            name=item.name,
+            path=tuple(item.label(key) or "unknown" for key in level_keys),
+            machine=item.label(_MACHINE) or item.label(_PRODUCT),
+            domain=item.label(domain_key),
+            gpu=item.label(_PRODUCT),
+            gpus=item.gpus(),
+        )
+        for item in items
+    ]
+    return cloud_data(file, nodes, options)
+
+
+def _usable_nodes(file: Source, listed: Sequence[_Node], options: Options) -> list[_Node]:
+    """Return the nodes that can run a GPU job, with notes on the others."""
+    items = only(listed, _Node.is_usable, "are cordoned or not ready")
+
+    # A user who names the hosts may have a job that tolerates the taint of a dedicated pool.
+    if "hosts" not in options:
         items = only(items, _Node.keeps_pods, "have a NoExecute taint and are not in `hosts`")
     elif tainted := [item.name for item in items if not item.keeps_pods()]:
         note(f"warning: `hosts` may select nodes with a NoExecute taint: {choices(tainted)}")
-    if any(key.endswith("/gpu") for x in listed.items for key in x.capacity | x.allocatable):
+
+    # If no node lists a GPU resource, the file does not tell which nodes have GPUs.
+    if any(item.lists_gpus() for item in listed):
         items = only(items, _Node.gpus, "have no allocatable GPUs")
+
     if not items:
         fix = f"{_FIX} The option `hosts` admits tainted nodes."
         file.stop("import-count", "the file has no node that is ready for a GPU job", fix)
-    present = Counter(key for item in items for key in item.labels if item.label(key))
-    domain = max(_DOMAINS, key=present.__getitem__)
-    scheme = max(_SCHEMES, key=lambda keys: max(present[key] for key in keys))
+    return items
+
+
+def _level_keys(label_counts: Counter[str], domain_key: str, options: Options) -> list[str]:
+    """Return the label key of each level from the top; `label_counts` has the nodes per key."""
     keys = options.text("labels", "").replace(",", " ").split()
-    keys = keys or [key for key in scheme if present[key]] or [domain]
-    if absent := [key for key in keys if not present[key]]:
+    if not keys:
+        # Take the provider whose labels most nodes have. Without any, use the NVLink domains.
+        scheme = max(_SCHEMES, key=lambda scheme: max(label_counts[key] for key in scheme))
+        keys = [key for key in scheme if label_counts[key]] or [domain_key]
+
+    if absent := [key for key in keys if not label_counts[key]]:
         what = f"the label {quote(absent[0])}" if "labels" in options else "known topology labels"
-        fix = f"Give `--option labels=TOP,...,LEAF`, from {choices(present, most=60)}."
+        fix = f"Give `--option labels=TOP,...,LEAF`, from {choices(label_counts, most=60)}."
         raise options.refuse("labels", f"no node has {what}", fix)
-    items = only(items, lambda item: any(map(item.label, keys)), "have no topology labels")
-    if present[_ZONE] and "labels" not in options:
-        keys.insert(0, _ZONE)
-    note(f"Levels from the top: {choices(keys, len(keys))}.", is_warning=False)
-    unused = present.keys() - {*keys, domain, _MACHINE, _PRODUCT}
-    note_unused_keys(sorted(unused), "Labels", is_warning=False)
-    if partial := [item.name for item in items if not all(map(item.label, keys))]:
-        note(f"A missing label is read as the group `unknown`: {choices(partial)}.")
-    nodes = []
-    for item in items:
-        path = tuple(item.label(key) or "unknown" for key in keys)
-        gpu = item.label(_PRODUCT)
-        machine = item.label(_MACHINE) or gpu
-        nodes.append(Node(item.name, path, machine, item.label(domain), gpu, item.gpus()))
-    return cloud_data(file, nodes, options)
+    return keys

@@ -1,5 +1,11 @@
 """Slurm's topology as groups of nodes. It has no cables or rates, so it gives no fabric."""
 
+# An example of `topology.conf`. Instead of switches, it may have lines `BlockName=b1 Nodes=...`.
+#
+#     SwitchName=rack1 Nodes=gpu[1-4]
+#     SwitchName=rack2 Nodes=gpu[5-8]
+#     SwitchName=core Switches=rack[1-2]
+
 import re
 from pathlib import Path
 
@@ -44,40 +50,52 @@ def read(source: Path, options: Options) -> InstanceData:
 
     Raises `InputError` with the first error in the topology, the `sinfo` file or the options.
     """
-    tree = read_tree(file := Source(source), options.text("topology", ""))
+    file = Source(source)
+    tree = read_tree(file, options.text("topology", ""))
     if speeds := set(re.findall(r'(?im)^[^#\n]*\bLinkSpeed\s*=\s*"?(\w+)', file.text)):
         # `scontrol` prints `LinkSpeed=1` where none is configured.
         note("`LinkSpeed` is not used: all switches count alike.", is_warning=speeds != {"1"})
-    names = _selected(tree, options)
+
+    names = _idle_nodes(tree, options) if "sinfo" in options else _listed_nodes(tree, options)
     levels = [tree.groups(level, list(names)) for level in range(max(tree.level.values()) + 1)]
     if not tree.is_blocks and not any(names.keys() <= nodes for nodes in tree.below.values()):
         note(
             "warning: no switch is above all selected nodes, so Slurm may not run one job on them; "
             "check that the file is complete, or select nodes with `hosts` or `sinfo`"
         )
+
+    blocks = levels[0] if tree.is_blocks else {}
     about = {"name": source.stem, "source": f"{source.name} (Slurm topology)"}
-    return tree_data(levels, levels[0] if tree.is_blocks else {}, names, about, options)
+    return tree_data(levels, blocks, names, about, options)
 
 
-def _selected(tree: Tree, options: Options) -> dict[str, str]:
-    """Return the user's name of each selected node by its name in the tree."""
-    known = frozenset().union(*tree.below.values())
-    if "sinfo" not in options:
-        refuse_unused(options, ["partition"], "with `sinfo`")
-        everything = sorted(known, key=natural)
-        # NVIDIA's Topograph pads blocks to equal size with the nodes of a partition `fake`.
-        real = {name: name for name in everything if not re.fullmatch(r"fake[-_]?\d+", name)}
-        names = selected_hosts(options, everything)
-        if not names and 0 < len(real) < len(everything):
-            padding = quote(hostlist(name for name in everything if name not in real))
-            note(f"Left out the placeholder nodes {padding}; `sinfo` or `hosts` selects nodes.")
-        return names or real or {name: name for name in everything}
+def _listed_nodes(tree: Tree, options: Options) -> dict[str, str]:
+    """Return the user's name of each node in `hosts`, by its name in the tree; by default all."""
+    refuse_unused(options, ["partition"], "with `sinfo`")
+    all_nodes = sorted(frozenset().union(*tree.below.values()), key=natural)
+    if selected := selected_hosts(options, all_nodes):
+        return selected
+
+    # NVIDIA's Topograph pads blocks to equal size with the nodes of a partition `fake`.
+    placeholders = [name for name in all_nodes if re.fullmatch(r"fake[-_]?\d+", name)]
+    left_out: set[str] = set()
+    if 0 < len(placeholders) < len(all_nodes):
+        left_out = set(placeholders)
+        padding = quote(hostlist(placeholders))
+        note(f"Left out the placeholder nodes {padding}; `sinfo` or `hosts` selects nodes.")
+    return {name: name for name in all_nodes if name not in left_out}
+
+
+def _idle_nodes(tree: Tree, options: Options) -> dict[str, str]:
+    """Return the nodes of the tree that `sinfo` lists as idle, each mapped to its own name."""
     refuse_unused(options, ["hosts", "hostfile"], "without `sinfo`")
-    partition, free = free_nodes(options)
-    if absent := sorted(free - known, key=natural):
+    in_tree = frozenset().union(*tree.below.values())
+    partition, idle = free_nodes(options)
+    if absent := sorted(idle - in_tree, key=natural):
         message = f"the topology lacks the idle nodes {quote(hostlist(absent))}"
-        if not free & known:
+        if not idle & in_tree:
             raise options.refuse("sinfo", message, "Give both files of the same cluster.")
         note(f"warning: {message}; they are left out")
+
     note(f"The nodes are the idle ones of the partition {quote(partition)}.")
-    return {name: name for name in sorted(free & known, key=natural)}
+    return {name: name for name in sorted(idle & in_tree, key=natural)}

@@ -1,7 +1,14 @@
-"""The free nodes in the output of `sinfo`, also with `-N`, `-l` or `-h`."""
+"""The idle nodes in the output of `sinfo`, also with `-N`, `-l` or `-h`.
+
+    PARTITION AVAIL  TIMELIMIT  NODES  STATE NODELIST
+    train*       up   infinite      6   idle gpu[1-6]
+    train*       up   infinite      2  alloc gpu[7-8]
+
+The star marks the default partition. With `-N` each node has its own row, `-l` adds a date and more
+columns, and `-h` leaves out the headings.
+"""
 
 import re
-from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -24,45 +31,66 @@ def free_nodes(options: Options) -> tuple[str, set[str]]:
     `InputError`.
     """
     source = Source(Path(options.text("sinfo", "")))
-    free: dict[str, set[str]] = defaultdict(set)
-    is_idle: dict[str, bool] = {}
-    default = None
+    idle_in, default = _idle_by_partition(source)
+    if not idle_in:
+        source.stop("import-syntax", "the file lists no partition", "Give the output of `sinfo`.")
+    if not default and len(idle_in) == 1:
+        (default,) = idle_in
+
+    chosen = options.text("partition", default).removesuffix("*")
+    if idle_in.get(chosen):
+        return chosen, idle_in[chosen]
+
+    if chosen in idle_in:
+        message = f"{quote(chosen)} has no idle node, or is not up"
+    elif chosen:
+        message = f"there is no partition {quote(chosen)}"
+    else:
+        message = "there is no default"
+    counts = ", ".join(f"{quote(name)} ({len(nodes):,} idle)" for name, nodes in idle_in.items())
+    raise options.refuse("partition", message, f"Choose one of {counts}.")
+
+
+def _idle_by_partition(source: Source) -> tuple[dict[str, set[str]], str]:
+    """Return the usable nodes of each partition, and the default partition, which may be empty."""
+    idle_in: dict[str, set[str]] = {}
+    default = ""
+    node_is_idle: dict[str, bool] = {}
     for line, row in _rows(source):
         nodes = host_names(source, line, row["NODELIST"])
-        if row.get("NODES", str(len(nodes))) != str(len(nodes)):
+        if "NODES" in row and row["NODES"] != str(len(nodes)):
             message = f"the row counts {quote(row['NODES'])} nodes, but lists {len(nodes)}"
             source.stop("import-count", message, COPY_AGAIN, line=line)
-        idle = row["STATE"].lower() == "idle"
-        if both := [node for node in nodes if is_idle.setdefault(node, idle) != idle]:
-            message = f"{quote(both[0])} is idle in one row and not in another"
-            source.stop("import-syntax", message, "Give the output of one `sinfo`.", line=line)
+
+        # A node in several partitions has several rows, which must agree.
+        is_idle = row["STATE"].lower() == "idle"
+        for node in nodes:
+            if node_is_idle.setdefault(node, is_idle) != is_idle:
+                message = f"{quote(node)} is idle in one row and not in another"
+                source.stop("import-syntax", message, "Give the output of one `sinfo`.", line=line)
+
         partition = row["PARTITION"].removesuffix("*")
         if row["PARTITION"].endswith("*"):
             default = partition
-        free[partition].update(nodes if idle and row.get("AVAIL", "up").lower() == "up" else ())
-    if not free:
-        source.stop("import-syntax", "the file lists no partition", "Give the output of `sinfo`.")
-    only = next(iter(free)) if len(free) == 1 else ""
-    chosen = options.text("partition", default or only).removesuffix("*")
-    if not free.get(chosen):
-        message = f"{quote(chosen)} has no idle node, or is not up"
-        if chosen not in free:
-            message = f"there is no partition {quote(chosen)}" if chosen else "there is no default"
-        counts = ", ".join(f"{quote(name)} ({len(nodes):,} idle)" for name, nodes in free.items())
-        raise options.refuse("partition", message, f"Choose one of {counts}.")
-    return chosen, free[chosen]
+        idle_nodes = idle_in.setdefault(partition, set())
+        if is_idle and row.get("AVAIL", "up").lower() == "up":
+            idle_nodes.update(nodes)
+    return idle_in, default
 
 
 def _rows(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
-    """Yield the line and the cells of each row. `#` is a state suffix here, not a comment."""
+    """Yield the line and the cells of each row. Within a line, `#` is a state suffix."""
     columns: list[str] = []
     for line, text in enumerate(source.text.split("\n"), start=1):
         words = text.split()
         if not words or words[0].startswith(("#", "CLUSTER:")):
             continue
+        # Skip the command if it was copied too. Only the start is matched, as lines can be long.
         if COMMAND.match(text[:300]) or _DATE.fullmatch(" ".join(words)):
             continue
-        if "NODELIST" in (headings := text.upper().split()):
+
+        headings = text.upper().split()
+        if "NODELIST" in headings:
             columns = headings
             if missing := sorted(_NEEDED - set(columns)):
                 fix = "Run `sinfo` without `-s`, `-o` and `SINFO_FORMAT`."
@@ -70,9 +98,14 @@ def _rows(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
             unused = sorted(set(columns) - _NEEDED - {"AVAIL", "NODES"})
             note_unused_keys(unused, "Columns of `sinfo`", is_warning=False)
             continue
-        columns = columns or (_NODE_COLUMNS if len(words) == 4 else _DEFAULT_COLUMNS)
+
+        # Without headings, the first row tells whether `-N` was given.
+        if not columns:
+            columns = _NODE_COLUMNS if len(words) == len(_NODE_COLUMNS) else _DEFAULT_COLUMNS
         if words[-2:] == ["0", "n/a"]:  # A partition without nodes.
             continue
+
+        # A reservation may be blank, and a reason may have several words.
         if "RESERVATION" in columns and len(words) == len(columns) - 1:
             words.insert(columns.index("RESERVATION"), "")
         if len(words) < len(columns) or (len(words) > len(columns) and columns[-1] != "REASON"):

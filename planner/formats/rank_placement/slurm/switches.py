@@ -1,4 +1,14 @@
-"""The switches or blocks in `topology.conf` and in the output of `scontrol show topology`."""
+"""The switches or blocks in `topology.conf` and in the output of `scontrol show topology`.
+
+A file describes either a tree of switches or a list of blocks:
+
+    SwitchName=rack1 Nodes=gpu[1-4]             BlockName=b1 Nodes=gpu[1-4]
+    SwitchName=rack2 Nodes=gpu[5-8]             BlockName=b2 Nodes=gpu[5-8]
+    SwitchName=core Switches=rack[1-2]          BlockSizes=4,8
+
+Both become a `Tree`. A block is read as a leaf switch, and each larger block size adds a level of
+switches that join consecutive blocks.
+"""
 
 import graphlib
 import re
@@ -24,9 +34,13 @@ _KEYS = {
     "blocksizes": ("blocksizes",),
 }
 """The keys of an entry, by its first key."""
-_PAIR = re.compile(r'\s*(\w+)\s*=\s*(?:"([^"]*)"|([^\s="]+))(?!\S)')
+_PAIR = re.compile(r'\s*(?P<key>\w+)\s*=\s*(?:"(?P<quoted>[^"]*)"|(?P<bare>[^\s="]+))(?!\S)')
+"""`Key=value` or `Key="value"`."""
 _NAME = re.compile(r"[^\s,;\[\]=\\]{1,200}")
 _MOST_LEVELS = 32
+_MAX_LISTED_NAMES = 4 * MAX_HOSTS
+"""More than the hosts, since `scontrol` lists each node again on every level."""
+_MAX_GROUP_NAME = 80
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +48,7 @@ class Switch:
     """A switch or block, with the names of its children."""
 
     line: int | None
+    """The line that defines it; `None` in YAML."""
     nodes: Sequence[str]
     switches: Sequence[str]
 
@@ -50,21 +65,28 @@ class Tree:
     parents: Mapping[str, Sequence[str]]
 
     def groups(self, level: int, hosts: Sequence[str]) -> dict[str, list[str]]:
-        """Return the hosts grouped by the set of their highest switches up to a level."""
-        above: dict[str, list[str]] = {host: [] for host in hosts}
+        """Return the hosts grouped by the set of their highest switches up to a level.
+
+        A group is named after these switches, as in `spine1+spine2`.
+        """
+        switches_above: dict[str, list[str]] = {host: [] for host in hosts}
         for name in sorted(self.level, key=natural):
             is_highest = all(self.level[parent] > level for parent in self.parents[name])
             if self.level[name] <= level and is_highest:
-                for host in filter(above.__contains__, self.below[name]):
-                    above[host].append(name)
+                for host in self.below[name]:
+                    if host in switches_above:
+                        switches_above[host].append(name)
+
         members = defaultdict(list)
         for host in sorted(hosts, key=natural):
-            members[tuple(above[host])].append(host)
+            members[tuple(switches_above[host])].append(host)
+
         groups: dict[str, list[str]] = {}
         for switches in sorted(members, key=lambda names: natural(" ".join(names))):
             name = "+".join(switches)
-            if len(name) > 80 or name in groups:
-                name = f"{switches[0][:80]}+{len(switches) - 1}more/{len(groups)}"
+            if len(name) > _MAX_GROUP_NAME or name in groups:
+                # The number at the end makes the shortened name unique.
+                name = f"{switches[0][:_MAX_GROUP_NAME]}+{len(switches) - 1}more/{len(groups)}"
             groups[name] = members[switches]
         return groups
 
@@ -73,61 +95,79 @@ def host_names(source: Source, line: int | None, text: str) -> list[str]:
     """Return the names in a host list at a line of a file; raises `InputError`."""
     if text.endswith(","):
         source.stop("import-syntax", "the list ends with a comma", COPY_AGAIN, line=line)
+
     try:
         names = [] if text == "(null)" else expand_hostlist(text)
     except PydanticCustomError as error:
         source.stop("import-syntax", error.message(), COPY_AGAIN, line=line)
-    if odd := [name for name in names if not _NAME.fullmatch(name)]:
-        source.stop("import-syntax", f"{quote(odd[0])} is not a name", COPY_AGAIN, line=line)
+
+    if invalid := [name for name in names if not _NAME.fullmatch(name)]:
+        source.stop("import-syntax", f"{quote(invalid[0])} is not a name", COPY_AGAIN, line=line)
     return names
 
 
 def read_tree(source: Source, topology: str = "") -> Tree:
-    """Return the tree of a file. Raises `InputError` with the first error and its line."""
+    """Return the tree of a file; `topology` names an entry of `topology.yaml`.
+
+    Raises `InputError` with the first error and its line.
+    """
     switches: dict[str, Switch] = {}
-    kinds = set()
-    block_sizes: dict[str, int | None] = {}  # The line of each size.
-    listed = 0
+    plugins = set()  # Which of "tree" and "blocks" the file uses.
+    line_of_block_size: dict[str, int | None] = {}
+    listed_names = 0
     for line, fields in _entries(source, topology):
         kind, name = next(iter(fields.items()))
-        if odd := [key for key in fields if key not in _KEYS.get(kind, ())]:
+        if unexpected := [key for key in fields if key not in _KEYS.get(kind, ())]:
             fix = "Start the line with `SwitchName` or `BlockName`, then `Nodes` or `Switches`."
-            source.stop("import-syntax", f"the key `{odd[0]}` is unexpected", fix, line=line)
-        kinds.add("tree" if kind == "switchname" else "blocks")
-        if len(kinds) > 1:
+            source.stop("import-syntax", f"the key `{unexpected[0]}` is unexpected", fix, line=line)
+
+        plugins.add("tree" if kind == "switchname" else "blocks")
+        if len(plugins) > 1:
             message = "the file has both switches and blocks"
             source.stop("import-unsupported", message, "Keep one topology.", line=line)
+
+        # `topology.conf` lists all sizes in one entry, and `scontrol` prints one with each block.
+        # Its aggregated blocks are not read, but rebuilt from the sizes.
         if sizes := fields.get("blocksizes") or fields.get("blocksize"):
-            block_sizes |= dict.fromkeys(sizes.split(","), line)
+            line_of_block_size |= dict.fromkeys(sizes.split(","), line)
         if kind in ("blocksizes", "aggregatedblock"):
             continue
+
         if name in switches:
-            where = f" in line {switches[name].line}" if line else ""
-            message = f"{quote(name)} is already defined{where}"
+            message = f"{quote(name)} is already defined"
+            if line:
+                message += f" in line {switches[name].line}"
             source.stop("import-syntax", message, "Define it once.", line=line)
         switches[name] = _switch(source, line, name, fields)
-        listed += len(switches[name].nodes) + len(switches[name].switches)
-        if listed > 4 * MAX_HOSTS:
-            message = f"the file lists more than {4 * MAX_HOSTS:,} names"
+
+        listed_names += len(switches[name].nodes) + len(switches[name].switches)
+        if listed_names > _MAX_LISTED_NAMES:
+            message = f"the file lists more than {_MAX_LISTED_NAMES:,} names"
             source.stop("import-size", message, "Check the ends of its ranges.", line=line)
+
     if not any(switch.nodes for switch in switches.values()):
         fix = "Give `topology.conf`, or the output of `scontrol show topology`."
         source.stop("import-syntax", "the file has no switch or block with nodes", fix)
-    if block_sizes:
-        text = ",".join(sorted(block_sizes, key=natural))
-        switches |= _aggregated(source, list(switches), [*block_sizes.values()][-1], text)
-    return _linked(source, switches, is_blocks="blocks" in kinds)
+
+    if line_of_block_size:
+        all_sizes = ",".join(sorted(line_of_block_size, key=natural))
+        *_, last_line = line_of_block_size.values()
+        switches |= _aggregated(source, list(switches), last_line, all_sizes)
+    return _linked(source, switches, is_blocks="blocks" in plugins)
 
 
 def _switch(source: Source, line: int | None, name: str, fields: Mapping[str, str]) -> Switch:
     if not _NAME.fullmatch(name):
         source.stop("import-syntax", f"{quote(name)} is not a name", COPY_AGAIN, line=line)
-    # Generators pad a list of blocks with empty ones.
+
+    # Only a block may be empty, since generators pad a list of blocks with empty ones.
     if "switchname" in fields and not fields.keys() & {"nodes", "switches"}:
         message = f"the switch {quote(name)} has neither `Nodes` nor `Switches`"
         source.stop("import-syntax", message, COPY_AGAIN, line=line)
+
     nodes = host_names(source, line, fields.get("nodes", ""))
-    return Switch(line, nodes, host_names(source, line, fields.get("switches", "")))
+    children = host_names(source, line, fields.get("switches", ""))
+    return Switch(line, nodes, children)
 
 
 def _entries(source: Source, topology: str) -> Iterator[tuple[int | None, dict[str, str]]]:
@@ -140,54 +180,78 @@ def _entries(source: Source, topology: str) -> Iterator[tuple[int | None, dict[s
 
 def _records(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
     """Yield the first line and the fields of each entry, with keys in lower case."""
-    text = ""
-    first = 0
+    entry = ""
+    first_line = 0
     for number, line in enumerate(source.text.rstrip().split("\n"), start=1):
-        first = first if text else number
-        text += line.partition("#")[0].rstrip()
-        if text.endswith("\\"):
-            text = text[:-1]
+        # A backslash at the end of a line continues the entry on the next.
+        if not entry:
+            first_line = number
+        entry += line.partition("#")[0].rstrip()
+        if entry.endswith("\\"):
+            entry = entry[:-1]
             continue
-        if COMMAND.match(line[:300]) and number == first:
-            text = ""
-        if re.match(r"\s*include\s", text, re.IGNORECASE):
-            fix = "Paste the included file here, or import the output of `scontrol show topology`."
-            source.stop("import-unsupported", "`Include` is not followed", fix, line=first)
-        fields: dict[str, str] = {}
-        text = text.strip()
-        while text:
-            pair = _PAIR.match(text)
-            if pair is None or pair[1].lower() in fields:
-                message = f"expected a new `Key=value`, found {quote(text.strip())}"
-                source.stop("import-syntax", message, COPY_AGAIN, line=first)
-            fields[pair[1].lower()] = pair[2] or pair[3] or ""
-            text = text[pair.end() :]
-        if fields:
-            yield first, fields
-    if text:
-        source.stop("import-syntax", "the file ends in a continued line", COPY_AGAIN, line=first)
+
+        # Only the start of a line is matched, as lines can be long.
+        is_command = number == first_line and COMMAND.match(line[:300])
+        if not is_command:
+            fields = _fields(source, first_line, entry)
+            if fields:
+                yield first_line, fields
+        entry = ""
+
+    if entry:
+        message = "the file ends in a continued line"
+        source.stop("import-syntax", message, COPY_AGAIN, line=first_line)
+
+
+def _fields(source: Source, line: int, entry: str) -> dict[str, str]:
+    """Return the `Key=value` pairs of an entry, with keys in lower case."""
+    if re.match(r"\s*include\s", entry, re.IGNORECASE):
+        fix = "Paste the included file here, or import the output of `scontrol show topology`."
+        source.stop("import-unsupported", "`Include` is not followed", fix, line=line)
+
+    fields: dict[str, str] = {}
+    unread = entry.strip()
+    while unread:
+        pair = _PAIR.match(unread)
+        if pair is None or pair["key"].lower() in fields:
+            message = f"expected a new `Key=value`, found {quote(unread.strip())}"
+            source.stop("import-syntax", message, COPY_AGAIN, line=line)
+        fields[pair["key"].lower()] = pair["quoted"] or pair["bare"] or ""
+        unread = unread[pair.end() :]
+    return fields
 
 
 def _aggregated(
     source: Source, blocks: list[str], line: int | None, text: str
 ) -> dict[str, Switch]:
-    """Return the larger blocks that the node counts in `text` make of consecutive blocks."""
+    """Return the larger blocks that the node counts in `text` make of consecutive blocks.
+
+    The first count is the size of `blocks`. With `4,8`, for example, each two are joined.
+    """
     sizes = [whole(word) or 0 for word in text.split(",")]
-    larger: dict[str, Switch] = {}
-    for size, previous in zip(sizes, [sizes[0], *sizes], strict=False):
-        if not size or size % previous:
+    aggregated: dict[str, Switch] = {}
+    children = blocks
+    child_size = sizes[0]
+    for size in sizes:
+        if not size or size % child_size:
             fix = "Write node counts, each a multiple of the one before."
             source.stop("import-syntax", f"{quote(text)} are not block sizes", fix, line=line)
-        if (count := size // previous) > 1:
-            parts = [blocks[at : at + count] for at in range(0, len(blocks), count)]
-            blocks = [f"size{size}-{at}" for at in range(len(parts))]
-            larger |= {
-                name: Switch(line, (), part) for name, part in zip(blocks, parts, strict=True)
+
+        count = size // child_size
+        if count > 1:
+            parents = {
+                f"size{size}-{index}": Switch(line, (), children[start : start + count])
+                for index, start in enumerate(range(0, len(children), count))
             }
-    return larger
+            aggregated |= parents
+            children = list(parents)
+        child_size = size
+    return aggregated
 
 
 def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) -> Tree:
+    """Check that the switches form a hierarchy, and compute each one's level and nodes."""
     parents: dict[str, list[str]] = {name: [] for name in switches}
     for name, switch in switches.items():
         if missing := [child for child in switch.switches if child not in switches]:
@@ -195,14 +259,16 @@ def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) 
             source.stop("import-reference", message, COPY_AGAIN, line=switch.line)
         for child in switch.switches:
             parents[child].append(name)
+
     children = {name: switch.switches for name, switch in switches.items()}
     try:
         upwards = list(graphlib.TopologicalSorter(children).static_order())
     except graphlib.CycleError as error:
-        cycle = error.args[1][::-1]
+        cycle = error.args[1][::-1]  # `graphlib` lists each child before its parent.
         message = f"the switches form a cycle: {' lists '.join(map(quote, cycle[:12]))}"
         fix = "List under `Switches` only the switches one level down."
         source.stop("import-unsupported", message, fix, line=switches[cycle[0]].line)
+
     level: dict[str, int] = {}
     below: dict[str, frozenset[str]] = {}
     for name in upwards:
@@ -211,9 +277,13 @@ def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) 
         if level[name] > _MOST_LEVELS:
             message = f"the tree has more than {_MOST_LEVELS} levels"
             source.stop("import-size", message, "Check the lists of switches.", line=switch.line)
+
+        if switch.switches:
+            below[name] = frozenset().union(*(below[child] for child in switch.switches))
+        else:
+            below[name] = frozenset(switch.nodes)
+
         # `scontrol` repeats the nodes of the children, which shows whether a leaf is cut off.
-        lists = [below[child] for child in switch.switches] or [frozenset(switch.nodes)]
-        below[name] = frozenset().union(*lists)
         if stray := [node for node in switch.nodes if node not in below[name]]:
             message = f"{quote(name)} lists {quote(hostlist(stray))}, but none of its switches does"
             source.stop("import-reference", message, COPY_AGAIN, line=switch.line)

@@ -1,4 +1,15 @@
-"""One topology of Slurm's `topology.yaml`, as the entries of a `topology.conf`."""
+"""One topology of Slurm's `topology.yaml`, as the entries of a `topology.conf`.
+
+    - topology: fabric
+      cluster_default: true
+      tree:
+        switches:
+          - {switch: rack1, nodes: "gpu[1-4]"}
+          - {switch: core, children: rack1}
+
+The first switch becomes `{"switchname": "rack1", "switches": "", "nodes": "gpu[1-4]"}`. Instead of
+`tree`, a topology may have `block`, with `blocks` and `block_sizes`.
+"""
 
 from collections.abc import Iterator
 
@@ -35,24 +46,17 @@ class _Topology(BaseModel, defer_build=True):
 
 
 def yaml_records(source: Source, name: str) -> Iterator[tuple[None, dict[str, str]]]:
-    """Yield the entries of the named topology, else of the default or first that has any."""
+    """Yield the entries of the topology `name`, each after its line number, which is unknown."""
     data = source.document(_FIX)
-    listed = source.record(RootModel[list[_Topology]], data, _FIX).root
+    topologies = source.record(RootModel[list[_Topology]], data, _FIX).root
     known = {*_Topology.model_fields, *_Switch.model_fields, "tree", "block", "flat"}
     note_unused_keys(unknown_keys(data, known))
-    usable = [each for each in listed if each.switches or each.blocks]
-    matching = [each for each in usable if name in ("", each.topology)]
-    if not matching:
-        message = f"the file has no tree or block topology {quote(name) if name else 'with nodes'}"
-        fix = f"Choose from {choices(each.topology for each in usable)}." if usable else _FIX
-        source.stop("import-unsupported", message, fix)
-    chosen = max(matching, key=lambda each: each.cluster_default)
-    if others := [each.topology for each in listed if each is not chosen]:
-        note(
-            f"Read {quote(chosen.topology)}, not {choices(others)}; the option `topology` chooses."
-        )
-    if empty := [each.switch for each in chosen.switches if not (each.nodes or each.children)]:
+
+    chosen = _choose(source, topologies, name)
+    empty = [switch.switch for switch in chosen.switches if not (switch.nodes or switch.children)]
+    if empty:
         note(f"Switches without `nodes` or `children`: {choices(empty)}.")
+
     for switch in chosen.switches:
         below = {"switches": _text(switch.children), "nodes": _text(switch.nodes)}
         yield None, {"switchname": switch.switch, **below}
@@ -62,5 +66,25 @@ def yaml_records(source: Source, name: str) -> Iterator[tuple[None, dict[str, st
         yield None, {"blocksizes": _text(chosen.block_sizes)}
 
 
+def _choose(source: Source, topologies: list[_Topology], name: str) -> _Topology:
+    """Return the topology `name`. If that is empty, return the default, or else the first."""
+    usable = [entry for entry in topologies if entry.switches or entry.blocks]
+    matching = [entry for entry in usable if not name or entry.topology == name]
+    if not matching:
+        message = f"the file has no tree or block topology {quote(name) if name else 'with nodes'}"
+        fix = f"Choose from {choices(entry.topology for entry in usable)}." if usable else _FIX
+        source.stop("import-unsupported", message, fix)
+
+    chosen = next((entry for entry in matching if entry.cluster_default), matching[0])
+    if others := [entry.topology for entry in topologies if entry is not chosen]:
+        note(
+            f"Read {quote(chosen.topology)}, not {choices(others)}; the option `topology` chooses."
+        )
+    return chosen
+
+
 def _text(names: _Names) -> str:
-    return ",".join(map(str, names)) if isinstance(names, list) else str(names or "")
+    """Return a value as `topology.conf` writes it, with commas between the items of a list."""
+    if isinstance(names, list):
+        return ",".join(map(str, names))
+    return str(names or "")

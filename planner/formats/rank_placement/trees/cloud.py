@@ -1,7 +1,11 @@
-"""The tree of a cloud allocation, from each node's path of switches."""
+"""The tree of a cloud allocation, from each node's path of switches.
+
+The importers for AWS and Kubernetes list the nodes. This module selects those of one instance type,
+groups them on each level of their paths, and fills in the hardware of a known instance type.
+"""
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from planner.formats.accounting import note
@@ -26,51 +30,90 @@ Named = TypeVar("Named", bound=Any)
 
 
 class Node(NamedTuple):
-    """A node, with its `path` from the top level down; an unknown value is empty."""
+    """A node of the allocation; an unknown value is empty or zero."""
 
     name: str
     path: tuple[str, ...]
+    """Its switches or groups, from the top level down."""
     machine: str
+    """Its instance type."""
     domain: str = ""
+    """Its NVLink domain."""
     gpu: str = ""
+    """The model of its GPUs."""
     gpus: int = 0
 
 
 def cloud_data(source: Source, nodes: Sequence[Node], options: Options) -> InstanceData:
-    """Return the selected nodes of one instance type, by path; raises `InputError`."""
+    """Return a cluster description or an instance for the selected nodes; raises `InputError`."""
     listed = Counter(node.name for node in nodes)
     if twice := [name for name, count in listed.items() if count > 1]:
         source.stop("import-syntax", f"{quote(twice[0])} is listed twice", "List each node once.")
+
+    # `selected` maps the nodes that the user has named, if any, to the user's spelling.
     selected = selected_hosts(options, listed)
-    nodes = [node for node in nodes if node.name in (selected or listed)]
-    known = {x: key for key, entry in table("clusters").items() for x in entry.get("aliases", ())}
-    machines = Counter(node.machine for node in nodes)
-    usual = max(machines, key=lambda machine: (machine in known, machines[machine]))
-    machine = options.choice("instance_type", list(machines), usual)
-    nodes = only(nodes, lambda x: x.machine == machine, f"are not of the `instance_type` {machine}")
-    gpus = max(node.gpus for node in nodes)
-    nodes = only(nodes, lambda node: node.gpus == gpus, f"have fewer than {gpus} GPUs")
+    if selected:
+        nodes = [node for node in nodes if node.name in selected]
+
+    # The built-in cluster descriptions list instance types as their aliases.
+    cluster_of_machine = {
+        alias: name
+        for name, entry in table("clusters").items()
+        for alias in entry.get("aliases", ())
+    }
+    nodes = _of_one_type(nodes, cluster_of_machine, options)
     nodes.sort(key=lambda node: [natural(name) for name in (*node.path, node.domain, node.name)])
-    kept = {node.name: node.name for node in nodes}
-    names = {host: name for host, name in selected.items() if host in kept} or kept
+
+    # Keep the user's names and order, unless none of the remaining nodes was named.
+    remaining = {node.name: node.name for node in nodes}
+    names = {host: name for host, name in selected.items() if host in remaining} or remaining
+
     height = max(len(node.path) for node in nodes)
     levels = [_level(nodes, depth) for depth in range(height, 0, -1)]
     domains = level_of({node.name: node.domain or node.name for node in nodes})
-    pool = cluster_fields_of(known[machine])["pools"][0] if machine in known else {}
-    if len(models := matches(nodes[0].gpu, catalog("gpus"))) == 1:
-        pool["gpu"] = models[0]
-    if gpus:
-        pool["gpus_per_node"] = gpus
+    if len(domains) == len(nodes):  # No domain has several nodes.
+        domains = {}
+
+    # In a cluster description, the hardware provides the defaults of the options.
+    hardware = _hardware(nodes[0], cluster_of_machine)
     if "workload" not in options:
-        stated = [name for name in CLUSTER_OPTIONS if name in pool and name not in options]
-        options = options.extended({name: pool[name] for name in stated})
+        defaults = [name for name in CLUSTER_OPTIONS if name in hardware and name not in options]
+        options = options.extended({name: hardware[name] for name in defaults})
+
     about = {"name": source.path.stem, "source": source.name}
-    blocks = domains if len(domains) < len(nodes) else {}
-    return tree_data(levels, blocks, names, about, options, pool.get("nics", ()))
+    return tree_data(levels, domains, names, about, options, hardware.get("nics", ()))
+
+
+def _of_one_type(
+    nodes: Sequence[Node], known_machines: Container[str], options: Options
+) -> list[Node]:
+    """Return the nodes of the chosen instance type that have all their GPUs."""
+    counts = Counter(node.machine for node in nodes)
+    default = max(counts, key=lambda machine: (machine in known_machines, counts[machine]))
+    machine = options.choice("instance_type", list(counts), default)
+    reason = f"are not of the `instance_type` {machine}"
+    same_type = only(nodes, lambda node: node.machine == machine, reason)
+
+    gpus = max(node.gpus for node in same_type)
+    return only(same_type, lambda node: node.gpus == gpus, f"have fewer than {gpus} GPUs")
+
+
+def _hardware(node: Node, cluster_of_machine: Mapping[str, str]) -> dict[str, Any]:
+    """Return the fields of a pool of such nodes. What the node reports overrides its type."""
+    pool: dict[str, Any] = {}
+    if node.machine in cluster_of_machine:
+        pool = cluster_fields_of(cluster_of_machine[node.machine])["pools"][0]
+
+    models = matches(node.gpu, catalog("gpus"))
+    if len(models) == 1:
+        pool["gpu"] = models[0]
+    if node.gpus:
+        pool["gpus_per_node"] = node.gpus
+    return pool
 
 
 def only(nodes: Sequence[Named], is_kept: Callable[[Named], object], reason: str) -> list[Named]:
-    """Return some of the nodes, and name the others."""
+    """Return the nodes that pass `is_kept`, and name the others in a note with this `reason`."""
     if others := [node.name for node in nodes if not is_kept(node)]:
         note(f"Left out, as they {reason}: {choices(others)}.")
     return list(filter(is_kept, nodes))
@@ -80,5 +123,8 @@ def _level(nodes: Sequence[Node], depth: int) -> Level:
     """Return the groups at a depth. A name that recurs under other parents gets a number."""
     paths = dict.fromkeys(node.path[:depth] for node in nodes)
     uses = Counter(path[-1] for path in paths)
-    name = {x: x[-1] if uses[x[-1]] == 1 else f"{x[-1]}/{at}" for at, x in enumerate(paths)}
-    return level_of({node.name: name[node.path[:depth]] for node in nodes})
+    group_name = {
+        path: path[-1] if uses[path[-1]] == 1 else f"{path[-1]}/{index}"
+        for index, path in enumerate(paths)
+    }
+    return level_of({node.name: group_name[node.path[:depth]] for node in nodes})

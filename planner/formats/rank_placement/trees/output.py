@@ -1,6 +1,11 @@
-"""A tree without cables or rates, as a cluster description or a `rank_placement` instance."""
+"""A tree without cables or rates, as a cluster description or a `rank_placement` instance.
 
-from collections.abc import Mapping, Sequence
+A *level* of the tree maps each of its groups, such as the leaves or the pods, to its hosts. Rank
+orders are compared by their traffic between groups, level by level. The first level to be compared
+is written as `groups`, and the others as `further_groups`.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from planner.formats.accounting import note
@@ -38,48 +43,77 @@ def tree_data(
 ) -> InstanceData:
     """Return a cluster description with `groups`, or an instance; raises `InputError`.
 
-    `levels` begin at the leaves. They are compared from the top, but after `blocks`, which may be
-    NVLink domains. `names` has the user's name of each selected node by its name in the tree.
+    Parameters
+    ----------
+    levels
+        The levels of the tree, from the leaves up.
+    blocks
+        Slurm's blocks or a cloud's NVLink domains; empty if there are none.
+    names
+        The user's name of each selected node, by its name in the tree.
+    about
+        The fields `name` and `source`.
+    options
+        Those of `TREE_OPTIONS`. With `workload`, the result is an instance.
+    nics
+        The NICs of a node, if they are known.
     """
-    for name, only in {"workload": "training", "problem": "rank_placement"}.items():
-        if options.text(name, only) != only:
-            fix = f"Write `{only}`, or import the fabric's `ibnetdiscover` output."
+    for name, only_value in {"workload": "training", "problem": "rank_placement"}.items():
+        if options.text(name, only_value) != only_value:
+            fix = f"Write `{only_value}`, or import the fabric's `ibnetdiscover` output."
             raise options.refuse(name, "this topology has no cables or rates", fix)
-    top = options.whole("level", len(levels) - 1, least=0, most=len(levels) - 1)
-    if "level" in options:
-        compared = dividing([*levels[top::-1], blocks], names) or [levels[top]]
-    else:
-        compared = dividing([blocks, *levels[::-1]], names) or [levels[0]]
+
+    compared = _compared_levels(levels, blocks, names, options)
     counts = ", then ".join(counted(len(level), "group") for level in compared)
-    note(summary := f"{counted(len(names), 'node')}; rank orders are compared on {counts}")
+    summary = f"{counted(len(names), 'node')}; rank orders are compared on {counts}"
+    note(summary)
     header = [summary, "This topology has no cables or rates, so it gives no times."]
+
     first, *further = (
         {group: hostlist(names[host] for host in hosts) for group, hosts in level.items()}
         for level in compared
     )
     groups = {"groups": first, "further_groups": further} if further else {"groups": first}
     hosts = list(names.values())
-    if "workload" not in options:
-        refuse_unused(options, ["problem"], "with `workload=training`")
-        if not any(name in options for name in HOST_OPTIONS):
-            for level in levels:  # Stable sorts from the leaves up give the order by path.
-                place = {host: at for at, group in enumerate(level.values()) for host in group}
-                hosts.sort(key=place.__getitem__)
-        pool = {"name": "nodes", "hosts": hostlist(hosts)}
-        data = cluster_data(options, [pool], {**about, **groups}, header=header)
-        data["pools"][0]["nics"] = nics or _usual_nics(data["pools"][0])
-        if blocks:
-            _set_domains(data["pools"][0], [[names[x] for x in block] for block in blocks.values()])
-        return data
-    refuse_unused(options, CLUSTER_OPTIONS, "without `workload`")
-    values = {
-        "problem": "rank_placement",
-        "schema_version": 1,
-        **about,
-        "topology": {"kind": "groups", **groups},
-        "workload": training_workload(options, hosts),
-    }
-    return InstanceData(values, header=header)
+
+    if "workload" in options:
+        refuse_unused(options, CLUSTER_OPTIONS, "without `workload`")
+        values = {
+            "problem": "rank_placement",
+            "schema_version": 1,
+            **about,
+            "topology": {"kind": "groups", **groups},
+            "workload": training_workload(options, hosts),
+        }
+        return InstanceData(values, header=header)
+
+    # Unless the user has listed the hosts, stable sorts from the leaves up put them in tree order.
+    refuse_unused(options, ["problem"], "with `workload=training`")
+    if not any(name in options for name in HOST_OPTIONS):
+        for level in levels:
+            rank = {host: index for index, group in enumerate(level.values()) for host in group}
+            hosts.sort(key=rank.__getitem__)
+
+    nodes = {"name": "nodes", "hosts": hostlist(hosts)}
+    data = cluster_data(options, [nodes], {**about, **groups}, header=header)
+    pool = data["pools"][0]
+    pool["nics"] = nics or _usual_nics(pool)
+    if blocks:
+        _set_domains(pool, [[names[host] for host in block] for block in blocks.values()])
+    return data
+
+
+def _compared_levels(
+    levels: Sequence[Level], blocks: Level, hosts: Collection[str], options: Options
+) -> list[Level]:
+    """Return the levels on which rank orders are compared, by priority; at least one."""
+    top = options.whole("level", len(levels) - 1, least=0, most=len(levels) - 1)
+
+    # Levels are compared from the top down. Blocks may be NVLink domains, so they come first unless
+    # the user names a level. `dividing` drops the levels that have one group or repeat another.
+    if "level" in options:
+        return dividing([*levels[top::-1], blocks], hosts) or [levels[top]]
+    return dividing([blocks, *levels[::-1]], hosts) or [levels[0]]
 
 
 def _usual_nics(pool: Mapping[str, Any]) -> list[dict[str, object]]:
@@ -95,6 +129,9 @@ def _set_domains(pool: dict[str, Any], blocks: list[list[str]]) -> None:
     blocks = sorted(blocks, key=len, reverse=True)
     size = len(blocks[0])
     (gpus,) = read_gpus({pool["gpu"]: 1})
+
+    # A domain must fit into one rack of GPUs that have NVLink between nodes. `nodes_per_domain`
+    # divides the hosts into equal runs, so only the last block may be smaller.
     if not gpus.usual.is_in_rack or size * pool["gpus_per_node"] > RACK_GPUS:
         note(
             f"Blocks of {size} x {pool['gpus_per_node']} {gpus.name} are not taken as NVLink "
