@@ -4,13 +4,11 @@
 step. A collective or a training job becomes one step for each distinct phase of its communication.
 
 A flow records both the switch and the host at each of its ends. A host is one NIC, so a server with
-eight NICs has eight hosts, which are also called its ports. Rail k connects port k of every server.
-The host is -1 if the user named only the switch: a leaf of a fabric, or a node of a graph.
+eight NICs has eight hosts, which are also called its ports. The host is -1 if the user named only
+the switch: a leaf of a fabric, or a node of a graph.
 
-The traffic of a step is either listed flow by flow (`Flows`), or is an implicit all-to-all
-(`AllPairs`), which lists only its ranks. ECMP hashes each of a flow's connections independently, so
-a step also records how many connections NCCL opens per flow. Its `scale_up_time` is the time that
-it needs on the scale-up links (NVLink) within a server.
+A step also records the number of connections per flow, which ECMP hashes independently, and the
+time that it needs on the scale-up links (NVLink) within a server.
 """
 
 import functools
@@ -52,7 +50,11 @@ from planner.models.topologies.fabrics.servers import (
     scale_up_rate,
     server_ports,
 )
-from planner.models.topologies.training_traffic import RINGS, phases, spread_rings
+from planner.models.topologies.training_traffic import RINGS, TrainingTraffic, phases, spread_rings
+from planner.models.topologies.training_traffic import Phase as TrainingPhase
+
+_RING_CONNECTIONS = 2
+"""The connections of a flow in a ring, since NCCL duplicates every ring."""
 
 
 def compile_steps(
@@ -63,8 +65,8 @@ def compile_steps(
     The workload and the topology must be valid. Listed flows and demands are a single step.
     """
     if workload.collective is not None:
-        ranks_per_host = workload.ranks_per_host(workload.collective)
-        return _collective_steps(workload.collective, topology, ranks_per_host)
+        gpus_per_nic = workload.ranks_per_host(workload.collective)
+        return _collective_steps(workload.collective, topology, gpus_per_nic)
     if workload.training is not None:
         return _training_steps(workload, topology)
     if workload.jobs:
@@ -121,57 +123,35 @@ def _merged_connections(steps: Sequence[Step]) -> PerFlow:
     return max(connections, default=1)
 
 
-def _ports_by_channel(
-    collective: Collective, topology: LeafSpine | Graph, hosts: IntArray
-) -> tuple[IntArray, int]:
-    """Return the sending host[member, channel], and the most NICs that one member has.
-
-    A channel is one of NCCL's copies of a ring or tree, and a member is a participant between
-    which the collective sends over the network. If NCCL runs one channel per NIC across several
-    servers, each server is a member: 4 servers with 8 NICs give the shape (4, 8). Otherwise there
-    is one channel, and each of the collective's `hosts` is a member, which gives (32, 1).
-    """
-    if runs_per_nic(collective):
-        servers = rank_ports(collective, topology)
-        if len(servers) > 1:
-            return channel_ports(servers, topology), max(map(len, servers))
-    return hosts[:, None], 1
-
-
 def _collective_steps(
-    collective: Collective, topology: LeafSpine | Graph, ranks_per_host: float
+    collective: Collective, topology: LeafSpine | Graph, gpus_per_nic: float
 ) -> tuple[Step, ...]:
-    """Return the distinct steps of a collective in which `ranks_per_host` GPUs share each NIC."""
+    """Return one step for each distinct phase of a collective.
+
+    `gpus_per_nic` GPUs send through each NIC. It is below 1 if a GPU has several NICs.
+    """
     hosts = rank_hosts(collective, topology)
     leaf = host_switches(topology)
     ports, nics_per_member = _ports_by_channel(collective, topology, hosts)
     members, channels = ports.shape
+    connections = _collective_connections(collective, gpus_per_nic)
 
     # A channel passes through all n GPUs of a member, and only the last of them sends to another
     # member. On average, the share (n - 1) / n of a GPU's bytes thus uses the scale-up links.
-    gpus_per_nic = max(ranks_per_host, 1)
-    gpus_per_member = nics_per_member * gpus_per_nic
-    share_inside = 1 - 1 / gpus_per_member
+    gpus_per_member = nics_per_member * max(gpus_per_nic, 1)
+    scale_up_share = 1 - 1 / gpus_per_member
 
-    ranks = algorithm_ranks(collective, len(hosts), ranks_per_host)
-    connections = 1
-    if collective.algorithm == "ring":
-        connections = 2  # NCCL duplicates every ring.
-    elif collective.algorithm == "direct":
-        # Each pair of the GPUs behind two NICs has its own connection.
-        connections = max(1, round(ranks_per_host**2))
+    def all_pairs_step(phase: Phase) -> Step:
+        """Return the step in which each GPU sends `phase.size` bytes to every other NIC."""
+        pairs = AllPairs(hosts, leaf[hosts], phase.size * gpus_per_nic)
+        return Step(phase.label, phase.times, pairs, connections=connections)
 
-    def step_of(phase: Phase) -> Step:
-        """Return the step of a phase, which repeats one pattern of messages of `phase.size`."""
-        if phase.pattern == "all_pairs":
-            # Each of the GPUs behind a NIC sends `phase.size` to every other NIC.
-            pairs = AllPairs(hosts, leaf[hosts], phase.size * ranks_per_host)
-            return Step(phase.label, phase.times, pairs, connections=connections)
-
-        bytes_inside = share_inside * phase.size
+    def message_step(phase: Phase) -> Step:
+        """Return the step in which members send messages of `phase.size` bytes to each other."""
+        scale_up_bytes = scale_up_share * phase.size
         if phase.pattern == "trees":
             sender, receiver = tree_messages(members)
-            bytes_inside *= 4  # Two trees, each up and down the chain of a server's GPUs.
+            scale_up_bytes *= 4  # Two trees, each up and down the chain of a server's GPUs.
         else:
             sender = np.arange(members)
             receiver = phase.targets(members)
@@ -181,67 +161,126 @@ def _collective_steps(
         target = ports[receiver].ravel()
         sizes = np.full(len(source), phase.size / channels)
         flows = Flows(leaf[source], leaf[target], sizes, source, target)
-        scale_up_time = bytes_inside / scale_up_rate(topology)
+        scale_up_time = scale_up_bytes / scale_up_rate(topology)
         return Step(phase.label, phase.times, flows, scale_up_time, connections)
 
-    return tuple(map(step_of, distinct_phases(collective, ranks)))
+    ranks = algorithm_ranks(collective, len(hosts), gpus_per_nic)
+    return tuple(
+        all_pairs_step(phase) if phase.pattern == "all_pairs" else message_step(phase)
+        for phase in distinct_phases(collective, ranks)
+    )
+
+
+def _ports_by_channel(
+    collective: Collective, topology: LeafSpine | Graph, hosts: IntArray
+) -> tuple[IntArray, int]:
+    """Return the sending host[member, channel], and the most NICs that one member has.
+
+    A channel is one of NCCL's copies of a ring or tree. The members are the participants between
+    which it crosses the network.
+    """
+    if runs_per_nic(collective):
+        servers = rank_ports(collective, topology)
+        if len(servers) > 1:
+            # Each server is a member, with a channel per NIC: 4 servers with 8 NICs give (4, 8).
+            return channel_ports(servers, topology), max(map(len, servers))
+
+    # Each NIC is a member of the only channel: the same servers give the shape (32, 1).
+    return hosts[:, None], 1
+
+
+def _collective_connections(collective: Collective, gpus_per_nic: float) -> int:
+    """Return the connections that NCCL opens for each flow of a collective."""
+    if collective.algorithm == "ring":
+        return _RING_CONNECTIONS
+    if collective.algorithm == "direct":
+        # Each pair of the GPUs behind two NICs has its own connection.
+        return max(1, round(gpus_per_nic**2))
+    return 1
 
 
 def _training_steps(workload: Workload, topology: LeafSpine | Graph) -> tuple[Step, ...]:
-    """Return one step for each communication phase of a training job.
-
-    Port k of a server sends to port k of its partner. With `training.across_rails`, each port of
-    an all-to-all instead sends an equal share to every port of the partner.
-    """
+    """Return one step for each communication phase of a training job."""
     training = workload.training
     assert training is not None
-    servers, ports = job_ports(server_ports(topology), training)  # ports is host[server, rail].
+    servers, ports = job_ports(server_ports(topology), training)  # ports is host[server, port].
     leaf = host_switches(topology)
 
-    # Phases are identified by name. `phases` generates the data-parallel ring ("data"), the
-    # all-to-all of the experts ("experts"), and the rings and all-to-alls of `training.other`.
-    # The input may also list phases flow by flow, and those with a name in `RINGS` are rings.
-    generated_rings = {"data", *(other.name for other in training.other if other.pattern == "ring")}
-    listed_rings = RINGS & training.flows.keys()
-    all_to_alls = {"experts", *(other.name for other in training.other)} - generated_rings
-
-    # All rings are NCCL collectives, except that of context parallelism, which consists of sends.
-    ring_collectives = (generated_rings | listed_rings) - {"context"}
-
-    # NCCL duplicates every ring, so its flows have two connections. This applies to the listed
-    # ring collectives only under the option `counts_connections`, which a new solve switches on.
-    duplicated = generated_rings
-    if workload.counts_connections:
-        duplicated = generated_rings | ring_collectives
-
     steps = []
-    for between_nodes in phases(training, training.nodes or len(servers)):
-        phase = between_nodes
-        if topology.domains and phase.name in ring_collectives:
+    for phase in phases(training, training.nodes or len(servers)):
+        if topology.domains and _is_ring_collective(training, phase.name):
             # NCCL runs one copy of a ring per NIC, and the copies leave an NVLink domain through
             # different servers. A hop between two domains is therefore spread over these servers.
             domain_of_server = host_domains(topology)[ports[:, 0]]
             phase = spread_rings(phase, domain_of_server)
 
-        # The first `rails` ports of a server send, each to `peers` ports of the partner.
-        # `phase.size` is the mean over all ports. If only 2 of 8 ports send, for example, these
-        # have the weight 4 and the others 0.
-        weights = phase.rail_weights(ports.shape[1])
-        rails = np.count_nonzero(weights)
-        peers = rails if training.across_rails and phase.name in all_to_alls else 1
-        sending_ports = ports[phase.source, :rails]  # [pair of servers, rail]
-        receiving_ports = ports[phase.target, :rails]
-        flow_size = phase.size * weights.max() / peers  # [pair of servers]
-
-        # The flows are in the order [pair of servers, sending port, peer]. With two rails and two
-        # peers, the ports 0, 0, 1, 1 of a server send to the ports 0, 1, 0, 1 of its partner.
-        source = sending_ports.repeat(peers)
-        target = np.tile(receiving_ports, peers).ravel()
-        sizes = np.repeat(flow_size, rails * peers)
-
-        flows = Flows(leaf[source], leaf[target], sizes, source, target)
-        steps.append(Step(phase.name, 1, flows, connections=2 if phase.name in duplicated else 1))
+        crosses_rails = bool(training.across_rails) and _is_all_to_all(training, phase.name)
+        flows = _flows_between_ports(phase, ports, leaf, crosses_rails=crosses_rails)
+        connections = _training_connections(workload, training, phase.name)
+        steps.append(Step(phase.name, 1, flows, connections=connections))
     return tuple(steps)
+
+
+def _is_generated_ring(training: TrainingTraffic, name: str) -> bool:
+    """Return whether the named phase is the data-parallel ring, or a ring of `training.other`."""
+    other_rings = [other.name for other in training.other if other.pattern == "ring"]
+    return name == "data" or name in other_rings
+
+
+def _is_all_to_all(training: TrainingTraffic, name: str) -> bool:
+    """Return whether the named phase is the all-to-all of the experts, or of `training.other`."""
+    if _is_generated_ring(training, name):
+        return False
+    return name == "experts" or any(other.name == name for other in training.other)
+
+
+def _is_ring_collective(training: TrainingTraffic, name: str) -> bool:
+    """Return whether NCCL runs the named phase as a ring collective."""
+    if name == "context":
+        return False  # The ring of context parallelism consists of point-to-point sends.
+
+    # The input may also list a ring flow by flow, under one of the names in `RINGS`.
+    is_listed_ring = name in training.flows and name in RINGS
+    return is_listed_ring or _is_generated_ring(training, name)
+
+
+def _training_connections(workload: Workload, training: TrainingTraffic, name: str) -> int:
+    """Return the connections of each flow in the named phase."""
+    if _is_generated_ring(training, name):
+        return _RING_CONNECTIONS
+
+    # The option `counts_connections` extends this to the rings that are listed flow by flow.
+    if workload.counts_connections and _is_ring_collective(training, name):
+        return _RING_CONNECTIONS
+    return 1
+
+
+def _flows_between_ports(
+    phase: TrainingPhase, ports: IntArray, leaf: IntArray, *, crosses_rails: bool
+) -> Flows:
+    """Split a phase's transfers between servers into flows between their ports.
+
+    Port k of a server sends to port k of its partner, which is on the same rail. With
+    `crosses_rails`, it instead sends an equal share to each active port of the partner.
+    `ports` is host[server, port], and `leaf` gives the switch of each host.
+    """
+    # `phase.size` has the mean bytes per port of each transfer, but only the first ports may be
+    # active. If 2 of 8 are, for example, the weights are [4, 4, 0, ...]: each sends 4 x the mean.
+    port_weights = phase.rail_weights(ports.shape[1])
+    active_ports = np.count_nonzero(port_weights)
+    bytes_per_active_port = phase.size * port_weights.max()
+
+    flows_per_port = active_ports if crosses_rails else 1
+    bytes_per_flow = bytes_per_active_port / flows_per_port
+
+    # With two active ports and two flows per port, the ports 0, 0, 1, 1 of a server send to the
+    # ports 0, 1, 0, 1 of its partner.
+    sending_ports = ports[phase.source, :active_ports]  # [transfer, port]
+    receiving_ports = ports[phase.target, :active_ports]
+    source = sending_ports.repeat(flows_per_port)
+    target = np.tile(receiving_ports, flows_per_port).ravel()
+    sizes = np.repeat(bytes_per_flow, active_ports * flows_per_port)
+    return Flows(leaf[source], leaf[target], sizes, source, target)
 
 
 def _flows_from_records(flows: Sequence[Flow], topology: LeafSpine | Graph) -> Flows:

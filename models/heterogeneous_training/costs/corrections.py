@@ -1,20 +1,15 @@
 """Corrections of the predicted time and of the memory limit from an instance's `measurements`.
 
-A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time. A
-trial also says something about similar plans: those of the same `Kind`, which have the same TP, PP,
-EP and use of FSDP. `Corrections` draws three conclusions from the trials:
+A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time. It
+also says something about the plans of the same `Kind`, which have the same TP, PP, EP and use of
+FSDP. `Corrections` draws three conclusions from the trials:
 
 1. Speeds. Runs across several clusters (*pools*) may come with a fitted speed for each pool. These
    speeds apply first, and the ratios cover only the error that remains.
-2. Time. The predicted time of an untried plan is multiplied by the highest ratio of its kind, or by
-   the median ratio if its kind has not run. If two plans of one kind had the ratios 1.1 and 1.3,
-   that kind gets the factor 1.3, and all others 1.2. A `Scaling` holds these factors. There is one
-   for the plans inside each pool, and one for the plans across pools.
+2. Time. The predicted time of an untried plan is multiplied by a factor, which a `Scaling` derives
+   from the ratios.
 3. Memory. If a plan ran out of memory, the plans of its kind must need less than was predicted for
    it. Other kinds get a looser limit.
-
-A plan that ran is an exception: it has its own ratio, and may exceed the memory limit. Such plans
-are few, so searches and certificate checks evaluate them one by one (`measured_plans`).
 """
 
 import math
@@ -46,6 +41,9 @@ value."""
 SLOW_LINK = 1.25
 """If the ratio across pools is this many times that within one, the link between the pools is
 suspected of being slower than described; a tuning value."""
+_LARGEST_RATIO_WITHOUT_SLOW_LINK = SLOW_LINK * SLOWEST_UNTUNED
+"""Even untuned jobs seldom exceed the ratio `SLOWEST_UNTUNED`, so a run across pools that exceeds
+it by so much is blamed on the link between them."""
 _ROUNDING = 1e-11
 """The relative tolerance for rounding errors."""
 
@@ -73,13 +71,14 @@ class Trial(NamedTuple):
 
     def under(self, speeds: Mapping[str, float]) -> "Trial":
         """Return the trial with the `slowdown` that follows from these speeds of the pools."""
-        # A run that took part in a fit stores the fitted speeds, and its predicted time at these.
-        if self.on.fitted_time and self.on.speeds == speeds:
-            return self._replace(slowdown=self.on.fitted_time / self.on.predicted_time)
+        # If these speeds were fitted to this run, it has stored its predicted time at them.
+        time_at_stored_speeds = self.on.fitted_time
+        if time_at_stored_speeds and self.on.speeds == speeds:
+            return self._replace(slowdown=time_at_stored_speeds / self.on.predicted_time)
 
-        # The run was not among those to which these speeds were fitted, so it has no `fitted_time`
-        # for them. Instead, its slowest pool is taken to have set the pace.
-        return self._replace(slowdown=1 / min(speeds.get(name, 1) for name in self.plan.clusters))
+        # Otherwise its slowest pool is taken to have set the pace.
+        lowest_speed = min(speeds.get(name, 1) for name in self.plan.clusters)
+        return self._replace(slowdown=1 / lowest_speed)
 
     def is_current(self, predicted: float) -> bool:
         """Return whether the time now `predicted` for the plan is that predicted when it ran."""
@@ -143,8 +142,21 @@ def _plan_key(view: BaseView, plan: PipelinePlan) -> Hashable:
     return Degrees.of(plan), *view.places(plan), *stages
 
 
+def _is_of_this_model(view: BaseView, trial: Trial) -> bool:
+    """Return whether a trial ran the instance's model, which is recognised by its size."""
+    return trial.on.parameters == view.transformer.parameters
+
+
+def _kind_of(view: BaseView, trial: Trial) -> Kind:
+    return Kind.of(view.given, Degrees.of(trial.plan))
+
+
 class Scaling:
     """The factors on predicted times, from the successful runs inside one pool or across pools.
+
+    A kind that has run gets the highest ratio of its plans, and any other kind the median ratio.
+    If the only two plans that ran are of one kind and had the ratios 1.1 and 1.3, that kind gets
+    the factor 1.3, and all others 1.2.
 
     `is_fitted` says that the speeds of the pools were fitted to the runs.
 
@@ -167,68 +179,74 @@ class Scaling:
     def __init__(self, view: BaseView, trials: list[Trial], *, is_fitted: bool = False) -> None:
         self.view = view
 
-        # A model is recognised by its number of parameters. Runs of other models give no kind a
-        # factor, and count at most towards the median.
-        trials_by_kind: dict[Kind, list[Trial]] = defaultdict(list)
-        for trial in trials:
-            is_same_model = trial.on.parameters == view.transformer.parameters
-            if is_same_model:
-                trials_by_kind[Kind.of(view.given, Degrees.of(trial.plan))].append(trial)
-
-        # Within a kind, runs at the present number of GPUs take precedence over the others.
         self.ran: dict[Hashable, list[Trial]] = defaultdict(list)
         self._kind_factors: dict[Kind, float] = {}
-        for kind, kind_trials in trials_by_kind.items():
-            relevant = self._at_this_size(kind_trials) or kind_trials
-            self._kind_factors[kind] = max(self._plan_ratios(relevant))
-            for trial in relevant:
+        for kind, kind_trials in self._relevant_trials_by_kind(trials).items():
+            self._kind_factors[kind] = max(self._plan_ratios(kind_trials))
+            for trial in kind_trials:
                 self.ran[_plan_key(view, trial.plan)].append(trial)
 
-        # The median comes from the runs that are most like the instance: those of this model on as
-        # many GPUs, or else those of this model, or else all.
-        same_model = [trial for repeats in self.ran.values() for trial in repeats]
-        same_model_and_size = self._at_this_size(same_model)
-        self.sample = same_model_and_size or same_model or trials
-        self.conditions = {trial.on.conditions for trial in same_model}
+        relevant = [trial for repeats in self.ran.values() for trial in repeats]
+        self.conditions = {trial.on.conditions for trial in relevant}
+
+        at_this_size = self._at_this_size(relevant)
+        if at_this_size:
+            self.sample = at_this_size
+            self.margin = self._margin(at_this_size)
+        else:
+            # Runs on another number of GPUs, or else of other models, give a median but no margin.
+            self.sample = relevant or trials
+            self.margin = 0.0
         self.median = median(self._plan_ratios(self.sample) or [1.0])
 
-        # The more the ratios scatter, the less an untried plan's prediction can be trusted. So the
-        # margin is their relative spread, from `NOISE` up to the user's `untried_margin`.
-        self.margin = 0.0
-        if same_model_and_size:
-            ratios = [trial.ratio for trial in self.sample]
-            spread = max(max(ratios) / min(ratios) - 1, NOISE)
-            self.margin = min(spread, view.search.untried_margin)
-            if is_fitted:
-                self._remove_noise(same_model_and_size)
-
+        if is_fitted and at_this_size:
+            self._remove_noise(at_this_size)
         self.least_factor = min([self.median, *self._kind_factors.values()])
 
-    def _remove_noise(self, trials: list[Trial]) -> None:
-        """Give the median factor to each kind whose own factor differs from it only by noise.
+    def _relevant_trials_by_kind(self, trials: list[Trial]) -> dict[Kind, list[Trial]]:
+        """Group this model's trials by kind. If a kind ran at this size, only those runs count."""
+        by_kind: dict[Kind, list[Trial]] = defaultdict(list)
+        for trial in trials:
+            if _is_of_this_model(self.view, trial):
+                by_kind[_kind_of(self.view, trial)].append(trial)
+        return {kind: self._at_this_size(runs) or runs for kind, runs in by_kind.items()}
 
-        Otherwise noise would decide between these kinds. But the median may be too optimistic. The
-        search's lower bound prices every plan, even one that ran, at factor x predicted time. If
-        that were less than the fastest measured time, the bound would stay below the best plan,
-        which could then not be proved optimal. So the factor is raised above the median if
-        necessary, until each plan of the kind that ran has
+    def _margin(self, trials: list[Trial]) -> float:
+        """Return the relative spread of the ratios, from `NOISE` up to the user's limit.
 
-            factor x predicted time >= the fastest measured time of any plan.
+        The more the ratios scatter, the less an untried plan's prediction can be trusted.
         """
-        fastest_time = min(
+        ratios = [trial.ratio for trial in trials]
+        spread = max(max(ratios) / min(ratios) - 1, NOISE)
+        return min(spread, self.view.search.untried_margin)
+
+    def _remove_noise(self, trials: list[Trial]) -> None:
+        """Give the median factor to the kinds that differ from it only by noise.
+
+        Otherwise noise would decide between these kinds. No factor is set below the kind's
+        break-even factor, so that no plan that ran is predicted to beat the best measured time.
+        """
+        for kind, break_even in self._break_even_factors(trials).items():
+            distance_from_median = abs(math.log(self._kind_factors[kind] / self.median))
+            if distance_from_median < LARGEST_NOISE:
+                self._kind_factors[kind] = max(break_even, self.median)
+
+    def _break_even_factors(self, trials: list[Trial]) -> dict[Kind, float]:
+        """Return each kind's least factor at which none of its trials beats the best measured time.
+
+        If the best plan took 10 s, a kind with trials predicted at 8 s and 9 s gets 10 / 8.
+        """
+        best_seconds = min(
             median(repeat.seconds for repeat in self.trials_of(trial.plan)) for trial in trials
         )
 
-        smoothed_factors: dict[Kind, float] = defaultdict(float)
+        factors: dict[Kind, float] = defaultdict(float)
         for trial in trials:
-            kind = Kind.of(self.view.given, Degrees.of(trial.plan))
-            # The predicted time is `seconds / ratio`, so this factor turns it into `fastest_time`.
-            lowest_factor = trial.ratio * fastest_time / trial.seconds
-            smoothed_factors[kind] = max(smoothed_factors[kind], lowest_factor, self.median)
-
-        for kind, factor in smoothed_factors.items():
-            if abs(math.log(self._kind_factors[kind] / self.median)) < LARGEST_NOISE:
-                self._kind_factors[kind] = factor
+            kind = _kind_of(self.view, trial)
+            # This is `best_seconds` over the predicted time, which is `seconds / ratio`.
+            factor = trial.ratio * best_seconds / trial.seconds
+            factors[kind] = max(factors[kind], factor)
+        return factors
 
     def _at_this_size(self, trials: list[Trial]) -> list[Trial]:
         """Return the trials that were made on an instance with as many GPUs as this one."""
@@ -298,11 +316,8 @@ class Corrections:
         trials = [trial.under(self.speeds) for trial in trials]
 
         # The last run of a plan decides whether it fits into memory.
-        last_trials = {
-            _plan_key(view, trial.plan): trial
-            for trial in trials
-            if trial.on.parameters == view.transformer.parameters
-        }
+        of_this_model = [trial for trial in trials if _is_of_this_model(view, trial)]
+        last_trials = {_plan_key(view, trial.plan): trial for trial in of_this_model}
         self.failed = {key: last for key, last in last_trials.items() if math.isinf(last.seconds)}
         self.timed = [
             trial
@@ -310,34 +325,50 @@ class Corrections:
             if math.isfinite(trial.seconds) and _plan_key(view, trial.plan) not in self.failed
         ]
 
-        # The time factors. If no plan across pools has run, such plans take their factors from the
-        # runs inside single pools. A pool takes the runs with its framework, GPU and calibration.
-        inside = [trial for trial in self.timed if len(trial.plan.clusters) == 1]
-        across = [trial for trial in self.timed if len(trial.plan.clusters) > 1]
-        self._across_pools = Scaling(view, across or inside, is_fitted=bool(self.speeds))
-        self._inside_pool = []
-        for index in range(len(view.clusters)):
-            same_system = [trial for trial in inside if system_of(view, index) in trial.on.systems]
-            self._inside_pool.append(Scaling(view, same_system))
-
+        # The time factors.
+        self._across_pools = self._scaling_across_pools()
+        self._inside_pool = [self._scaling_inside(index) for index in range(len(view.clusters))]
         scalings = self._across_pools, *self._inside_pool
         self.ran = {key: repeats for scaling in scalings for key, repeats in scaling.ran.items()}
         self.least_factor = min(scaling.least_factor for scaling in scalings)
 
-        # The memory limits, as shares of a GPU: one for each kind that failed, and one for all.
-        self._kind_shares: dict[Kind, float] = defaultdict(lambda: math.inf)
-        for trial in self.failed.values():
-            kind = Kind.of(view.given, Degrees.of(trial.plan))
-            share = MEMORY_BACKOFF * trial.on.predicted_memory
-            self._kind_shares[kind] = min(share, self._kind_shares[kind])
+        # The memory limits.
+        self._kind_shares = self._memory_share_by_kind()
+        self.common_share = self._common_memory_share()
 
-        # The limit for all kinds is the smallest limit of any kind that failed. But it is at least
-        # `LEAST_COMMON_SHARE`, and at least the memory of every plan that is known to fit.
+    def _runs_inside_pools(self) -> list[Trial]:
+        return [trial for trial in self.timed if len(trial.plan.clusters) == 1]
+
+    def _runs_across_pools(self) -> list[Trial]:
+        return [trial for trial in self.timed if len(trial.plan.clusters) > 1]
+
+    def _scaling_across_pools(self) -> Scaling:
+        """Return the factors for plans across pools; if none has run, the other runs stand in."""
+        trials = self._runs_across_pools() or self._runs_inside_pools()
+        return Scaling(self.view, trials, is_fitted=bool(self.speeds))
+
+    def _scaling_inside(self, index: int) -> Scaling:
+        """Return the factors for plans inside one pool, from the runs on the same system."""
+        view = self.view
+        inside = self._runs_inside_pools()
+        same_system = [trial for trial in inside if system_of(view, index) in trial.on.systems]
+        return Scaling(view, same_system)
+
+    def _memory_share_by_kind(self) -> dict[Kind, float]:
+        """Return the share of a GPU that each kind may fill; infinite if it has not failed."""
+        shares: dict[Kind, float] = defaultdict(lambda: math.inf)
+        for trial in self.failed.values():
+            kind = _kind_of(self.view, trial)
+            shares[kind] = min(MEMORY_BACKOFF * trial.on.predicted_memory, shares[kind])
+        return shares
+
+    def _common_memory_share(self) -> float:
+        """Return the tightest share of any kind, raised to admit every plan that ran."""
         tightest_share = min(self._kind_shares.values(), default=math.inf)
         successful_shares = [
             trial.on.predicted_memory for repeats in self.ran.values() for trial in repeats
         ]
-        self.common_share = max(tightest_share, LEAST_COMMON_SHARE, *successful_shares)
+        return max(tightest_share, LEAST_COMMON_SHARE, *successful_shares)
 
     def _applicable_trials(self) -> list[Trial]:
         """Return the measurements that apply to the instance, and list the others in `unused`."""
@@ -378,8 +409,8 @@ class Corrections:
 
     def link_slowdown(self) -> float | None:
         """Return the median ratio across pools over that within one; `None` without both."""
-        across = [trial.ratio for trial in self.timed if len(trial.plan.clusters) > 1]
-        inside = [trial.ratio for trial in self.timed if len(trial.plan.clusters) == 1]
+        across = [trial.ratio for trial in self._runs_across_pools()]
+        inside = [trial.ratio for trial in self._runs_inside_pools()]
         if not across or not inside:
             return None
         return median(across) / median(inside)
@@ -409,32 +440,42 @@ class Corrections:
         seconds, plan = found
         scaling = self.scaling(self.view.places(plan))
         if scaling.trials_of(plan):
-            return found
+            return found  # It has run itself.
         if self.speeds and scaling.has_run(Degrees.of(plan)):
-            # Its kind has run, and the speeds were fitted in order to rebalance the layers of such
-            # a plan. So it needs no margin.
-            return found
+            return found  # The speeds were fitted in order to rebalance the layers of this kind.
 
-        required_speedup = 1 + scaling.margin
-        ran_only_across_pools = bool(self.timed) and all(
-            len(trial.plan.clusters) > 1 for trial in self.timed
-        )
-        if not scaling.sample and ran_only_across_pools:
-            # The plan uses one pool, and no pool has run alone, so its time is uncorrected. If the
-            # runs across pools took 1.3 times their prediction, this plan may do so too, and must
-            # therefore win by a factor of 1.3. But untuned jobs seldom exceed the ratio
-            # `SLOWEST_UNTUNED`. A ratio far above that is blamed on the link between the pools,
-            # which this plan does not use, and so the ordinary margin stays.
-            ratio = median(trial.seconds / trial.on.predicted_time for trial in self.timed)
-            if required_speedup < ratio <= SLOW_LINK * SLOWEST_UNTUNED:
-                required_speedup = ratio
-
-        cutoff = seconds * required_speedup
+        cutoff = seconds * self._required_speedup(scaling)
         rivals = [(time, rival) for time, rival in measured if time <= cutoff]
         return min(rivals, key=lambda timed: timed[0], default=found)
 
+    def _required_speedup(self, scaling: Scaling) -> float:
+        """Return the factor by which an untried plan with this scaling must beat those that ran."""
+        usual_speedup = 1 + scaling.margin
+        is_time_corrected = bool(scaling.sample)
+        if is_time_corrected:
+            return usual_speedup
+        return max(usual_speedup, self._suspected_ratio())
+
+    def _suspected_ratio(self) -> float:
+        """Return the ratio that a plan inside one pool may have if all runs were across pools.
+
+        If those runs took 1.3 times their original prediction, such a plan may do so too. The
+        result is 1 where the runs give no reason to suspect that.
+        """
+        all_across_pools = all(len(trial.plan.clusters) > 1 for trial in self.timed)
+        if not self.timed or not all_across_pools:
+            return 1.0
+
+        ratio_before_fit = median(trial.seconds / trial.on.predicted_time for trial in self.timed)
+        if ratio_before_fit > _LARGEST_RATIO_WITHOUT_SLOW_LINK:
+            return 1.0  # A plan inside one pool does not use the slow link.
+        return ratio_before_fit
+
     def memory_limit(self, degrees: Degrees, place: Place) -> float:
-        """Return the bytes per GPU that a configuration may use, given the failures of its kind."""
+        """Return the bytes per GPU that a configuration may use, given the failures of its kind.
+
+        `common_share` is a separate limit, which `View` applies together with the user's limits.
+        """
         return self._kind_shares[Kind.of(self.view.given, degrees)] * self.view.capacity(place)
 
     def known_fit(self, trials: list[Trial], place: Place) -> float:

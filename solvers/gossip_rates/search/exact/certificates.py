@@ -4,25 +4,13 @@ The program (`RateModel`) fixes the objective at 1, and minimises the factor tau
 budgets must grow to allow that. Its iterate z holds the rates times tau, and tau as its last entry.
 For a synchronous mixing matrix, z holds the unscaled weights and the spectral radius instead.
 
-A certificate is a dual solution from which a bound is recomputed without a solver. It bounds the
-objective through a linear function of the rates, which has one coefficient per edge. The duals of
-the budgets bound that function in turn, provided that they cover the coefficients: the dual cost of
-an edge, which is its use of the budgets weighted by their duals, must reach its coefficient.
+A certificate is a dual solution from which a bound is recomputed without a solver, in two steps:
 
-The kind of certificate depends on the objective:
+1. The objective is bounded through a linear function of the rates, with one *coefficient* per edge.
+2. The duals of the budgets bound that function. This needs each edge's *dual cost*, which is its
+   use of the budgets weighted by their duals, to reach its coefficient.
 
-- For the algebraic connectivity lambda_2, an `EmbeddingCertificate` has one point per node, from a
-  factorisation of the dual matrix of the eigenvalue constraint. An edge's coefficient is its
-  squared length among the points, called its stretch.
-- For the total resistance, a `ReferenceCertificate` has reference rates at which the objective is
-  linearised. An edge's coefficient is the relative fall of the objective per unit of its rate.
-- For lambda_2 over the largest edge resistance, a `MessagesCertificate` has both points and
-  reference rates, and weights theta that define a mean of the edge resistances. The fall of this
-  mean per unit of an edge's rate is called its sensitivity. An edge's coefficient is
-  stretch + beta^2 sensitivity, where the factor beta balances the two terms.
-- For the spectral radius, a `RadiusCertificate` has the dual matrices of both ends of the spectrum.
-
-`sets` are the node sets of odd size whose constraints the model has, for rounds of matchings.
+Each objective has its own kind of certificate, and a function below that builds it.
 """
 
 from typing import Any, TypeVar
@@ -74,7 +62,8 @@ def rates(view: NetworkView, model: RateModel, z: FloatArray) -> FloatArray:
 def _on_edges(view: NetworkView, model: RateModel, by_variable: FloatArray) -> FloatArray:
     """Return per-variable values summed by edge; forbidden edges get zero.
 
-    An edge has one variable, or two if workers have clocks: one for the calls of each end.
+    `model.used` gives the edge of each variable. An edge has one variable, or two if the model
+    counts separately the exchanges that each of its ends starts.
     """
     return np.asarray(np.bincount(model.used, by_variable, view.edges), dtype=np.float64)
 
@@ -82,7 +71,10 @@ def _on_edges(view: NetworkView, model: RateModel, by_variable: FloatArray) -> F
 def certificate(
     view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...] = ()
 ) -> Proof | None:
-    """Return the certificate of an iterate with its bound as `value`; `None` if it proves none."""
+    """Return the certificate of an iterate with its bound as `value`; `None` if it proves none.
+
+    `sets` are the odd sets of nodes whose matching constraints the model has.
+    """
     proof = _dual_solution(view, model, z, sets)
     if sets and isinstance(proof, DualCertificate):
         proof = _with_saturated_sets(view, proof, sets)
@@ -93,50 +85,108 @@ def _dual_solution(
     view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...]
 ) -> Proof | None:
     """Return the certificate of the objective's kind, with its `value` not yet computed."""
-    # Only the model of a synchronous mixing matrix limits both ends of the spectrum.
+    # The constraints that the model has tell which objective it expresses.
     if model.min_eigenvalue is not None and model.eigenvalue is not None:
         return _radius_certificate(model, model.eigenvalue, model.min_eigenvalue)
+    if model.trace is not None:
+        return _total_resistance_certificate(view, model, z, sets)
+    if model.resistance is None:
+        return _connectivity_certificate(view, model, sets)
+    return _messages_certificate(view, model, z, sets)
 
-    # A reference must be positive on every usable edge, even one that a budget forces to zero.
-    reference = _on_edges(view, model, z[: len(model.used)])
-    min_reference = MIN_REFERENCE_SHARE * float(reference.max())
-    reference[view.usable] = np.maximum(reference[view.usable], min_reference)
 
-    if model.trace is not None:  # The objective is the total resistance.
-        # At the optimum, an edge's dual cost is y times the relative fall of the resistance per
-        # unit of z, where y is the multiplier of the resistance constraint. The certificate wants
-        # the fall per unit of rate, and a unit of rate is tau units of z. The duals are therefore
-        # multiplied by tau / y.
-        tau = float(z[-1])
-        duals = _budget_duals(view, model, sets, tau / float(model.trace.dual[0]))
-        return ReferenceCertificate(value=0.0, reference=reference / tau, **duals)
+def _connectivity_certificate(
+    view: NetworkView, model: RateModel, sets: tuple[IntArray, ...]
+) -> EmbeddingCertificate:
+    """Return the certificate of the algebraic connectivity lambda_2.
 
+    The dual matrix of the eigenvalue constraint is the Gram matrix of one point per node. An edge's
+    coefficient is the squared distance between the points of its ends, called its *stretch*.
+    """
     assert model.eigenvalue is not None
     points = gram_factor(model.eigenvalue.dual)
-    if model.resistance is None:  # The objective is lambda_2.
-        duals = _budget_duals(view, model, sets, 1.0)
-        return EmbeddingCertificate(value=0.0, points=points, **duals)
+    duals = _budget_duals(view, model, sets, 1.0)
+    return EmbeddingCertificate(value=0.0, points=points, **duals)
 
-    # The program bounds lambda_2 from below and the resistances from above by the same variable,
-    # so at the optimum the trace of the dual matrix equals the sum of theta. Verification scales
-    # both to 1, which keeps their ratio. Hence beta is 1, and the budgets' duals are scaled alike.
+
+def _total_resistance_certificate(
+    view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...]
+) -> ReferenceCertificate:
+    """Return the certificate of the total resistance, which is linearised at the iterate's rates.
+
+    An edge's coefficient is the relative fall of the resistance per unit of its rate. The duals of
+    the budgets are scaled to match it:
+
+    1. At the optimum, an edge's dual cost is `multiplier` times the relative fall per unit of z.
+    2. A unit of rate is `tau` units of z, so the coefficient is `tau` times that fall.
+    3. Hence the duals are multiplied by `tau / multiplier`.
+    """
+    assert model.trace is not None
+    multiplier = float(model.trace.dual[0])  # The dual of the constraint on the total resistance.
+    tau = float(z[-1])
+    duals = _budget_duals(view, model, sets, tau / multiplier)
+    return ReferenceCertificate(value=0.0, reference=_reference(view, model, z) / tau, **duals)
+
+
+def _messages_certificate(
+    view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...]
+) -> MessagesCertificate | None:
+    """Return the certificate of lambda_2 over the largest resistance of an edge.
+
+    The points bound lambda_2, as in `_connectivity_certificate`. The largest resistance is at least
+    the mean of the resistances, weighted by their duals `theta`. An edge's *sensitivity* is the
+    fall of this mean per unit of its rate. With any factor beta > 0 to balance the two parts,
+
+        coefficient = stretch + beta^2 sensitivity.
+    """
+    assert model.eigenvalue is not None
+    assert model.resistance is not None
+    reference = _reference(view, model, z)
+    points = gram_factor(model.eigenvalue.dual)
     theta = _on_edges(view, model, model.resistance.dual)
-    gram_trace = float(np.trace(model.eigenvalue.dual))
-    beta = 1.0
-    duals = _budget_duals(view, model, sets, 1 / gram_trace)
+
+    duals: dict[str, Any] = {}
     if view.objective == "fewest_messages":
-        # This objective ignores the budgets. Its bound is tightest for the beta that minimises the
-        # largest (stretch / beta + beta sensitivity) / cost of any edge.
-        terms = unscaled_terms(view, points, theta, reference)
-        if terms is None:
+        # This objective ignores the budgets, so it needs no duals of them.
+        beta = _best_beta(view, points, theta, reference)
+        if beta is None:
             return None
-        stretch_per_cost = terms.stretch / view.cost
-        sensitivity_per_cost = terms.sensitivity / view.cost
-        beta = minimax_scale(stretch_per_cost[view.usable], sensitivity_per_cost[view.usable])
-        duals = {}
+    else:
+        # A certificate scales the trace of the Gram matrix and the sum of theta to 1. At the
+        # optimum these two are equal, so all duals are divided by the same number, and beta is 1.
+        beta = 1.0
+        gram_trace = float(np.trace(model.eigenvalue.dual))
+        duals = _budget_duals(view, model, sets, 1 / gram_trace)
+
     return MessagesCertificate(
         value=0.0, points=points, theta=theta, reference=reference, beta=beta, **duals
     )
+
+
+def _best_beta(
+    view: NetworkView, points: FloatArray, theta: FloatArray, reference: FloatArray
+) -> float | None:
+    """Return the beta with the tightest bound on `fewest_messages`; `None` if there is no bound.
+
+    The bound is inversely proportional to the largest (stretch / beta + beta sensitivity) / cost of
+    any edge, so that is minimised.
+    """
+    terms = unscaled_terms(view, points, theta, reference)
+    if terms is None:
+        return None
+    stretch_per_cost = terms.stretch / view.cost
+    sensitivity_per_cost = terms.sensitivity / view.cost
+    return minimax_scale(stretch_per_cost[view.usable], sensitivity_per_cost[view.usable])
+
+
+def _reference(view: NetworkView, model: RateModel, z: FloatArray) -> FloatArray:
+    """Return the point at which resistances are linearised: the iterate's rates times tau, (m,)."""
+    reference = _on_edges(view, model, z[: len(model.used)])
+
+    # It must be positive on every usable edge, even one that a budget forces to zero.
+    min_reference = MIN_REFERENCE_SHARE * float(reference.max())
+    reference[view.usable] = np.maximum(reference[view.usable], min_reference)
+    return reference
 
 
 def _budget_duals(
@@ -153,7 +203,8 @@ def _radius_certificate(
     """Return the certificate of the spectral radius of a mixing matrix.
 
     `upper` and `lower` limit its eigenvalues from above and below. The difference of their dual
-    matrices is stored as positive positive^T - negative negative^T.
+    matrices is stored as P P^T - N N^T, with P from its positive eigenvalues and N from its
+    negative ones.
     """
     values, vectors = np.linalg.eigh(upper.dual - lower.dual)
     threshold = RANK_TOLERANCE * float(np.abs(values).max())
