@@ -11,9 +11,6 @@ The method depends on the graph:
 - Other graphs ground their last node, that is, delete its row and column from L. The inverse Z of
   that matrix gives the resistance Z_ii + Z_jj - 2 Z_ij of edge (i, j). Selected inversion computes
   just these entries from the sparse factors.
-
-Derivatives of Z come from the complex-step method (Squire and Trapp 1998): for a tiny h, the
-inverse of L + i h M is Z - i h Z M Z, so its imaginary part holds the derivative along M.
 """
 
 import contextlib
@@ -43,10 +40,13 @@ MAX_DENSE_SENSITIVITY_NODES = 2_000
 """Nodes up to which the sensitivities come from the whole inverse."""
 MAX_COLUMN_SOLVE_NODES = 4_000
 """Nodes up to which one solve per node takes about a second. It beats complex steps in accuracy."""
+DENSE_GRAPH_FACTOR = 4
+"""Factor on the node limits of the dense inverse, for graphs where sparse factors save little."""
 BLOCK_ENTRIES = 4_000_000
 """Entries of L^+ that are computed at a time, to limit memory."""
 COMPLEX_STEP = 1e-30
-"""The step h, so small that terms in h^2 vanish in double precision."""
+"""The step h of the complex-step method (Squire and Trapp 1998). It is so small that terms in h^2
+vanish, so the inverse of L + i h M is Z - i h Z M Z. Its imaginary part gives Z M Z."""
 SOLVE_BATCH = 256
 """Right-hand sides per sparse solve."""
 SENSITIVITY_MARGIN = 1e-8
@@ -58,6 +58,8 @@ MAX_INVERSE_ERROR = 1e-2
 TRACE_IDENTITY_TOLERANCE = 1e-11
 """Relative error in sum_e rate_e sensitivity_e = tr L^+ beyond which the margin is widened, as on
 long, narrow graphs."""
+WIDENING_FACTOR = 16
+"""A widened margin is multiplied by this, and by the largest rate over the smallest."""
 
 
 def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
@@ -68,9 +70,9 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
     if components(nodes, ends[rate > 0]).max() > 0:
         raise ValueError("the network is disconnected")
 
-    # Sparse factors save little if nodes have many edges, so the dense inverse is used for longer.
-    is_dense_graph = len(ends) > DENSE_DEGREE * nodes
-    max_dense_nodes = 4 * DENSE_SOLVE_NODES if is_dense_graph else DENSE_SOLVE_NODES
+    max_dense_nodes = DENSE_SOLVE_NODES
+    if len(ends) > DENSE_DEGREE * nodes:
+        max_dense_nodes *= DENSE_GRAPH_FACTOR
     if nodes <= max_dense_nodes:
         return edge_forms(pseudo_inverse(nodes, ends, rate), ends)
 
@@ -97,17 +99,29 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
 
 def _by_selected_inversion(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray | None:
     """Return the resistances (m,) of edges of positive rate; `None` if the factorisation fails."""
-    factors = factorise(laplacian(nodes, ends, rate).tocsc()[:-1, :-1])
+    factors = factorise(_grounded_laplacian(nodes, ends, rate))
     if factors is None:
         return None
-
-    # Z_ii and Z_ij count as zero at the grounded node.
-    ungrounded = (ends < nodes - 1).all(axis=1)
-    diagonal, off_diagonal = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
-    diagonal = np.append(diagonal, 0.0)
-    resistance: FloatArray = diagonal[ends].sum(axis=1)
-    resistance[ungrounded] -= 2 * off_diagonal
+    resistance, _ = _selected_resistances(factors, ends)
     return resistance
+
+
+def _grounded_laplacian(nodes: int, ends: IntArray, rate: Any) -> Any:
+    """Return the sparse Laplacian of real or complex rates, without its last row and column."""
+    return laplacian(nodes, ends, rate).tocsc()[:-1, :-1]
+
+
+def _selected_resistances(factors: Factors, ends: IntArray) -> tuple[FloatArray, FloatArray]:
+    """Return each edge's resistance Z_ii + Z_jj - 2 Z_ij, and its diagonal sum Z_ii + Z_jj."""
+    # Z has no row for the grounded last node, whose entries count as zero.
+    ground = len(factors.permutation)
+    ungrounded = (ends < ground).all(axis=1)
+    diagonal, off_diagonal = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
+    diagonal_sum = np.append(diagonal, 0.0)[ends].sum(axis=1)
+
+    resistance = diagonal_sum.copy()
+    resistance[ungrounded] -= 2 * off_diagonal
+    return resistance, diagonal_sum
 
 
 def _by_solving(nodes: int, ends: IntArray, solve: Any) -> FloatArray:
@@ -140,7 +154,7 @@ def inverse_trace(nodes: int, ends: IntArray, rate: FloatArray) -> float:
 
     if nodes > DENSE_SOLVE_NODES:
         scale = float(rate.mean())
-        factors = factorise(laplacian(nodes, ends, rate / scale).tocsc()[:-1, :-1])
+        factors = factorise(_grounded_laplacian(nodes, ends, rate / scale))
         if factors is not None:
             # tr L^+ = tr Z - 1^T Z 1 / n.
             no_pairs = np.zeros(0, dtype=np.int64)
@@ -173,8 +187,9 @@ def trace_sensitivities(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[f
         if orbit_trace is not None and sensitivity is not None:
             return orbit_trace, sensitivity
 
-    # Sparse factors that fill in save little, so the dense inverse then serves larger graphs too.
-    max_dense_nodes = 4 * MAX_DENSE_SENSITIVITY_NODES if fills_in else MAX_DENSE_SENSITIVITY_NODES
+    max_dense_nodes = MAX_DENSE_SENSITIVITY_NODES
+    if fills_in:
+        max_dense_nodes *= DENSE_GRAPH_FACTOR
     if nodes <= max_dense_nodes:
         inverse = pseudo_inverse(nodes, ends, rate)
         return float(np.trace(inverse)), _squared_differences(inverse.T, ends)
@@ -213,7 +228,7 @@ def complex_step_sensitivities(
     from scipy import sparse
 
     scale = float(rate.mean())
-    matrix = laplacian(nodes, ends, rate / scale).tocsc()[:-1, :-1]
+    matrix = _grounded_laplacian(nodes, ends, rate / scale)
     factors = factorise(matrix + 1j * COMPLEX_STEP * sparse.eye_array(nodes - 1, format="csc"))
     if factors is None:
         raise ArithmeticError("the rates span too wide a range to factorise the Laplacian")
@@ -224,20 +239,20 @@ def complex_step_sensitivities(
     row_sums = np.append(factors.solve(np.ones(nodes - 1, dtype=complex)).real, 0.0)
     trace = float(diagonal.real.sum()) - float(row_sums.sum()) / nodes
 
-    # The imaginary parts give b^T Z^2 b = (Z^2)_ii + (Z^2)_jj - 2 (Z^2)_ij. They hold -h Z^2, so
-    # the last term is added, not subtracted.
-    square_diagonal = np.append(-diagonal.imag / COMPLEX_STEP, 0.0)  # (Z^2)_ii, 0 at the ground.
+    # The imaginary parts are -h Z^2, and b^T Z^2 b = (Z^2)_ii + (Z^2)_jj - 2 (Z^2)_ij.
+    square_diagonal = np.append(-diagonal.imag / COMPLEX_STEP, 0.0)  # It is 0 at the ground.
+    square_off_diagonal = -off_diagonal.imag / COMPLEX_STEP
     diagonal_sum = square_diagonal[ends].sum(axis=1)
     potential_sum = row_sums[ends[:, 0]] - row_sums[ends[:, 1]]  # 1^T Z b of each edge.
     sensitivity = diagonal_sum - potential_sum**2 / nodes
-    sensitivity[ungrounded] += 2 * off_diagonal.imag / COMPLEX_STEP
+    sensitivity[ungrounded] -= 2 * square_off_diagonal
 
     # In exact arithmetic, sum_e rate_e sensitivity_e = tr L^+. A deviation reveals large rounding
     # errors. The margin for cancellation is then widened, in proportion to the spread of the rates.
     deviation = abs(float(sensitivity @ rate) / scale - trace)
     safety_factor = 1.0
     if deviation > TRACE_IDENTITY_TOLERANCE * trace:
-        safety_factor = 16 * float(rate.max() / rate.min())
+        safety_factor = WIDENING_FACTOR * float(rate.max() / rate.min())
 
     # The margin has a relative part, and a part for cancellation in the subtractions above.
     rounded_up = (1 + SENSITIVITY_MARGIN) * sensitivity + safety_factor * ROUNDING * diagonal_sum
@@ -256,8 +271,7 @@ def complex_step_factors(
     if rate.min() > ROUNDING:  # A smaller rate is lost in the rounding error of the largest, 1.
         # SuperLU raises this error for a zero pivot.
         with contextlib.suppress(RuntimeError):
-            matrix = laplacian(nodes, ends, rate + 1j * COMPLEX_STEP * weight)
-            factors = factorise(matrix.tocsc()[:-1, :-1])
+            factors = factorise(_grounded_laplacian(nodes, ends, rate + 1j * COMPLEX_STEP * weight))
 
     if factors is None or not (factors.pivot.real > 0).all():
         raise ArithmeticError("the rates span too wide a range to factorise the Laplacian")
@@ -273,57 +287,92 @@ def selected_coupling(
     the weights w. Their inverse is Z - i h Z L(w) Z, so the complex resistance of edge k is
     G_kk - i h sum_e w_e G_ek^2. Raises `ArithmeticError` if rounding errors cannot be bounded.
     """
+    resistance, diagonal_sum = _selected_resistances(factors, ends)
+
+    # There are two kinds of rounding error. The first is cancellation: Z_ii + Z_jj - 2 Z_ij may be
+    # far smaller than its operands, but its error is this share of them.
     nodes = len(factors.permutation) + 1
-    ungrounded = (ends < nodes - 1).all(axis=1)
-    diagonal, off_diagonal = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
-    diagonal_sum = np.append(diagonal, 0.0)[ends].sum(axis=1)  # Z_ii + Z_jj
-    resistance = diagonal_sum.copy()
-    resistance[ungrounded] -= 2 * off_diagonal
+    cancellation = ROUNDING * np.sqrt(nodes)
+    resistance_error = cancellation * diagonal_sum.real
+    imaginary_error = cancellation * _imaginary_operands(factors, diagonal_sum)
+    coupling = (imaginary_error - resistance.imag) / COMPLEX_STEP
 
-    # The real part of `resistance` is G_kk, and its imaginary part is -h times the coupling. The
-    # rest of this function widens both by their rounding errors, which are of two kinds.
-    #
-    # - Leaks. The rows of an exact Laplacian sum to zero. Rounding the pivot of node i changes L_ii
-    #   by up to eps L_ii, with eps = `ROUNDING`, as if that conductance joined i to the ground.
-    # - Cancellation. Z_ii + Z_jj - 2 Z_ij may be far smaller than its operands, but its error is
-    #   proportional to them.
+    # The second is leaks. Rounding changes a diagonal entry L_ii by up to `ROUNDING` L_ii, as if
+    # that conductance joined node i to the ground. Both the rates and the weights w can leak.
+    leak_error = _relative_leak_error(rate, diagonal_sum)
+    min_resistance = (1 - leak_error) * resistance.real - resistance_error
+    max_resistance = (1 + 2 * leak_error) * resistance.real + resistance_error
 
-    # 1. Leaks in the resistance. Together they change Z by a relative eps sum_i L_ii Z_ii. Since
-    # L_ii is the sum of the rates at i, that sum equals sum_e rate_e (Z_ii + Z_jj) over the edges.
+    coupling = _with_weight_leaks(coupling, factors, max_resistance)
+    coupling = _with_rate_leaks(coupling, rate, diagonal_sum, max_resistance)
+    return coupling, min_resistance
+
+
+def _imaginary_operands(factors: Factors, diagonal_sum: FloatArray) -> FloatArray:
+    """Return the size (m,) of the terms from which each resistance's imaginary part is computed.
+
+    These terms are the imaginary part of Z_ii + Z_jj, and real entries of Z times imaginary parts
+    of the factors.
+    """
+    # The size of the imaginary parts in each column of the factors, (n - 1,).
+    of_pivot = abs(factors.pivot.imag) / factors.pivot.real
+    column_starts = factors.lower.indptr[:-1]
+    of_lower_triangle = np.add.reduceat(abs(factors.lower.data.imag), column_starts)
+    largest_column = (of_pivot + of_lower_triangle).max()
+
+    operands: FloatArray = abs(diagonal_sum.imag) + largest_column * diagonal_sum.real
+    return operands
+
+
+def _relative_leak_error(rate: FloatArray, diagonal_sum: FloatArray) -> float:
+    """Return the relative error of Z from leaks; raise `ArithmeticError` if it is too large.
+
+    1. All leaks together change Z by the relative amount `ROUNDING` sum_i L_ii Z_ii.
+    2. L_ii is the sum of the rates at node i, so that sum equals sum_e rate_e (Z_ii + Z_jj).
+    """
     leak_error = ROUNDING * float(rate @ diagonal_sum.real)
     if not 0 < leak_error < MAX_INVERSE_ERROR:
         raise ArithmeticError("the rates span too wide a range to compute resistances")
+    return leak_error
 
-    # 2. Cancellation in the resistance. With the leaks, it gives an interval for each G_kk.
-    cancellation = ROUNDING * np.sqrt(nodes)
-    cancellation_error = cancellation * diagonal_sum.real
-    min_resistance = (1 - leak_error) * resistance.real - cancellation_error
-    max_resistance = (1 + 2 * leak_error) * resistance.real + cancellation_error
 
-    # 3. Cancellation in the coupling. Its operands are the imaginary part of Z_ii + Z_jj, and real
-    # entries of Z times imaginary parts of the factors. `imaginary_scale`, shape (n - 1,), sums the
-    # magnitudes of those imaginary parts in each column; the pivot's is taken relative to its real
-    # part.
-    imaginary_scale = abs(factors.pivot.imag) / factors.pivot.real
-    imaginary_scale += np.add.reduceat(abs(factors.lower.data.imag), factors.lower.indptr[:-1])
-    imaginary_operands = abs(diagonal_sum.imag) + imaginary_scale.max() * diagonal_sum.real
-    coupling = (cancellation * imaginary_operands - resistance.imag) / COMPLEX_STEP
+def _with_weight_leaks(
+    coupling: FloatArray, factors: Factors, max_resistance: FloatArray
+) -> FloatArray:
+    """Return the couplings, raised by the error that leaks in the weights w can cause.
 
-    # 4. Leaks in the weights w, from rounding the imaginary parts of the diagonal. The coupling of
-    # edge k is x^T L(w) x, where x holds the potentials of a unit current across k. No potential
-    # exceeds the edge's resistance, so a leak adds at most its conductance times that resistance
-    # squared. The weights sum to 1, so the diagonal of L(w) sums to the 2 below.
-    weight_leak = ROUNDING * (2 + float(abs(factors.pivot.imag).sum()) / COMPLEX_STEP)
-    coupling += weight_leak * max_resistance**2
+    1. The coupling of edge k is x^T L(w) x, where x holds the potentials of a unit current across
+       that edge. A leak at node i therefore changes it by the leak's conductance times x_i^2.
+    2. No potential exceeds the resistance of edge k.
+    3. So the error is at most the total conductance of the leaks times that resistance squared.
+    """
+    # The conductance comes from rounding the diagonal of L(w), and the pivots' imaginary parts.
+    diagonal_total = 2  # The weights sum to 1, and each counts at both ends of its edge.
+    pivot_total = float(abs(factors.pivot.imag).sum()) / COMPLEX_STEP
+    total_conductance = ROUNDING * (diagonal_total + pivot_total)
+    return coupling + total_conductance * max_resistance**2
 
-    # 5. Leaks in the rates, which shift the potentials x. The leak at node i draws a current of at
-    # most eps L_ii times the resistance of k, and shifts x by that current times column i of Z.
-    # The root of the coupling is a seminorm of x, in which that column has the length
-    # sqrt(|Im Z_ii| / h). By the triangle inequality, the lengths of all shifts are added to the
-    # root. As in step 1, their sum over the nodes is bounded by a sum over the edges.
-    rate_leak = 2 * ROUNDING * float(rate @ np.sqrt(abs(diagonal_sum.imag) / COMPLEX_STEP))
-    coupling = (np.sqrt(np.maximum(coupling, 0.0)) + rate_leak * max_resistance) ** 2
-    return coupling, min_resistance
+
+def _with_rate_leaks(
+    coupling: FloatArray, rate: FloatArray, diagonal_sum: FloatArray, max_resistance: FloatArray
+) -> FloatArray:
+    """Return the couplings, raised by the error that leaks in the rates can cause.
+
+    Call sqrt(x^T L(w) x) the length of a vector x. The root of edge k's coupling is then the length
+    of the potentials of a unit current across k.
+
+    1. The leak at node i draws a current of at most `ROUNDING` L_ii times the resistance of k.
+    2. That shifts the potentials by this current times column i of Z.
+    3. Column i has the length sqrt(|Im Z_ii| / h).
+    4. L_ii is the sum of the rates at i, so the shifts can be summed over the edges instead. The
+       columns of an edge's two ends are together at most twice its `column_length` long.
+    5. By the triangle inequality, the root of the coupling grows by at most the sum of the shifts.
+    """
+    column_length = np.sqrt(abs(diagonal_sum.imag) / COMPLEX_STEP)
+    shift_per_resistance = 2 * ROUNDING * float(rate @ column_length)
+    root = np.sqrt(np.maximum(coupling, 0.0))
+    raised: FloatArray = (root + shift_per_resistance * max_resistance) ** 2
+    return raised
 
 
 def _squared_differences(vectors: FloatArray, ends: IntArray) -> FloatArray:

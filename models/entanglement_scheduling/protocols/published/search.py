@@ -4,17 +4,15 @@ The search finds a tree of generations, swaps and distillations that makes an en
 given fidelity between the ends of the chain, at as high a rate as it can. It follows Skrzypczyk and
 Wehner (arXiv 2111.13124) and their code, github.com/mdskrzypczyk/LinkScheduling.
 
-- One link uses a raw pair if some setting has the fidelity. Otherwise it uses pumping, which
-  distils a pair with one fresh pair after another, or nesting, which distils pairs of equal level.
+- One link uses a raw pair if one of its settings, each a fidelity with its rate, is good enough.
+  Otherwise it uses pumping, which distils a pair with one fresh pair after another, or nesting,
+  which distils pairs of equal level.
 - A longer chain is split at a pivot node, where the pairs of both sides are swapped. The result may
   be pumped with copies of itself. Each number of pumping rounds implies one fidelity target for
   both sides, which are searched recursively. The pivot moves towards equal rates of the two sides.
 
 The rate of a new tree is an estimate. Mapping the tree, which schedules it on the qubits, gives its
 true rate of one pair per schedule length. That is slower, so only the best trees are mapped.
-
-A node generates pairs with its communication qubits, and keeps waiting pairs in its storage qubits.
-A setting of a link is one of its operating points: a fidelity, with the rate at which it is made.
 """
 
 import math
@@ -87,7 +85,8 @@ def published_tree(chain: Chain, min_fidelity: float, min_rate: float) -> Protoc
 
 
 _FreeStorage = tuple[int, ...]
-"""Storage qubits that the search may still use, per node of the whole chain."""
+"""Storage qubits that the search may still use, per node of the whole chain. A node generates pairs
+with its communication qubits, and keeps waiting pairs in its storage qubits."""
 
 
 class _Split(NamedTuple):
@@ -116,11 +115,11 @@ class _SwapSchemeSearch:
         self, begin: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
     ) -> ProtocolTree | None:
         """Return the fastest tree found for the links from node `begin` to node `end`."""
-        # The search is limited by the free `storage`, but a tree is mapped on all `qubits` of its
+        # The search is limited by the free `storage`, but a tree is mapped on all qubits of its
         # nodes, so the result depends on both.
         nodes = slice(begin, end + 1)
-        qubits = self.chain.communication[nodes], self.chain.storage[nodes]
-        key = (self.link_type[begin:end], qubits, storage[nodes], fidelity, rate)
+        all_qubits = self.chain.communication[nodes], self.chain.storage[nodes]
+        key = (self.link_type[begin:end], all_qubits, storage[nodes], fidelity, rate)
 
         if key not in self.cache:
             raise_if_stopped()
@@ -137,25 +136,24 @@ class _SwapSchemeSearch:
         """Move the pivot towards equal rates of both sides, and return the fastest tree seen."""
         candidates: list[ProtocolTree] = []
 
-        # The pivots that remain lie `low` to `high` - 1 links from `begin`. Each step tries the
-        # middle one, rounded down. Unlike a bisection, it then drops only one pivot from the range.
-        # On six links, for example, it begins with the pivots 1 to 5, and tries 3.
-        low, high = 1, end - begin
-        while low < high:
-            pivot = begin + (high + low + 1) // 2 - 1
+        # Each step tries the middle one of the remaining pivots. Unlike a bisection, it then drops
+        # only one pivot from the range.
+        first_pivot, last_pivot = begin + 1, end - 1
+        while first_pivot <= last_pivot:
+            pivot = (first_pivot + last_pivot) // 2
             split = self.best_split(begin, pivot, end, storage, fidelity, rate)
             if split is None:
                 break
             if split.tree.fidelity >= fidelity and split.tree.rate >= rate:
                 candidates.append(split.tree)
 
-            # Shorten the slower side: lowering `high` moves the middle to the left.
+            # Shorten the slower side: dropping the last pivot moves the middle to the left.
             if split.left_rate == split.right_rate:
                 break
             if split.left_rate < split.right_rate:
-                high -= 1
+                last_pivot -= 1
             else:
-                low += 1
+                first_pivot += 1
 
         best = _last_fastest(candidates)
         is_mapped = end - begin == 2  # Over two links, `best_split` has mapped the tree.
@@ -166,34 +164,52 @@ class _SwapSchemeSearch:
     def best_split(
         self, begin: int, pivot: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
     ) -> _Split | None:
-        """Return the fastest tree that swaps at `pivot`, over all numbers of pumping rounds.
+        """Return the fastest tree that swaps at `pivot`, over all numbers of pumping rounds."""
+        candidates = self.splits_at(begin, pivot, end, storage, fidelity, rate)
+        if not candidates:
+            return None
+
+        # Over two links, the trees with the best estimates are compared by their true rates.
+        if end - begin == 2:
+            best_estimates = _slowest_first(candidates)[-MAPPED_CANDIDATES:]
+            candidates = [
+                _Split(self.with_scheduled_rate(begin, tree), left_rate, right_rate)
+                for tree, left_rate, right_rate in best_estimates
+            ]
+        return _slowest_first(candidates)[-1]
+
+    def splits_at(
+        self, begin: int, pivot: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
+    ) -> list[_Split]:
+        """Return the trees that swap at `pivot`, at most one for each number of pumping rounds.
 
         The targets are derived backwards. For a number of rounds, `swapped_fidelity` is what the
         swap must give so that pumping reaches `fidelity`. Both sides then need `side_fidelity`,
         from which a swap of two equal pairs gives `swapped_fidelity`.
         """
-        # The pivot stores the pair of one side while the other side generates.
-        storage_for_swap = _reserve_storage(storage, pivot)
+        # `is_slower` bounds estimated rates, so it cannot prune where true rates are compared.
+        is_ranked_by_estimate = end - begin > 2
 
-        candidates: list[_Split] = []
+        # The pivot stores the pair of one side while the other side generates. With pumping, both
+        # ends also store the pair that is being pumped.
+        storage_after_swap = _reserve_storage(storage, pivot)
+        storage_after_pumping = _reserve_storage(_reserve_storage(storage_after_swap, begin), end)
+
+        splits: list[_Split] = []
         rounds = 0
         # `target_before` returns `None` once it finds no fidelity that needs exactly `rounds`.
         while (swapped_fidelity := target_before(rounds, fidelity)) is not None:
-            side_storage = storage_for_swap
-            side_rate = rate
-            if rounds:
+            if rounds == 0:
+                side_storage, side_rate = storage_after_swap, rate
+            else:
+                side_storage = storage_after_pumping
                 # Pumping takes rounds + 1 swapped pairs, so each side must be that much faster. The
-                # two divisors are those of the published code, which assumes that the sides share
-                # the pivot's communication qubits.
+                # two divisors are taken from the published code.
                 side_rate = rate * (rounds + 1) / self.chain.communication[pivot] / 2
-                # Both ends need a storage qubit for the pair that is being pumped.
-                side_storage = _reserve_storage(_reserve_storage(storage_for_swap, begin), end)
 
-            # As in the published code, an end without storage also discards the candidates so far.
             if min(side_storage[begin], side_storage[end]) < 0:
-                return None
-            # Longer chains are ranked by their estimated rates, which `is_slower` can bound.
-            if end - begin > 2 and self.is_slower(begin, pivot, end, rounds, candidates):
+                return []  # As in the published code, this also discards the trees found so far.
+            if is_ranked_by_estimate and self.is_slower(begin, pivot, end, rounds, splits):
                 break
 
             side_fidelity = fidelity_before_swap(swapped_fidelity)
@@ -201,20 +217,9 @@ class _SwapSchemeSearch:
             right = self.find(pivot, end, side_storage, side_fidelity, side_rate)
             if left is not None and right is not None:
                 tree = _swap_and_pump(self.chain.physics, left, right, rounds)
-                candidates.append(_Split(tree, left.rate, right.rate))
+                splits.append(_Split(tree, left.rate, right.rate))
             rounds += 1
-
-        if not candidates:
-            return None
-
-        # Over two links, the trees with the best estimates are compared by their true rates.
-        if end - begin == 2:
-            candidates.sort(key=lambda split: _rate_then_fidelity(split.tree))
-            candidates = [
-                _Split(self.with_scheduled_rate(begin, tree), left_rate, right_rate)
-                for tree, left_rate, right_rate in candidates[-MAPPED_CANDIDATES:]
-            ]
-        return sorted(candidates, key=lambda split: _rate_then_fidelity(split.tree))[-1]
+        return splits
 
     def is_slower(
         self, begin: int, pivot: int, end: int, rounds: int, candidates: list[_Split]
@@ -246,8 +251,9 @@ class _SwapSchemeSearch:
     ) -> ProtocolTree | None:
         """Return the fastest tree on one link: a raw pair, pumping or nested distillation."""
         communication = self.chain.communication
+        parallel = min(communication[begin], communication[end])  # Pairs generated at once.
+        # The qubits of both kinds at the poorer end limit the pairs that are held at once.
         qubits = min(communication[begin] + storage[begin], communication[end] + storage[end])
-        parallel = min(communication[begin], communication[end])
         if qubits < 1:
             return None
 
@@ -317,6 +323,10 @@ def _rate_then_fidelity(tree: ProtocolTree) -> tuple[float, float]:
 def _last_fastest(trees: list[ProtocolTree]) -> ProtocolTree | None:
     """Return the fastest tree; the last one wins a tie."""
     return max(reversed(trees), key=_rate_then_fidelity, default=None)
+
+
+def _slowest_first(splits: list[_Split]) -> list[_Split]:
+    return sorted(splits, key=lambda split: _rate_then_fidelity(split.tree))
 
 
 def _reserve_storage(storage: _FreeStorage, node: int) -> _FreeStorage:

@@ -1,14 +1,13 @@
 """Simulated annealing of a timetable by ruin and recreate, guided by Lagrange multipliers.
 
 This continues an `AdmissionSearch`, in which each admitted demand j has an option (a period and a
-protocol) and a bitset of start slots. Among many demands, most rejected ones are not worth their
-qubit time, and one move rarely frees enough qubits for another demand.
+protocol) and a bitset of start slots. The timetable repeats after a cycle of slots.
 
-Each pool of qubits therefore gets a multiplier (dual), the value of one of its qubits. An option's
-cost is its mean use of the pools at these values, and its profit is the demand's value less a share
-of that cost. A round draws rejected demands of high value per cost, removes admitted ones that use
-the same pools, and inserts all of them again. It is accepted by the Metropolis rule on the total
-profit, which also rewards a move that only saves qubit time.
+Each pool of qubits gets a multiplier (dual), the value of one of its qubits. An option's *cost* is
+its mean use of the pools at these values, and its *profit* is the demand's value less a share of
+that cost. A round draws rejected demands of high value per cost, removes admitted ones that use the
+same pools, and inserts all of them again. It is accepted by the Metropolis rule on the total
+profit. Unlike the value, the profit also rewards a round that only saves qubit time.
 """
 
 import math
@@ -38,8 +37,10 @@ from planner.solvers.entanglement_scheduling.search.timing.occupancy import (
 # All constants, including those of the random choices in `Annealing`, are tuning values.
 MIN_ADMITTED = 20
 """Fewest admitted demands for annealing a mix of periods. With fewer, CP-SAT can replan most."""
-DUAL_STEPS, FULL_LOAD = 40, 0.9
-"""Subgradient steps, and the utilisation at which they count a pool as full."""
+DUAL_STEPS = 40
+"""Subgradient steps on the multipliers."""
+FULL_LOAD = 0.9
+"""The utilisation at which these steps count a pool as full."""
 MIN_DUAL_SHARE = 0.02
 """Share of the largest multiplier that is added for all communication qubits."""
 COST_SHARE = 0.5
@@ -50,8 +51,14 @@ DENSITY_EXPONENT = 6
 """A rejected demand is drawn in proportion to this power of its value per cost."""
 MIN_RIVALRY = 0.05
 """Weight of a demand that shares no costly pool with the added one; the highest is about 1."""
-MAX_REMOVED, MAX_ADDED, MAX_TRIED = 5, 3, 16
-"""Most demands that a round takes out and adds, and most options of each."""
+RIVALRY_NOISE_EXPONENT = 3
+"""Rivals are ranked by their weight times this power of a uniform random number."""
+MAX_REMOVED = 5
+"""Most admitted demands that a round takes out."""
+MAX_ADDED = 3
+"""Most rejected demands that a round tries to add."""
+MAX_TRIED = 16
+"""Most options that are tried for a demand."""
 COST_NOISE = 0.2
 """Largest random surcharge on the costs of a period's options."""
 PERIOD_NOISE = 3
@@ -102,14 +109,16 @@ def pool_duals(search: AdmissionSearch) -> FloatArray:
         excess = np.minimum(busy / search.pool_size - FULL_LOAD, 1)
         duals *= np.exp(excess / math.sqrt(step))
 
-    # Pools with an even index hold communication qubits, and the others storage qubits. Every
-    # option uses communication qubits, so this surcharge keeps all costs positive.
+    # Every option uses communication qubits, so this surcharge keeps all costs positive.
     duals[COMMUNICATION_POOLS] += MIN_DUAL_SHARE * duals.max()
     return duals
 
 
 class Annealing:
-    """The last stage of a search on fixed pools, within the cycle that the search has chosen.
+    """Anneals the timetable of a finished search.
+
+    The search's cycle covers all periods on offer, `search.menu`. The cycle here covers only the
+    periods that the search has chosen, and so divides that of the search.
 
     Attributes
     ----------
@@ -138,16 +147,22 @@ class Annealing:
             for j, choices in self.choices.items()
             if search.value[j] > 0
         }
-        self.cost_profile = np.zeros(search.placed_use.shape)
-        for j, pools in search.pools.items():
-            costs = search.option_use[j][self.choices[j][0].position] * self.duals[pools]
-            self.cost_profile[j, pools] = costs / np.linalg.norm(costs)
+        self.cost_profile = self._cost_profiles()
 
-        # Take over the search's timetable, cut to this cycle, which divides that of its menu.
+        # Take over the search's timetable, as far as it lies within the shorter cycle.
         self.placed: dict[int, tuple[_Choice, int]] = {}
-        in_cycle = (1 << self.occupancy.cycle) - 1
+        slots_of_cycle = (1 << self.occupancy.cycle) - 1  # A bitset, like the starts.
         for j, placement in search.placed.items():
-            self._place(j, self._choice(j, placement.option), placement.starts & in_cycle)
+            self._place(j, self._choice(j, placement.option), placement.starts & slots_of_cycle)
+
+    def _cost_profiles(self) -> FloatArray:
+        search = self.search
+        profiles = np.zeros(search.placed_use.shape)
+        for j, pools in search.pools.items():
+            cheapest = self.choices[j][0]
+            cost_by_pool = search.option_use[j][cheapest.position] * self.duals[pools]
+            profiles[j, pools] = cost_by_pool / np.linalg.norm(cost_by_pool)
+        return profiles
 
     def _cheapest_choices(self, j: int) -> list[_Choice]:
         search = self.search
@@ -159,7 +174,8 @@ class Annealing:
     def _choice(self, j: int, position: int) -> _Choice:
         search = self.search
         option = search.options[j][position]
-        # With the scarcest pools first, an insertion that fails does so early.
+        # The holds say when the option occupies which pool. With the scarcest pools first, an
+        # insertion that fails does so early.
         holds = sorted(holds_of(option), key=lambda hold: -self.duals[hold.pool])
         cost = float(search.option_use[j][position] @ self.duals[search.pools[j]])
         profit = search.value[j] - COST_SHARE * cost
@@ -190,66 +206,84 @@ class Annealing:
             value = math.fsum(search.value[j] for j in self.placed)
             if value > best_value:
                 best_value = value
-                # The search's cycle is a multiple of this one; `tiled` repeats the starts over it.
-                cycle = self.occupancy.cycle
-                search.placed = {
-                    j: Placement(choice.position, search.occupancy.tiled(starts, cycle))
-                    for j, (choice, starts) in self.placed.items()
-                }
+                self._store_timetable()
+
+    def _store_timetable(self) -> None:
+        """Give the search the current timetable, with its starts repeated over the longer cycle."""
+        search = self.search
+        search.placed = {
+            j: Placement(choice.position, search.occupancy.tiled(starts, self.occupancy.cycle))
+            for j, (choice, starts) in self.placed.items()
+        }
 
     def _neighbourhood(self) -> tuple[list[int], list[int]]:
-        """Draw rejected demands that compete for the same pools, and their admitted rivals."""
+        """Draw the rejected demands to add, and the admitted ones to remove."""
         rng = self.rng
         rejected = [j for j in self.draw_weight if j not in self.placed]
         (first,) = rng.choices(rejected, [self.draw_weight[j] for j in rejected])
-        rivalry = (self.cost_profile @ self.cost_profile[first] + MIN_RIVALRY).tolist()
 
+        # The other draws favour the rivals of the first demand, which compete for its pools.
+        rivalry = (self.cost_profile @ self.cost_profile[first] + MIN_RIVALRY).tolist()
         weights = [self.draw_weight[j] * rivalry[j] for j in rejected]
         others = rng.choices(rejected, weights, k=MAX_ADDED - 1)
-        added = list(dict.fromkeys([first, *others]))
+        added = list(dict.fromkeys([first, *others]))  # A demand may have been drawn twice.
 
-        rivals = sorted(self.placed, key=lambda j: -rivalry[j] * rng.random() ** 3)
-        return added, rivals[: rng.randint(1, MAX_REMOVED)]
+        rivals = sorted(
+            self.placed, key=lambda j: -rivalry[j] * rng.random() ** RIVALRY_NOISE_EXPONENT
+        )
+        removed = rivals[: rng.randint(1, MAX_REMOVED)]
+        return added, removed
 
     def _replan(self, allowed_loss: float) -> bool:
         """Ruin and recreate a neighbourhood; return whether the result is acceptable.
 
         It is if all mandatory demands are admitted, and at most `allowed_loss` of profit is lost.
         """
-        rng = self.rng
         added, removed = self._neighbourhood()
 
-        # `balance` is the allowed loss plus the change in profit, and must end non-negative.
-        balance = allowed_loss
+        slack = allowed_loss  # The profit that may still be lost; it must end non-negative.
         for j in removed:
             choice, starts = self.placed.pop(j)
             self.occupancy.release(choice.holds, starts)
-            balance -= choice.profit
+            slack -= choice.profit
 
-        # One surcharge per period for all demands, so that their periods tend to agree.
-        noise = COST_NOISE * rng.random()
-        factor = {period: 1 + noise * rng.random() for period in self.search.menu}
-        ranked = {
+        choices = self._choices_by_noisy_cost(removed + added)
+        best_pending_profit = {j: max(0.0, self.choices[j][0].profit) for j in choices}
+        for j in self._insertion_order(choices, added, removed):
+            if slack + sum(best_pending_profit.values()) < 0:
+                return False  # Even if all pending demands fit, too much profit is lost.
+            del best_pending_profit[j]
+            slack += self._insert(j, choices[j])
+        return slack >= 0 and self.mandatory <= self.placed.keys()
+
+    def _choices_by_noisy_cost(self, demands: list[int]) -> dict[int, list[_Choice]]:
+        """Return the choices of each demand, sorted by their cost with a random surcharge."""
+        # The surcharge on a period is the same for all demands, so their periods tend to agree.
+        noise = COST_NOISE * self.rng.random()
+        factor = {period: 1 + noise * self.rng.random() for period in self.search.menu}
+        return {
             j: sorted(self.choices[j], key=lambda item: item.cost * factor[item.option.period])
-            for j in removed + added
+            for j in demands
         }
 
-        # Short periods have the least freedom, so they tend to go first. The added demands, except
-        # possibly the first, go last, and sometimes one removed demand does too.
+    def _insertion_order(
+        self, choices: dict[int, list[_Choice]], added: list[int], removed: list[int]
+    ) -> list[int]:
+        """Return the demands in an early group and then a late one, each roughly by period."""
+        rng = self.rng
+
+        # Short periods have the least freedom, so they tend to go first.
         noisy_period = {
-            j: choices[0].option.period * PERIOD_NOISE ** rng.random()
-            for j, choices in ranked.items()
+            j: of_demand[0].option.period * PERIOD_NOISE ** rng.random()
+            for j, of_demand in choices.items()
         }
-        postponed = added[rng.randint(0, 1) :] + removed[: rng.choice((0, 0, 1))]
 
-        # Give up as soon as the best profits of the remaining demands cannot restore the balance.
-        attainable = {j: max(0.0, self.choices[j][0].profit) for j in ranked}
-        for j in sorted(ranked, key=lambda j: (j in postponed, noisy_period[j])):
-            if balance + sum(attainable.values()) < 0:
-                return False
-            del attainable[j]
-            balance += self._insert(j, ranked[j])
-        return balance >= 0 and self.mandatory <= self.placed.keys()
+        # Normally the removed demands are early and the added ones late. In half of the rounds one
+        # added demand is early, and in a third of them one removed demand is late.
+        early_added_count = rng.randint(0, 1)
+        late_removed_count = rng.choice((0, 0, 1))
+        late = added[early_added_count:] + removed[:late_removed_count]
+        return sorted(choices, key=lambda j: (j in late, noisy_period[j]))
 
     def _insert(self, j: int, choices: list[_Choice]) -> float:
         """Place a demand with the first choice that fits; return its profit, or else zero."""
@@ -259,9 +293,11 @@ class Annealing:
                 choice.option, choice.holds, is_strict=choice.is_strict, may_spend=False
             )
             if feasible:
-                # Alternating between early and late starts joins two periods' idle slots.
+                # If periods alternate between their earliest and their latest start, the idle slots
+                # of two periods join into one long gap.
                 period = choice.option.period
-                alternates = not choice.is_strict and occupancy.cycle <= MAX_ALTERNATING * period
+                has_few_repetitions = occupancy.cycle <= MAX_ALTERNATING * period
+                alternates = has_few_repetitions and not choice.is_strict
                 starts = occupancy.one_per_period(feasible, period, alternates=alternates)
                 self._place(j, choice, starts)
                 return choice.profit
