@@ -5,14 +5,11 @@ A state is sharded by a degree vector, which gives its number of shards at each 
 secondary copy of ZeRO++ (q, equal to p if there is none), the gradients (g) and the optimizer state
 (o). In the order q, p, g, o each vector divides the next, so the four are called a chain.
 
-A `PlanBatch` stores each vector as an index, where 0 means replicated and the last index fully
-sharded. The separate flag `keep` says that gathered parameters stay in memory for the backward
-pass.
+A `PlanBatch` stores each vector as an index, from `_REPLICATED` to the last, fully sharded one. The
+separate flag `keep` says that gathered parameters stay in memory for the backward pass.
 
-The user's policy may restrict the frameworks, the bit widths of the collectives, `keep`, and the
-number of distinct process groups (`view.communicators`). A framework offers only certain
-combinations of bit widths, its presets. The plans are therefore filtered and priced in families,
-one for each framework and preset. Under the framework `any`, there is a single family.
+A framework offers only certain combinations of bit widths for the collectives, its presets. The
+plans are therefore filtered and priced in families, one for each framework and preset.
 """
 
 import functools
@@ -21,7 +18,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.hierarchical_sharding.costs.lattice import (
     all_chains,
     framework_plans,
@@ -42,6 +39,9 @@ from planner.models.hierarchical_sharding.hierarchy.divisors import (
 from planner.models.hierarchical_sharding.plan import Precisions, Sharding
 from planner.models.hierarchical_sharding.view import View
 
+_REPLICATED = 0
+"""The index of the degree vector (1, ..., 1)."""
+
 
 @dataclass(frozen=True)
 class PlanFamily:
@@ -60,28 +60,41 @@ class PlanFamily:
 
     def allowed_rows(self, plans: PlanBatch, keep: bool) -> IntArray:
         """Return the rows of the plans that belong to the family and satisfy the policy."""
-        view = self.view
-        vectors = self.costs.vectors
+        allowed = self._allows_keep(plans, keep)
+        if self.preset is not None:
+            allowed &= self._runs_with(self.preset, plans, keep)
+        rows = np.flatnonzero(allowed)
 
-        # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
-        allowed = np.where(plans.parameters > 0, keep in view.keeps, not keep)
+        max_process_groups = self.view.communicators
+        if max_process_groups is None:
+            return rows
+        group_counts = _group_counts(self.costs.vectors, self.spans(plans.take(rows), keep))
+        return rows[group_counts <= max_process_groups]
+
+    def _allows_keep(self, plans: PlanBatch, keep: bool) -> BoolArray:
+        """Return which plans may have this value of `keep`."""
+        is_sharded = plans.parameters > _REPLICATED
+        policy_allows = keep in self.view.keeps
+
+        # Replicated parameters are never gathered, so they have no `keep`, whatever the policy.
+        allowed = np.where(is_sharded, policy_allows, not keep)
         if keep:
             # A secondary copy serves only the backward all-gather, which kept parameters skip.
             allowed &= plans.secondary == plans.parameters
+        return allowed
 
-        if self.preset is not None:
-            allowed &= expressible(self.framework, vectors, plans, keep)
-            allowed &= supports_preset(self.preset, vectors, plans)
-            # A bit width that the user forbids is harmless only if that collective never runs.
-            for name, is_active in active_collectives(vectors, plans, keep).items():
-                if self.preset.bits[name] not in view.bits(name):
-                    allowed &= ~is_active
+    def _runs_with(self, preset: PrecisionPreset, plans: PlanBatch, keep: bool) -> BoolArray:
+        """Return which plans the framework runs with a preset, at bit widths the policy allows."""
+        vectors = self.costs.vectors
+        has_sharding = expressible(self.framework, vectors, plans, keep)
+        has_preset = supports_preset(preset, vectors, plans)
+        runs: BoolArray = has_sharding & has_preset
 
-        rows = np.flatnonzero(allowed)
-        if view.communicators is None:
-            return rows
-        group_counts = _group_counts(vectors, self.spans(plans.take(rows), keep))
-        return rows[group_counts <= view.communicators]
+        # A bit width that the policy forbids is harmless only if that collective never runs.
+        for name, is_active in active_collectives(vectors, plans, keep).items():
+            if preset.bits[name] not in self.view.bits(name):
+                runs &= ~is_active
+        return runs
 
     def spans(self, plans: PlanBatch, keep: bool) -> list[tuple[IntArray, IntArray]]:
         """Return the pair of vectors (inner, outer) between which each collective moves data.
@@ -90,7 +103,7 @@ class PlanFamily:
         reduce-scatter does the reverse. At each level, its groups have outer / inner members.
         """
         p, q, g, o = plans.states
-        unsharded = np.zeros_like(p)
+        unsharded = np.full_like(p, _REPLICATED)
         all_ranks = np.full_like(p, len(self.costs.vectors) - 1)
 
         # The forward pass gathers the parameters from p, and the backward pass from q.
@@ -102,10 +115,11 @@ class PlanFamily:
         # reduce-scattered further to o, and then all-reduced among the replicas of each shard.
         reductions = [(unsharded, g), (g, o), (o, all_ranks)]
 
-        # After the optimizer step, updated weights are all-gathered from o to p. With hybrid rings
-        # (HSDP), replicated weights go in two steps: from o to g, and then from g to unsharded.
-        # The second step has the same groups as (unsharded, g) above, so it needs no entry.
-        update_target = np.where(self.view.hybrid_rings & (p == 0), g, p)
+        # After the optimizer step, updated weights are all-gathered from o to p. HSDP gathers
+        # replicated weights in two steps instead: from o to g, and from g to unsharded. Only the
+        # first is added here, since the span (unsharded, g) is already among the reductions.
+        updates_in_two_steps = self.view.hybrid_rings & (p == _REPLICATED)
+        update_target = np.where(updates_in_two_steps, g, p)
         return [*all_gathers, *reductions, (update_target, o)]
 
     def sharding(self, plans: PlanBatch, row: int, keep: bool) -> Sharding:
@@ -115,14 +129,15 @@ class PlanFamily:
 
         bits = {}
         for name, seconds_by_width in self.costs.by_bit_width(plan).items():
-            fastest = int(np.argmin(seconds_by_width))
-            bits[name] = self.costs.view.bits(name)[fastest]
+            family_widths = self.costs.view.bits(name)
+            bits[name] = family_widths[int(np.argmin(seconds_by_width))]
 
         if self.preset is not None:
             # Even a collective that never runs must state a width that the policy allows.
             for name, is_active in active_collectives(vectors, plan, keep).items():
                 if not is_active.item():
-                    bits[name] = self.view.bits(name)[0]
+                    policy_widths = self.view.bits(name)
+                    bits[name] = policy_widths[0]
 
         p, q, g, o = (vectors.vector(state.item()) for state in plan.states)
         widths = Precisions.model_validate(bits)
@@ -151,8 +166,11 @@ def candidate_batches(view: View, *, prune: bool = False) -> Iterator[PlanBatch]
     if "any" not in view.frameworks:
         for framework in view.frameworks:
             yield framework_plans(vectors, framework, secondary=view.secondary)
-    # Under a limit on communicators, a slower copy may be needed because it reuses a group.
-    elif prune and view.secondary and view.communicators is None:
+        return
+
+    # Under a limit on process groups, a slower copy may be needed because it reuses a group.
+    limits_process_groups = view.communicators is not None
+    if prune and view.secondary and not limits_process_groups:
         gather_time = CostTables(view).backward.min(axis=0)  # At the fastest bit width.
         yield from undominated_chains(vectors, gather_time)
     else:
@@ -164,28 +182,40 @@ def _group_counts(vectors: DegreeVectors, spans: Sequence[tuple[IntArray, IntArr
 
     Two collectives share their groups if they span the same levels, with the same inner and outer
     degrees there. For example, the spans (1, 1) to (8, 1) and (1, 4) to (8, 4) both join the 8 GPUs
-    of a node. Each collective gets an integer key that ignores the levels that it does not span, so
-    that equal keys mean equal groups.
+    of a node.
     """
-    # A vector's index is a mixed-radix number: the sum over the levels of digit times stride, where
-    # the digit is the position of the degree among the divisors of the level's fanout.
+    terms = _index_terms(vectors)
+    keys = [_group_keys(terms, inner, outer) for inner, outer in spans]
+
+    # Count each plan's distinct non-zero keys. Sorted keys such as [0, 5, 5, 9] rise once for each.
+    sorted_keys = np.sort(keys, axis=0)  # (collectives, plans)
+    rises = np.diff(sorted_keys, axis=0, prepend=0)
+    counts: IntArray = np.count_nonzero(rises, axis=0)
+    return counts
+
+
+def _index_terms(vectors: DegreeVectors) -> IntArray:
+    """Return (levels, vectors): what each level contributes to the index of each vector.
+
+    An index is a mixed-radix number with one digit per level, which selects the degree there. If
+    every level had ten possible degrees, the index 37 would have the terms 7 and 30.
+    """
     radix = [len(degrees) for degrees in vectors.digits]
     digits = np.arange(len(vectors))[:, None] // vectors.stride % radix  # (vectors, levels)
-    index_terms = (digits * vectors.stride).T  # (levels, vectors)
+    terms: IntArray = (digits * vectors.stride).T
+    return terms
 
-    # A level is spanned if the inner and outer terms differ. Summing only those levels gives two
-    # indices i and j below len(vectors), and the key is i + len(vectors) * j. Groups of a single
-    # device span no level, and so have the key 0.
-    keys = []
-    for inner, outer in spans:
-        key = np.zeros(len(inner), dtype=np.int64)
-        for terms in index_terms:
-            inner_term, outer_term = terms[inner], terms[outer]
-            key += np.where(inner_term == outer_term, 0, inner_term + len(vectors) * outer_term)
-        keys.append(key)
 
-    # Among a plan's sorted keys, each increase marks another distinct non-zero key.
-    sorted_keys = np.sort(keys, axis=0)  # (collectives, plans)
-    increases = np.diff(sorted_keys, axis=0, prepend=0)
-    counts: IntArray = np.count_nonzero(increases, axis=0)
-    return counts
+def _group_keys(index_terms: IntArray, inner: IntArray, outer: IntArray) -> IntArray:
+    """Return for each plan an integer that identifies the process groups of one collective.
+
+    1. The collective spans the levels at which the terms of `inner` and `outer` differ.
+    2. Summing the terms of only these levels gives two indices, i for `inner` and j for `outer`.
+    3. The key is i + (number of vectors) * j. It is 0 for single devices, which span no level.
+    """
+    _, vector_count = index_terms.shape
+    keys = np.zeros(len(inner), dtype=np.int64)
+    for of_level in index_terms:
+        inner_term, outer_term = of_level[inner], of_level[outer]
+        keys += np.where(inner_term == outer_term, 0, inner_term + vector_count * outer_term)
+    return keys

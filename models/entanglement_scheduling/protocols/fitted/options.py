@@ -9,19 +9,16 @@ period to the next. An `Option` is one such combination of period, lanes and pro
 
 - swap-only protocols, whose durations `swaps.fit` computes for the needed success, and
 - distilling protocols, which `distillation` offers in a fixed set of lengths.
-
-The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
-of node v, and pool 2v + 1 its storage qubits. Load is the time held per qubit of a pool. A chain
-is a route cut out of the network, with its nodes and links numbered from 0 along the route.
 """
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS, Network
@@ -72,6 +69,7 @@ class Route(NamedTuple):
     links: list[int]
     nodes: list[int]
     chain: Chain
+    """The route cut out of the network, with its nodes and links numbered from 0 along it."""
     target: Target
     distillation: tuple[Scheme, ...]
     serial: bool = False
@@ -93,7 +91,7 @@ class Option(NamedTuple):
     period: int
     lanes: int
     shape: Shape
-    """That of one lane, on the pools of the network."""
+    """When one lane holds qubits of which pool. A pool is one kind of qubits of one node."""
     route: Route
     steps: Protocol | list[Generation]
     """The protocol on the route's chain. For a swap-only protocol, only each link's generation."""
@@ -122,33 +120,47 @@ def _swap_protocol(chain: Chain, generations: list[Generation]) -> Protocol:
 
 
 def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[Route]:
-    """Yield the routes to try.
-
-    At first that is only the shortest route, without distillation. If this rejects a demand, the
-    solver sets `rules.widened`, which allows further routes and distillation.
-    """
+    """Yield the routes to try, each with every allocation of qubits to try."""
     source, sink, fidelity = demand.ends_and_fidelity
     target = Target(fidelity, rules.fidelity == "decohered")
 
-    # `count` is a number of shortest routes, or `auto` for a few diverse ones. Despite its name,
-    # `reservation_routes` overrides `routes` for fitted protocols too.
-    count = (rules.reservation_routes or rules.routes) if rules.widened else 1
-
-    # A qubit budget lets the plan distribute spare qubits over the nodes. `network` then counts all
-    # of them at every node, which no plan can afford everywhere. Each route is therefore also tried
-    # on `network.even`, in which they are spread evenly. Without spare qubits, `even` is `None`.
-    allocations = [network] if network.even is None else [network, network.even]
-
-    for rank, path in enumerate(routes_of(network, source, sink, count)):
-        links = list(path)
-        # Searching for distillations on many links is slow, so long detours of `auto` get none.
-        is_long_detour = count == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
-        schemes = rules.distillation if rules.widened and not is_long_detour else ()
-        for allocated in allocations:
+    for links, schemes in _paths_and_schemes(network, source, sink, rules):
+        for allocated in _allocations(network):
             raise_if_stopped()
             nodes = nodes_on(allocated, links, source)
             chain = chain_of(allocated, links, source)
             yield Route(links, nodes, chain, target, schemes, bool(rules.serial_distillation))
+
+
+def _paths_and_schemes(
+    network: Network, source: int, sink: int, rules: Protocols
+) -> Iterator[tuple[list[int], tuple[Scheme, ...]]]:
+    """Yield the links of each path to try, with the distillation schemes to try on it."""
+    if not rules.widened:
+        # The solver widens the rules only if the shortest path without distillation is not enough.
+        for path in routes_of(network, source, sink, 1):
+            yield list(path), ()
+        return
+
+    # This is a number of shortest paths, or `auto` for the shortest one and a few detours.
+    count = rules.reservation_routes or rules.routes
+    for rank, path in enumerate(routes_of(network, source, sink, count)):
+        is_detour = count == "auto" and rank > 0
+        if is_detour and len(path) > MAX_DISTILLED_LINKS:
+            yield list(path), ()  # Searching for distillations on many links is slow.
+        else:
+            yield list(path), rules.distillation
+
+
+def _allocations(network: Network) -> list[Network]:
+    """Return the network under each allocation of spare qubits to which protocols are fitted.
+
+    A qubit budget lets the plan distribute spare qubits over the nodes. `network` counts all of
+    them at every node, which no plan can afford everywhere. `network.even` spreads them evenly.
+    """
+    if network.even is None:  # There are no spare qubits.
+        return [network]
+    return [network, network.even]
 
 
 def survey(network: Network, demand: DemandSpec, rules: Protocols) -> Survey:
@@ -178,14 +190,15 @@ def _swap_shape(generations: list[Generation], length: int) -> Shape:
     """Return the shape of a swap-only protocol of `length` slots, on the pools of its chain."""
     segments = []  # (pool, begin, end)
     for link, (start, duration, _, stored) in enumerate(generations):
-        # Link i joins the nodes i and i + 1. A stored qubit frees its communication qubit when the
-        # generation ends; any other keeps it until the protocol ends.
-        for node, is_stored in enumerate(stored, start=link):
+        for node, is_stored in enumerate(stored, start=link):  # Link i joins nodes i and i + 1.
+            communication_pool = 2 * node
+            storage_pool = 2 * node + 1
             if is_stored:
-                segments.append((2 * node + 1, start, length))
-                segments.append((2 * node, start, start + duration))
+                # The pair moves to storage, which frees the communication qubit early.
+                segments.append((storage_pool, start, length))
+                segments.append((communication_pool, start, start + duration))
             else:
-                segments.append((2 * node, start, length))
+                segments.append((communication_pool, start, length))
     return Shape(length, *np.array(segments).T)
 
 
@@ -199,22 +212,21 @@ def _swap_options(
         yield Option(period, lanes, on_nodes(shape, nodes), route, generations)
 
 
-@lru_cache(maxsize=128)
-def _swap_fits(
-    chain: Chain, target: Target, request: RateRequest, periods: tuple[int, ...], limit: int
-) -> list[_SwapFit]:
-    """Return up to `limit` swap-only protocols for each period, with their lanes.
+class _Cases(NamedTuple):
+    """The pairs of a period and a number of lanes to which swap-only protocols are fitted."""
 
-    A layout fixes everything about a protocol but its durations: the setting of each link, the
-    order of the links, and which qubits move to storage. A case is a pair of a period and a number
-    of lanes, which determine the success probability that a lane needs. For every case and every
-    layout, `fit` computes the durations that give this probability.
-    """
-    # `layout` has one row per layout, and `layout.lanes` is the most lanes that each has qubits
-    # for. Try these numbers, and the values of `LANES` below the largest.
-    layout = layouts(chain, target)
-    lane_counts = {count for count in LANES if count < layout.lanes.max()}
-    lane_counts.update(layout.lanes.tolist())
+    period: IntArray
+    lanes: IntArray
+    generation_success: FloatArray
+    """The probability with which all generations of a lane must succeed to reach the rate."""
+
+
+def _possible_cases(
+    chain: Chain, request: RateRequest, periods: tuple[int, ...], lane_limits: IntArray
+) -> _Cases:
+    """Return the cases that can reach the rate, with up to the largest of `lane_limits` lanes."""
+    lane_counts = {count for count in LANES if count < lane_limits.max()}
+    lane_counts.update(lane_limits.tolist())
     lane_counts.discard(0)
 
     # A lane succeeds if all its generations and all its swaps do. The generations must therefore
@@ -223,73 +235,82 @@ def _swap_fits(
     needed_success = request.least_success(period, lanes)
     swap_success = chain.physics.swap_success ** (chain.hops - 1)
     is_possible = needed_success < swap_success
-    period = period[is_possible]
-    lanes = lanes[is_possible]
-    generation_success = needed_success[is_possible][:, None] / swap_success  # (cases, 1)
-    fitted = fit(chain, target, generation_success)
+    generation_success = needed_success[is_possible] / swap_success
+    return _Cases(period[is_possible], lanes[is_possible], generation_success)
 
-    # (cases, layouts): the fidelity, as a Werner parameter, the length and the lanes must all fit.
-    is_feasible = (
-        (fitted.werner >= target.werner)
-        & (fitted.length <= period[:, None])
-        & (lanes[:, None] <= layout.lanes)
-    )
-    cases, layout_indices = np.nonzero(is_feasible)
+
+@lru_cache(maxsize=128)
+def _swap_fits(
+    chain: Chain, target: Target, request: RateRequest, periods: tuple[int, ...], limit: int
+) -> list[_SwapFit]:
+    """Return up to `limit` swap-only protocols for each period, with their lanes.
+
+    A layout fixes everything about a protocol but its durations: the setting of each link, the
+    order of the links, and which qubits move to storage. Fitting the durations of one layout to one
+    case gives a protocol.
+    """
+    all_layouts = layouts(chain, target)
+    lane_limits = all_layouts.lanes  # The most lanes for which each layout has qubits.
+    cases = _possible_cases(chain, request, periods, lane_limits)
+    fitted = fit(chain, target, cases.generation_success[:, None])  # By [case, layout].
+
+    reaches_fidelity = fitted.werner >= target.werner
+    ends_in_period = fitted.length <= cases.period[:, None]
+    has_qubits = cases.lanes[:, None] <= lane_limits
+
+    # Number the feasible protocols. Protocol i has the case case_of[i] and the layout layout_of[i].
+    case_of, layout_of = np.nonzero(reaches_fidelity & ends_in_period & has_qubits)
+    criteria = _criteria(cases, all_layouts, fitted, case_of, layout_of)
 
     swap_fits = []
-    for winners in _winners_by_period(layout, fitted, period, lanes, cases, layout_indices):
+    for winners in _winners_by_period(cases.period[case_of], criteria):
         # One protocol may win by several criteria, and then counts once.
         for winner in list(dict.fromkeys(winners))[:limit]:
-            case, index = cases[winner], layout_indices[winner]
+            case, layout = case_of[winner], layout_of[winner]
             by_link = zip(
-                fitted.start[case, index].tolist(),
-                fitted.duration[case, index].tolist(),
-                layout.setting[index].tolist(),
-                layout.stored[index].tolist(),
+                fitted.start[case, layout].tolist(),
+                fitted.duration[case, layout].tolist(),
+                all_layouts.setting[layout].tolist(),
+                all_layouts.stored[layout].tolist(),
                 strict=True,
             )
             generations = [Generation(*fields) for fields in by_link]
-            shape = _swap_shape(generations, int(fitted.length[case, index]))
-            swap_fits.append(_SwapFit(int(period[case]), int(lanes[case]), shape, generations))
+            shape = _swap_shape(generations, int(fitted.length[case, layout]))
+            period, lanes = int(cases.period[case]), int(cases.lanes[case])
+            swap_fits.append(_SwapFit(period, lanes, shape, generations))
     return swap_fits
 
 
-def _winners_by_period(
-    layout: Layouts,
-    fitted: Fit,
-    period: IntArray,
-    lanes: IntArray,
-    cases: IntArray,
-    layout_indices: IntArray,
-) -> list[list[int]]:
-    """Return for each period the best feasible protocol by each of six criteria.
+def _criteria(
+    cases: _Cases, all_layouts: Layouts, fitted: Fit, case_of: IntArray, layout_of: IntArray
+) -> list[NDArray[Any]]:
+    """Return six criteria, each with one value per feasible protocol; the lowest value wins."""
+    lanes = cases.lanes[case_of]
+    length = fitted.length[case_of, layout_of]
+    stored_qubits = all_layouts.stored[layout_of].sum(axis=(1, 2))
 
-    Four criteria are the least load, the shortest length, the fewest lanes and the fewest stored
-    qubits. The other two concern the order of the links, which decides when each node is busy. One
-    prefers protocols whose first link ends before the second begins, and one prefers the rest.
+    # A node's load is the time for which a lane keeps it busy, per qubit. The 4-norm stresses the
+    # busiest nodes. Rounding makes ties the same on every machine.
+    node_load = fitted.load[case_of, layout_of]  # [protocol, node]
+    load = (lanes * np.linalg.norm(node_load, 4, axis=1)).round(6)
 
-    `period` and `lanes` have one entry per case. Feasible protocol i is the layout
-    `layout_indices[i]` fitted to the case `cases[i]`, and the result holds such indices i.
+    # The order of the links decides when each node is busy. So one winner should have a first link
+    # that ends before its right neighbour begins, and one should not.
+    first_link_is_early = all_layouts.precedes[layout_of, 0, RIGHT]
+    return [load, length, first_link_is_early, ~first_link_is_early, lanes, stored_qubits]
+
+
+def _winners_by_period(period: IntArray, criteria: list[NDArray[Any]]) -> list[list[int]]:
+    """Return for each period the protocol that wins by each criterion; the first one breaks ties.
+
+    For example, protocols with the periods [8, 4, 8] and the single criterion [5, 9, 2] give
+    [[1], [2]]: protocol 1 wins in the period 4, and protocol 2 in the period 8.
     """
-    # The 4-norm stresses the busiest nodes. Rounding makes ties the same on every machine.
-    node_load = fitted.load[cases, layout_indices]  # (protocols, nodes), of one lane.
-    load = (lanes[cases] * np.linalg.norm(node_load, 4, axis=1)).round(6)
-
-    # `precedes[layout, link, side]` says whether a link ends before that neighbour begins.
-    first_link_is_early = layout.precedes[layout_indices, 0, RIGHT]
-    criteria = (
-        load,
-        fitted.length[cases, layout_indices],
-        first_link_is_early,  # False sorts first, so this prefers a late first link.
-        ~first_link_is_early,
-        lanes[cases],
-        layout.stored[layout_indices].sum(axis=(1, 2)),
-    )
-
-    # `rankings` is (criteria, protocols). Each row sorts the protocols by period, then criterion,
-    # then load. A period thus begins at the same column in every row, and its winners stand there.
-    rankings = np.array([np.lexsort((load, criterion, period[cases])) for criterion in criteria])
-    _, first_of_period = np.unique(np.sort(period[cases]), return_index=True)
+    # Each row sorts the protocols by period, and then by one criterion. A period thus begins at the
+    # same column in every row, and its winners stand there.
+    tie_break = criteria[0]
+    rankings = np.array([np.lexsort((tie_break, criterion, period)) for criterion in criteria])
+    _, first_of_period = np.unique(np.sort(period), return_index=True)
     winners: list[list[int]] = rankings[:, first_of_period].T.tolist()
     return winners
 
@@ -337,7 +358,7 @@ def options_of(
     if not network.spare:
         return options
 
-    # The qubit budget must cover the peak use of communication qubits, which are the even pools.
+    # The qubit budget must cover the peak use of communication qubits.
     pools = len(network.capacity)
     return [
         option
