@@ -12,6 +12,7 @@ import math
 from collections.abc import Iterator, Mapping
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric, PlanWarning
@@ -106,12 +107,18 @@ def find_warnings(
     yield from _irregular_topology(view)
     yield from _assumed_values(view, metrics)
     yield from _partial_recording(view)
+    yield from _spread_groups(view, plan)
+    yield from _activated_replicas(view, plan)
 
-    # `node_groups` is non-zero if the groups could stay on nodes, and `groups` if they must.
-    if view.fields.balances and view.node_groups and not view.groups:
-        yield from _spread_groups(view, plan)
-    if view.fields.objective == "activated_experts" and view.has_replicas:
-        yield from _activated_replicas(view, plan)
+
+def _groups_must_stay_on_nodes(view: View) -> bool:
+    """Return whether `limits.groups_on_nodes` is in force."""
+    return view.groups > 0
+
+
+def _groups_can_stay_on_nodes(view: View) -> bool:
+    """Return whether the expert groups divide evenly over several equal nodes."""
+    return view.node_groups > 0
 
 
 def _exceeded_memory(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
@@ -171,16 +178,16 @@ def _ineffective_objective(view: View) -> Iterator[PlanWarning]:
 def _uncapped_load(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
     """Warn if a plan for traffic overloads a GPU, and a load cap could prevent that."""
     fields = view.fields
-    # A cap cannot be combined with replicas (`fills_slots`). With one slot per GPU, the heaviest
-    # expert already has a GPU to itself.
-    could_cap = (
-        fields.objective in ("affinity", "max_link", "fan_out")
-        and fields.limits.peak_to_average is None
-        and not view.fills_slots
-        and view.slots > 1
-    )
+    is_traffic_objective = fields.objective in ("affinity", "max_link", "fan_out")
+    if not is_traffic_objective or fields.limits.peak_to_average is not None:
+        return
+    if view.fills_slots:
+        return  # Spare slots are filled with replicas, which cannot be combined with a cap.
+    if view.slots == 1:
+        return  # The heaviest expert already has a GPU to itself.
+
     ratio = metrics["peak_to_average"]
-    if could_cap and isinstance(ratio, float) and ratio > UNBALANCED_RATIO:
+    if isinstance(ratio, float) and ratio > UNBALANCED_RATIO:
         yield PlanWarning(
             code="placement-unbalanced",
             field="limits.peak_to_average",
@@ -228,7 +235,7 @@ def _overfitted_plan(view: View, metrics: Mapping[str, Metric]) -> Iterator[Plan
 def _irregular_topology(view: View) -> Iterator[PlanWarning]:
     """Warn if the working GPUs do not suit the expert groups or the engine's replica rule."""
     fields = view.fields
-    if fields.limits.groups_on_nodes and not view.groups:
+    if fields.limits.groups_on_nodes and not _groups_must_stay_on_nodes(view):
         yield PlanWarning(
             code="expert-groups-ignored",
             field="limits.groups_on_nodes",
@@ -257,6 +264,12 @@ def _irregular_topology(view: View) -> Iterator[PlanWarning]:
 
 def _spread_groups(view: View, plan: Placement) -> Iterator[PlanWarning]:
     """Warn if tokens reach notably more nodes than if each expert group stayed on one node."""
+    minimises_peak_load = view.fields.balances
+    if not minimises_peak_load:
+        return
+    if not _groups_can_stay_on_nodes(view) or _groups_must_stay_on_nodes(view):
+        return
+
     in_order = np.tile(np.arange(view.experts), (view.layers, 1))
     planned = _remote_nodes(view, plan.experts)
     grouped = _remote_nodes(view, in_order)
@@ -279,52 +292,71 @@ def _remote_nodes(view: View, experts: IntArray) -> float:
 
     `experts` [layers, slots] holds the expert in each slot, node by node.
     """
-    nodes = view.nodes
     trace = view.profile.trace
-
-    miss_chances = []  # For each layer, the chance that a token does not reach a given node.
+    token_misses = []  # For each layer, the mean chance that a token does not reach a given node.
     for layer in range(view.layers):
-        # [nodes, experts]: the chance that a remote token for an expert goes to a node.
-        replicas = by_expert(experts[layer].reshape(nodes, -1), view.experts)
-        hit_chance = replicas / replicas.sum(axis=0)
-        if view.fields.split == "nearest":
-            # Of the `nodes - 1` other nodes, only those without a replica send their tokens away.
-            hit_chance *= (replicas == 0).sum(axis=0) / (nodes - 1)
-
+        expert_miss = 1 - _dispatch_chances(view, experts[layer])
         if trace is None:
-            miss_chances.append(_estimated_miss_chance(view, layer, hit_chance))
+            token_misses.append(_estimated_token_miss(view, layer, expert_miss))
         else:
-            stride = math.ceil(len(trace) / MAX_SAMPLED_TOKENS)
-            chosen = trace[::stride, layer]  # [tokens, k] expert ids, padded with -1
-            expert_miss = 1 - hit_chance[:, chosen]  # [nodes, tokens, k]
-            token_miss = expert_miss.prod(axis=2, where=chosen >= 0)  # [nodes, tokens]
-            miss_chances.append(token_miss.mean())
+            token_misses.append(_traced_token_miss(trace[:, layer], expert_miss))
 
-    # A token can reach each of the nodes other than its own.
-    return float((nodes - 1) * (1 - np.mean(miss_chances)))
+    other_nodes = view.nodes - 1
+    return float(other_nodes * (1 - np.mean(token_misses)))
 
 
-def _estimated_miss_chance(view: View, layer: int, hit_chance: FloatArray) -> float:
-    """Estimate from a layer's loads the mean chance that a token does not reach a given node.
+def _dispatch_chances(view: View, slot_experts: IntArray) -> FloatArray:
+    """Return [nodes, experts]: the chance that a node gets another node's token for an expert."""
+    replicas = by_expert(slot_experts.reshape(view.nodes, -1), view.experts)
+    chances: FloatArray = replicas / replicas.sum(axis=0)
+    if view.fields.split == "nearest":
+        # A node with a replica keeps its tokens, so only this share of the other nodes sends any.
+        nodes_without_replica = (replicas == 0).sum(axis=0)
+        chances *= nodes_without_replica / (view.nodes - 1)
+    return chances
+
+
+def _traced_token_miss(layer_trace: NDArray[np.int16], expert_miss: FloatArray) -> float:
+    """Return the mean chance that all experts of a traced token miss a given node.
+
+    `expert_miss` [nodes, experts] is that chance for a single expert.
+    """
+    stride = math.ceil(len(layer_trace) / MAX_SAMPLED_TOKENS)
+    chosen = layer_trace[::stride]  # [tokens, k] expert ids, padded with -1
+    token_miss = expert_miss[:, chosen].prod(axis=2, where=chosen >= 0)  # [nodes, tokens]
+    return float(token_miss.mean())
+
+
+def _estimated_token_miss(view: View, layer: int, expert_miss: FloatArray) -> float:
+    """Estimate `_traced_token_miss` from a layer's loads, if there is no trace.
 
     A token is assumed to draw half of the groups uniformly, and equally many experts from each, in
-    proportion to their loads. `hit_chance` is [nodes, experts].
+    proportion to their loads.
     """
     groups = view.node_groups
     top_k = view.model.experts_per_token or ASSUMED_TOP_K
     drawn_groups = min(groups // 2, top_k)
+    draws_per_group = top_k / drawn_groups
 
-    # [nodes, groups]: the chance that one expert, and then all experts, drawn from a group miss a
-    # node. The small constant avoids 0 / 0 for a group without tokens.
-    loads = view.profile.loads[layer].reshape(groups, -1) + 1e-9
-    expert_miss = (1 - hit_chance).reshape(view.nodes, groups, -1)
-    draw_miss = (expert_miss * loads).sum(axis=2) / loads.sum(axis=1)
-    group_miss = draw_miss ** (top_k / drawn_groups)
+    # 1. One draw from a group misses a node with the mean chance of its experts, weighted by load.
+    loads = view.profile.loads[layer].reshape(groups, -1) + 1e-9  # Avoids 0 / 0 in an idle group.
+    by_group = expert_miss.reshape(view.nodes, groups, -1)
+    one_draw_misses = (by_group * loads).sum(axis=2) / loads.sum(axis=1)  # [nodes, groups]
 
-    # Average the product of these chances over all sets of d drawn groups. The sum over the sets
-    # is coefficient d of the polynomial with the roots -group_miss, by Vieta's formulas.
-    sums = [np.poly(-node_miss)[drawn_groups] for node_miss in group_miss]
+    # 2. The draws are independent, so their chances multiply.
+    all_draws_miss = one_draw_misses**draws_per_group
+
+    # 3. So do the chances of the drawn groups. Average that product over all sets of groups.
+    sums = [_sum_of_products(of_node, drawn_groups) for of_node in all_draws_miss]
     return float(np.mean(sums) / math.comb(groups, drawn_groups))
+
+
+def _sum_of_products(values: FloatArray, size: int) -> float:
+    """Return the sum of the products of all subsets of this size: ab + ac + bc for [a, b, c] and 2.
+
+    It is a coefficient of the polynomial (x + a)(x + b)(x + c).
+    """
+    return float(np.poly(-values)[size])
 
 
 def _assumed_values(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
@@ -374,6 +406,10 @@ def _partial_recording(view: View) -> Iterator[PlanWarning]:
 
 def _activated_replicas(view: View, plan: Placement) -> Iterator[PlanWarning]:
     """Warn if more experts are active than the objective says, once each token picks a replica."""
+    if view.fields.objective != "activated_experts" or not view.has_replicas:
+        return
+
+    # With one token per expert, the load of a slot is its share of the expert's tokens.
     placed = plan.by_gpu(view)
     shares = slot_loads(np.ones_like(view.profile.loads), placed, plan.shares)
 
@@ -382,7 +418,8 @@ def _activated_replicas(view: View, plan: Placement) -> Iterator[PlanWarning]:
     for layer, slots in enumerate(placed):
         tokens = view.profile.by_step(layer)[:, slots]  # [steps, GPUs, slots]
         chance_active = 1 - (1 - shares[layer]) ** tokens
-        expected += (chance_active.mean(axis=0).sum(axis=1) / view.speed).max()
+        active_per_gpu = chance_active.mean(axis=0).sum(axis=1)
+        expected += (active_per_gpu / view.speed).max()
 
     objective = layer_costs(view, view.profile, placed, plan.shares).sum()
     if expected > UNDERSTATED_RATIO * objective:

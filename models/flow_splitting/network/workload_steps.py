@@ -164,6 +164,7 @@ def _collective_steps(
         scale_up_time = scale_up_bytes / scale_up_rate(topology)
         return Step(phase.label, phase.times, flows, scale_up_time, connections)
 
+    # The number of ranks only sets the sizes and repeats of the messages.
     ranks = algorithm_ranks(collective, len(hosts), gpus_per_nic)
     return tuple(
         all_pairs_step(phase) if phase.pattern == "all_pairs" else message_step(phase)

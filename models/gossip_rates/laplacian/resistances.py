@@ -289,20 +289,23 @@ def selected_coupling(
     """
     resistance, diagonal_sum = _selected_resistances(factors, ends)
 
-    # There are two kinds of rounding error. The first is cancellation: Z_ii + Z_jj - 2 Z_ij may be
-    # far smaller than its operands, but its error is this share of them.
+    # There are two kinds of rounding error. The first is leaks: rounding changes a diagonal entry
+    # L_ii by up to `ROUNDING` L_ii, as if that conductance joined node i to the ground.
+    leak_error = _relative_leak_error(rate, diagonal_sum)
+
+    # The second is cancellation: Z_ii + Z_jj - 2 Z_ij may be far smaller than its operands, but its
+    # error is this share of them.
     nodes = len(factors.permutation) + 1
     cancellation = ROUNDING * np.sqrt(nodes)
-    resistance_error = cancellation * diagonal_sum.real
-    imaginary_error = cancellation * _imaginary_operands(factors, diagonal_sum)
-    coupling = (imaginary_error - resistance.imag) / COMPLEX_STEP
 
-    # The second is leaks. Rounding changes a diagonal entry L_ii by up to `ROUNDING` L_ii, as if
-    # that conductance joined node i to the ground. Both the rates and the weights w can leak.
-    leak_error = _relative_leak_error(rate, diagonal_sum)
+    # The real part gives an interval for each resistance.
+    resistance_error = cancellation * diagonal_sum.real
     min_resistance = (1 - leak_error) * resistance.real - resistance_error
     max_resistance = (1 + 2 * leak_error) * resistance.real + resistance_error
 
+    # The imaginary part gives the coupling. It is affected by leaks in both weights and rates.
+    imaginary_error = cancellation * _imaginary_operands(factors, diagonal_sum)
+    coupling = (imaginary_error - resistance.imag) / COMPLEX_STEP
     coupling = _with_weight_leaks(coupling, factors, max_resistance)
     coupling = _with_rate_leaks(coupling, rate, diagonal_sum, max_resistance)
     return coupling, min_resistance

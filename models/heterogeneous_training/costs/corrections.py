@@ -204,7 +204,7 @@ class Scaling:
         self.least_factor = min([self.median, *self._kind_factors.values()])
 
     def _relevant_trials_by_kind(self, trials: list[Trial]) -> dict[Kind, list[Trial]]:
-        """Group this model's trials by kind. If a kind ran at this size, only those runs count."""
+        """Group this model's trials by kind, keeping those on as many GPUs if a kind has any."""
         by_kind: dict[Kind, list[Trial]] = defaultdict(list)
         for trial in trials:
             if _is_of_this_model(self.view, trial):
@@ -363,7 +363,10 @@ class Corrections:
         return shares
 
     def _common_memory_share(self) -> float:
-        """Return the tightest share of any kind, raised to admit every plan that ran."""
+        """Return the tightest share of any kind, raised to admit every plan that ran.
+
+        It is never below `LEAST_COMMON_SHARE`.
+        """
         tightest_share = min(self._kind_shares.values(), default=math.inf)
         successful_shares = [
             trial.on.predicted_memory for repeats in self.ran.values() for trial in repeats
@@ -450,11 +453,12 @@ class Corrections:
 
     def _required_speedup(self, scaling: Scaling) -> float:
         """Return the factor by which an untried plan with this scaling must beat those that ran."""
-        usual_speedup = 1 + scaling.margin
         is_time_corrected = bool(scaling.sample)
         if is_time_corrected:
-            return usual_speedup
-        return max(usual_speedup, self._suspected_ratio())
+            return 1 + scaling.margin
+
+        # No run applies to the plan, so it must win by as much as its prediction may be too low.
+        return max(1.0, self._suspected_ratio())
 
     def _suspected_ratio(self) -> float:
         """Return the ratio that a plan inside one pool may have if all runs were across pools.

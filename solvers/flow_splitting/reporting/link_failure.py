@@ -46,46 +46,57 @@ def failure_report(
 
     `time` is the completion time of the plan on the intact fabric.
     """
-
-    def after_failure(subflows: list[PerFlow], *, is_pinned: bool) -> str:
-        failed_time, tried = worst_failure(instance.view, plan, subflows, is_pinned=is_pinned)
-        text = format_time(instance, failed_time) if np.isfinite(failed_time) else "no path"
-        return f"after the worst link failure ({tried:,} tried), {text}"
-
-    def sentence(queue_pairs: int, intact_time: float, *, is_pinned: bool) -> str:
-        name = "Plan" if is_pinned else "ECMP"
-        setting = f"NCCL_IB_QPS_PER_CONNECTION={queue_pairs}"
-
-        # NCCL opens one or more connections per flow, and each of their queue pairs is hashed.
-        subflows = [queue_pairs * connections for connections in nccl_connections(instance)]
-        failed = after_failure(subflows, is_pinned=is_pinned)
-        return f"{name} with {setting}: {format_time(instance, intact_time)}; {failed}."
-
     # Tuned ECMP may weight its hash by bandwidth. Failures are sampled with a uniform hash, so the
     # intact time must be that of the unweighted variant, `plain`.
     tuning = tune_queue_pairs(instance)
-    if tuning is not None:
-        tuning = tuning.plain
+    ecmp = None if tuning is None else tuning.plain
 
     if uses_ecmp(plan):
         lines = ["The plan leaves flows to ECMP, so the job needs the export `nccl-env` too."]
-        lines.append(sentence(plan.queue_pairs, time, is_pinned=True))
+        lines.append(_sentence(instance, plan, plan.queue_pairs, time, follows_plan=True))
     else:
-        # This plan hashes no flow until a link fails, so its intact time is the same with any
-        # number of queue pairs. The time after a failure is given for one, and for the tuned
-        # number.
-        single = after_failure([1] * len(instance.view.steps), is_pinned=True)
-        lines = [f"Plan, one connection per flow: {format_time(instance, time)}; {single}."]
-        if tuning is not None:
-            lines.append(sentence(tuning.count, time, is_pinned=True))
+        # This plan hashes no flow until a link fails, so `time` holds for any number of queue
+        # pairs. The time after a failure is given for one, and for the number that suits ECMP.
+        one_per_flow: list[PerFlow] = [1] * len(instance.view.steps)
+        failed = _after_failure(instance, plan, one_per_flow, follows_plan=True)
+        lines = [f"Plan, one connection per flow: {format_time(instance, time)}; {failed}."]
+        if ecmp is not None:
+            lines.append(_sentence(instance, plan, ecmp.count, time, follows_plan=True))
 
-    if tuning is not None and with_ecmp:
-        lines.append(sentence(tuning.count, tuning.time, is_pinned=False))
+    if ecmp is not None and with_ecmp:
+        lines.append(_sentence(instance, plan, ecmp.count, ecmp.time, follows_plan=False))
     return [*lines, "Nothing is replanned. Hashed times are means of samples."]
 
 
+def _sentence(
+    instance: FlowSplitting,
+    plan: FabricPlan,
+    queue_pairs: int,
+    intact_time: float,
+    *,
+    follows_plan: bool,
+) -> str:
+    """Return the times of the plan or of ECMP with so many queue pairs per connection."""
+    name = "Plan" if follows_plan else "ECMP"
+    setting = f"NCCL_IB_QPS_PER_CONNECTION={queue_pairs}"
+
+    # NCCL opens one or more connections per flow, and each of their queue pairs is hashed.
+    subflow_counts = [queue_pairs * connections for connections in nccl_connections(instance)]
+    failed = _after_failure(instance, plan, subflow_counts, follows_plan=follows_plan)
+    return f"{name} with {setting}: {format_time(instance, intact_time)}; {failed}."
+
+
+def _after_failure(
+    instance: FlowSplitting, plan: FabricPlan, subflow_counts: list[PerFlow], *, follows_plan: bool
+) -> str:
+    """Return the result of `worst_failure` in words."""
+    time, tried = worst_failure(instance.view, plan, subflow_counts, follows_plan=follows_plan)
+    text = format_time(instance, time) if np.isfinite(time) else "no path"
+    return f"after the worst link failure ({tried:,} tried), {text}"
+
+
 def worst_failure(
-    view: View, plan: FabricPlan, subflows: list[PerFlow], *, is_pinned: bool
+    view: View, plan: FabricPlan, subflow_counts: list[PerFlow], *, follows_plan: bool
 ) -> tuple[float, int]:
     """Return the mean completion time after the worst failure, and the number of links tried.
 
@@ -93,12 +104,12 @@ def worst_failure(
 
     Parameters
     ----------
-    subflows
+    subflow_counts
         For each step of the workload, the number of equal subflows of a hashed flow.
-    is_pinned
+    follows_plan
         Whether switches keep the plan's next hops where they can. If not, all flows are hashed.
     """
-    failures = _FailureSampler(view, plan, subflows, is_pinned=is_pinned)
+    failures = _FailureSampler(view, plan, subflow_counts, follows_plan=follows_plan)
     link_load, hashed_subflows = failures.intact_loads()
     links = _links_by_risk(failures.fabric, link_load)
 
@@ -120,20 +131,20 @@ class _FailureSampler:
     """Samples the workload on a fabric with one failed link; see `worst_failure` for arguments."""
 
     def __init__(
-        self, view: View, plan: FabricPlan, subflows: list[PerFlow], *, is_pinned: bool
+        self, view: View, plan: FabricPlan, subflow_counts: list[PerFlow], *, follows_plan: bool
     ) -> None:
         assert view.fabric is not None
         self.fabric = view.fabric
         self._view = view
-        self._subflows = subflows
-        self._is_pinned = is_pinned
+        self._counts = subflow_counts
+        self._follows_plan = follows_plan
         self._rng = np.random.default_rng(0)
 
         self._next_hops = next_hops(view, plan)
         self._routes = Routes(self.fabric)
         listings = list_subflows(view, pinned_part(plan) if uses_ecmp(plan) else plan)
         self._pinned = [listing.routed(self._routes) for listing in listings]
-        """The subflows that the plan pins, in each step."""
+        """For each step, the subflows to which the plan gives a fixed path."""
 
     def intact_loads(self) -> tuple[FloatArray, int]:
         """Return the plan's mean loads without a failure, and the number of its hashed subflows.
@@ -143,7 +154,7 @@ class _FailureSampler:
         routes = self._routes
         load = np.zeros(len(routes.rate))
         hashed_subflows = 0
-        for step, pinned, count in zip(self._view.steps, self._pinned, self._subflows, strict=True):
+        for step, pinned, count in zip(self._view.steps, self._pinned, self._counts, strict=True):
             # `Forwarding` keeps the pinned paths that work, and hashes every other flow.
             intact = Forwarding(Routes(self.fabric, step.flows), pinned, self._next_hops, count)
             load += step.repeat * intact.mean_loads()
@@ -155,8 +166,8 @@ class _FailureSampler:
 
     def work_per_sample(self, hashed_subflows: int) -> int:
         """Estimate the links and subflows that one sample of all steps visits."""
-        steps = zip(self._view.steps, self._subflows, strict=True)
-        if not self._is_pinned:
+        steps = zip(self._view.steps, self._counts, strict=True)
+        if not self._follows_plan:
             sampler_work = sum(Sampler(self._view, step).work(count) for step, count in steps)
             return _SAMPLER_WORK_FACTOR * sampler_work
 
@@ -171,18 +182,18 @@ class _FailureSampler:
     def mean_time(self, link: int, samples: int, first_sample: int = 0) -> float:
         """Return the mean completion time without a link; infinite if a flow then has no path.
 
-        The samples of a pinned plan are reproducible by number, and start at `first_sample`.
+        If switches follow the plan, samples are reproducible by number, from `first_sample` on.
         """
         fabric = self._without_link(link)
         failed_view = replace(self._view, fabric=fabric)
 
         total = 0.0
-        for step, pinned, count in zip(self._view.steps, self._pinned, self._subflows, strict=True):
+        for step, pinned, count in zip(self._view.steps, self._pinned, self._counts, strict=True):
             routes = Routes(fabric, step.flows)
             if len(routes.cut_off()):
                 return np.inf
 
-            if self._is_pinned:
+            if self._follows_plan:
                 forwarding = Forwarding(routes, pinned, self._next_hops, count)
                 link_times = forwarding.times(samples, first_sample)
             else:
@@ -196,11 +207,12 @@ class _FailureSampler:
     def _without_link(self, link: int) -> Fabric:
         """Return the fabric in which a link is down in both directions."""
         rate = np.array([self.fabric.up, self.fabric.down])
-        rate.reshape(2, -1)[:, link] = 0.0
+        leaf, spine, parallel_link = np.unravel_index(link, self.fabric.up.shape)
+        rate[:, leaf, spine, parallel_link] = 0.0
 
         # On two tiers, the ECMP sampler expects the working ones of parallel links first.
-        if not self._is_pinned and not self.fabric.is_tiered:
-            rate = -np.sort(-rate)
+        if not self._follows_plan and not self.fabric.is_tiered:
+            rate = -np.sort(-rate)  # Descending, along the axis of the parallel links.
 
         up, down = rate
         return replace(self.fabric, up=up, down=down)
@@ -216,7 +228,11 @@ def _links_by_risk(fabric: Fabric, load: FloatArray) -> IntArray:
     leaf_load = load.sum(axis=2, keepdims=True)
     remaining_rate = rate.sum(axis=2, keepdims=True) - rate
     with np.errstate(divide="ignore", invalid="ignore"):
-        up_risk, down_risk = load / rate + leaf_load / remaining_rate
+        link_time = load / rate
+        leaf_time_without_link = leaf_load / remaining_rate
+        up_risk, down_risk = link_time + leaf_time_without_link
+    risk = np.fmax(up_risk, down_risk).ravel()
 
-    links = np.argsort(-np.fmax(up_risk, down_risk).ravel(), kind="stable")
-    return np.asarray(links[fabric.up.flat[links] > 0])
+    links = np.argsort(-risk, kind="stable")
+    is_working = fabric.up.flat[links] > 0
+    return np.asarray(links[is_working])

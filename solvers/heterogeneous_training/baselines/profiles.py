@@ -50,7 +50,9 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
 Split = Callable[[View, Configuration, list[Place]], list[int]]
 """A rule that returns the layer count of each stage, given the places of the stages."""
 _POOL_STEPS = STEPS_PER_SECOND
-"""Effort of the beam search on each cluster, in the comparison of a headline."""
+"""The effort that `best_pool_plan` spends on each cluster: about a second."""
+_CLOSED_FORM_CUTOFF_FACTOR = 2
+"""A plan's true time is seldom more than this many times its closed-form estimate."""
 
 
 def holmes(instance: HeterogeneousTraining, run: Run) -> Answer:
@@ -95,6 +97,36 @@ def _split_by_speed(view: View, config: Configuration, places: list[Place]) -> l
     return layers
 
 
+def _places_in_listed_order(
+    view: View, config: Configuration, tensor: int, may_mix: bool
+) -> list[Place] | None:
+    """Give each stage the next free GPUs, cluster after cluster; `None` if they run out."""
+    min_gpus = tensor if may_mix else tensor * config.data
+    usable_clusters = [
+        index
+        for index in view.alive
+        if view.clusters[index].gpus >= min_gpus
+        and not view.cannot_run(index, tensor, config.micro_batch)
+    ]
+    if not usable_clusters:
+        return None
+
+    # `Placements` offers the possible places of one stage after another. It may also offer to
+    # spread every stage over the same clusters, which a rule never does; `stages=1` prevents that.
+    placements = Placements(view, (tensor,), config.data, usable_clusters)
+    offers = placements.first(stages=1)
+
+    places = []
+    for _ in range(config.stages):
+        allowed = (offer for offer in offers if may_mix or len(offer.place.parts) == 1)
+        taken = next(allowed, None)
+        if taken is None:
+            return None
+        places.append(taken.place)
+        offers = placements.after(taken)
+    return places
+
+
 def _plan_in_listed_order(
     view: View, config: Configuration, split: Split, may_mix: bool
 ) -> PipelinePlan | None:
@@ -104,28 +136,9 @@ def _plan_in_listed_order(
     """
     (tensor,) = config.tensors
     (recompute,) = config.recomputes
-    min_gpus = tensor if may_mix else tensor * config.data
-    usable_clusters = [
-        index
-        for index in view.alive
-        if view.clusters[index].gpus >= min_gpus
-        and not view.cannot_run(index, tensor, config.micro_batch)
-    ]
-
-    # Each stage takes the first place that is offered after the previous stage. Asking for the
-    # start of a one-stage pipeline leaves out the placements in which all stages are mixed alike.
-    placements = Placements(view, (tensor,), config.data, usable_clusters)
-    options = placements.first(1)
-    places = []
-    for _ in range(config.stages):
-        allowed = (option for option in options if may_mix or len(option.place.parts) == 1)
-        state = next(allowed, None)
-
-        # `Placements` takes an empty list of clusters as no restriction, so that is tested here.
-        if state is None or not usable_clusters:
-            return None
-        places.append(state.place)
-        options = placements.after(state)
+    places = _places_in_listed_order(view, config, tensor, may_mix)
+    if places is None:
+        return None
 
     layers = split(view, config, places)
     if min(layers) < config.interleave:  # Every chunk of a stage needs a layer.
@@ -160,8 +173,8 @@ def _by_rule(instance: HeterogeneousTraining, run: Run, split: Split, *, may_mix
     first_plan: PipelinePlan | None = None  # Returned if no plan of the rule is feasible.
     with contextlib.suppress(StoppedError):
         search.list_configs()
-        for bound, config in sorted(search.configs, key=pipeline_length_class):
-            if bound >= search.objective:
+        for lower_bound, config in sorted(search.configs, key=pipeline_length_class):
+            if lower_bound >= search.objective:
                 continue
 
             for tensor, recompute in product(config.tensors, config.recomputes):
@@ -223,8 +236,8 @@ def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:
 def best_pool_plan(instance: HeterogeneousTraining) -> PipelinePlan | None:
     """Return the best plan inside one cluster (pool) that a brief search finds, or `None`.
 
-    Unlike `single_cluster`, it starts from the pooled relaxation, which is quick at every size.
-    The clusters are searched in the order of their lower bounds.
+    Unlike `single_cluster`, it first takes a plan from a relaxation that is quick at every size,
+    and then tries to improve on it. The clusters are searched in the order of their lower bounds.
     """
     restricted = [on_clusters(instance, {index}) for index in instance.view.alive]
     bounds = [least_work_bound(alone.view) for alone in restricted]
@@ -238,34 +251,44 @@ def best_pool_plan(instance: HeterogeneousTraining) -> PipelinePlan | None:
         search = ProfileSearch(restricted[index], Run())
         search.solution, search.objective = best_plan, best_time  # Only a faster plan matters.
         search.run_stages(solve_pooled_relaxation, list_open_configs)
-        search_configs(search, orders=[None], effort=_POOL_STEPS)
+        any_cluster_order = None
+        search_configs(search, orders=[any_cluster_order], effort=_POOL_STEPS)
         best_plan, best_time = search.solution, search.objective
     return best_plan
 
 
 class _ClosedFormSearch(ProfileSearch):
-    """A search that ranks plans by the closed form, and simulates only those that it keeps."""
+    """A search that ranks plans by the closed form, and simulates only those that it keeps.
+
+    It builds a stage graph for each configuration, whose paths are the plans that may beat a
+    cutoff, and looks for the best path by beam search.
+    """
 
     best_estimate = math.inf
+    """The closed-form time of the best plan, whose true time is `objective`."""
 
     @property
     def cutoff(self) -> float:
         return self.best_estimate
 
     def search_config(self, config: Configuration, cutoff: float, order: Order) -> None:
-        # Stage graphs prune by true times; the closed form is seldom below half of them.
-        super().search_config(config, 2 * cutoff, order)
+        # `cutoff` is an estimate, but a stage graph prunes by true times, which may be longer.
+        super().search_config(config, _CLOSED_FORM_CUTOFF_FACTOR * cutoff, order)
 
     def search_graph(self, graph: StageGraph) -> None:
         """Keep the graph's best plan by the closed form, if its estimate is the lowest so far."""
-        trail, estimates = beam_search(graph, self.tick, is_closed_form=True)
-        if len(estimates) and estimates[0] < self.best_estimate:
-            best_trail = trail[:, :, :1]  # The last axis lists the plans, the best first.
-            time = float(graph.paths.times(graph.suffixes(best_trail), self.tick)[0])
-            if math.isfinite(time):
-                self.best_estimate = estimates[0]
-                self.objective = time
-                self.solution = graph.plan(trail, 0)
+        # The last axis of `plans` runs over the plans that were found, the best first.
+        plans, estimates = beam_search(graph, self.tick, is_closed_form=True)
+        is_improvement = len(estimates) > 0 and estimates[0] < self.best_estimate
+        if not is_improvement:
+            return
+
+        costs_of_best = graph.suffixes(plans[:, :, :1])  # Those of its stages and transfers.
+        true_time = float(graph.paths.times(costs_of_best, self.tick)[0])
+        if math.isfinite(true_time):
+            self.best_estimate = estimates[0]
+            self.objective = true_time
+            self.solution = graph.plan(plans, 0)
 
 
 def closed_form(instance: HeterogeneousTraining, run: Run) -> Answer:

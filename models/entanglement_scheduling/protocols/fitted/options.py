@@ -301,7 +301,7 @@ def _criteria(
 
 
 def _winners_by_period(period: IntArray, criteria: list[NDArray[Any]]) -> list[list[int]]:
-    """Return for each period the protocol that wins by each criterion; the first one breaks ties.
+    """Return for each period the protocol that wins by each criterion; `criteria[0]` breaks ties.
 
     For example, protocols with the periods [8, 4, 8] and the single criterion [5, 9, 2] give
     [[1], [2]]: protocol 1 wins in the period 4, and protocol 2 in the period 8.

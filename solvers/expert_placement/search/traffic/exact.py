@@ -76,23 +76,27 @@ def viterbi(view: View, run: Run) -> Answer:
         min_utilisation = states.min_utilisation()
         return infeasible_answer(int(np.where(is_infeasible, min_utilisation, -1).argmax()))
 
-    # Under `fan_out` the layers are independent, so there are no transitions between them.
+    # Under `fan_out` the layers are independent, so no layer's cost depends on the one before.
     is_chain = view.fields.objective != "fan_out"
-    transitions = view.layers - 1 if is_chain else 0
-    for layer in range(transitions):
+    layers_with_successor = range(view.layers - 1 if is_chain else 0)
+
+    # Forward pass: add the cost of the cheapest path into each orbit.
+    for layer in layers_with_successor:
         if run.stopping():
             break
-        cost_so_far = path_cost[layer, states.orbit]
+        cost_by_state = path_cost[layer, states.orbit]
         blocks = states.transition_costs(layer, targets=states.representatives)
-        cheapest = [(block + cost_so_far).min(axis=1) for block in blocks]
+        cheapest = [(block + cost_by_state).min(axis=1) for block in blocks]
         path_cost[layer + 1] += np.concatenate(cheapest)
     is_complete = not run.stopping()
 
-    # After a stop, the backtracking is merely greedy in the layers that were not reached.
+    # Backward pass: start from each layer's cheapest state, and then replace it by the best
+    # predecessor of the next layer's state. After a stop, this is greedy in the layers not reached.
     path = states.representatives[path_cost.argmin(axis=1)]
-    for layer in reversed(range(transitions)):
+    for layer in reversed(layers_with_successor):
         (block,) = states.transition_costs(layer, targets=path[[layer + 1]])
-        path[layer] = (block[0] + path_cost[layer, states.orbit]).argmin()
+        cost_to_successor = block[0]
+        path[layer] = (cost_to_successor + path_cost[layer, states.orbit]).argmin()
 
     # A placement marks an empty slot with -1.
     placed = np.where(states.experts[path] < view.experts, states.experts[path], -1)
@@ -117,8 +121,9 @@ class PartitionStates:
     @functools.cached_property
     def holds(self) -> FloatArray:
         """[states, G, E]: 1 where a GPU holds an expert, else 0."""
-        # The numbers of experts and of empty slots together run up to `width`, which is G c.
-        holds = np.zeros((*self.experts.shape[:2], self.view.width))
+        # The numbers of the experts and of the empty slots together run up to G c.
+        total_slots = self.view.width
+        holds = np.zeros((*self.experts.shape[:2], total_slots))
         np.put_along_axis(holds, self.experts, 1.0, axis=2)
         return np.ascontiguousarray(holds[:, :, : self.view.experts])
 
@@ -133,27 +138,12 @@ class PartitionStates:
         gpu_loads = holds @ view.profile.loads[layer]
         is_infeasible = (gpu_loads > view.load_cap[layer] * view.speed).any(axis=1)
         if view.allowed is not None:
-            is_infeasible |= (holds > view.allowed[layer]).any(axis=(1, 2))
+            breaks_pin = (holds > 0) & ~view.allowed[layer]
+            is_infeasible |= breaks_pin.any(axis=(1, 2))
+
         costs = np.where(is_infeasible, np.inf, 0.0)
-        if view.fields.objective != "fan_out":
-            return costs
-
-        # Sets of experts are bit masks, and tokens with the same set are counted together. A token
-        # with fewer experts than others is padded with -1, which selects the appended zero.
-        expert_bits = 1 << np.arange(view.experts)
-        chosen_experts = view.profile.records[:, layer]  # [tokens, experts per token]
-        token_masks = np.append(expert_bits, 0)[chosen_experts].sum(axis=1)
-        distinct_masks, tokens = np.unique(token_masks, return_counts=True)
-
-        # A token reaches a part, which is a GPU or a node, if their sets of experts intersect.
-        gpu_masks = holds @ expert_bits
-        for part_cost, part_of_gpu in view.fan_out_levels:
-            is_in_part = np.eye(part_of_gpu.max() + 1)[part_of_gpu]  # [G, parts]
-            fan_outs = []
-            for part_masks in (gpu_masks @ is_in_part).astype(np.int64):
-                is_reached = (part_masks[:, None] & distinct_masks) > 0
-                fan_outs.append((is_reached @ tokens).sum())
-            costs += part_cost * np.array(fan_outs)
+        if view.fields.objective == "fan_out":
+            costs += _fan_out_costs(view, layer, holds)
         return costs
 
     def transition_costs(self, layer: int, targets: IntArray) -> Iterator[FloatArray]:
@@ -165,25 +155,12 @@ class PartitionStates:
         view = self.view
         holds = self.holds
         counts = view.profile.transitions[layer]
+        block_costs = _affinity_costs if view.fields.objective == "affinity" else _max_link_costs
         block_rows = max(MIN_BLOCK_ROWS, BLOCK_ENTRIES // len(holds))
 
         for first in range(0, len(targets), block_rows):
-            # `received` [targets, G, E] counts a GPU's tokens from each expert of the layer before.
             received = holds[targets[first : first + block_rows]] @ counts.T
-            if view.fields.objective == "affinity":
-                # `expert_costs` [targets, G, E] is the cost of an expert's outgoing tokens if it is
-                # on a given GPU. A state's cost sums the entries for which its `holds` is 1.
-                expert_costs = view.distance @ received
-                yield expert_costs.reshape(len(received), -1) @ holds.reshape(len(holds), -1).T
-                continue
-
-            # Under `max_link`, take the maximum over all pairs of GPUs at a non-zero distance.
-            costliest = np.zeros((len(received), len(holds)))
-            for sender, receiver in np.argwhere(view.distance):
-                distance = view.distance[sender, receiver]
-                link_costs = distance * received[:, receiver] @ holds[:, sender].T
-                np.maximum(costliest, link_costs, out=costliest)
-            yield costliest
+            yield block_costs(view, holds, received)
 
     def min_utilisation(self) -> FloatArray:
         """Return [L]: the busiest GPU's load relative to the load cap, in a layer's best state."""
@@ -191,6 +168,54 @@ class PartitionStates:
         loads = view.profile.loads / np.maximum(view.load_cap, 1e-300)[:, None]
         utilisation = self.holds[self.representatives] @ loads.T / view.speed[:, None]
         return np.asarray(utilisation.max(axis=1).min(axis=0))
+
+
+def _affinity_costs(view: View, holds: FloatArray, received: FloatArray) -> FloatArray:
+    """Return [targets, states]: the tokens between two layers, weighted by their distance.
+
+    `holds` [states, G, E] describes the earlier layer. `received` [targets, G, E] counts the tokens
+    that each GPU of the later layer receives from each expert of the earlier one.
+    """
+    # [targets, G, E]: the cost of an expert's outgoing tokens if it is on a given GPU. A state's
+    # cost sums the entries for which its `holds` is 1.
+    expert_costs = view.distance @ received
+    return expert_costs.reshape(len(received), -1) @ holds.reshape(len(holds), -1).T
+
+
+def _max_link_costs(view: View, holds: FloatArray, received: FloatArray) -> FloatArray:
+    """Return [targets, states]: as `_affinity_costs`, but only for the costliest pair of GPUs."""
+    costliest = np.zeros((len(received), len(holds)))
+    for sender, receiver in np.argwhere(view.distance):
+        distance = view.distance[sender, receiver]
+        link_costs = distance * received[:, receiver] @ holds[:, sender].T
+        np.maximum(costliest, link_costs, out=costliest)
+    return costliest
+
+
+def _fan_out_costs(view: View, layer: int, holds: FloatArray) -> FloatArray:
+    """Return the cost of the GPUs and nodes that a layer's tokens reach, in each state of `holds`.
+
+    Sets of experts are bit masks. A token with the experts 0 and 2 (0b101) reaches a GPU with the
+    experts 1 and 2 (0b110), because the masks intersect. The same holds for a node.
+    """
+    expert_bits = 1 << np.arange(view.experts)
+    gpu_masks = holds @ expert_bits
+
+    # Tokens with the same set are counted together. Padding is -1, and selects the appended zero.
+    chosen_experts = view.profile.records[:, layer]  # [tokens, experts per token]
+    token_masks = np.append(expert_bits, 0)[chosen_experts].sum(axis=1)
+    distinct_masks, token_counts = np.unique(token_masks, return_counts=True)
+
+    costs = np.zeros(len(holds))
+    for part_cost, part_of_gpu in view.fan_out_levels:  # The parts are the GPUs, or the nodes.
+        is_in_part = np.eye(part_of_gpu.max() + 1)[part_of_gpu]  # [G, parts]
+        masks_by_state = (gpu_masks @ is_in_part).astype(np.int64)  # [states, parts]
+        fan_outs = []
+        for part_masks in masks_by_state:
+            is_reached = (part_masks[:, None] & distinct_masks) > 0
+            fan_outs.append((is_reached @ token_counts).sum())
+        costs += part_cost * np.array(fan_outs)
+    return costs
 
 
 def all_states(view: View) -> PartitionStates:

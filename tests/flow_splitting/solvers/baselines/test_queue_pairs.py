@@ -307,7 +307,7 @@ def test_a_ring_keeps_its_connections_after_a_link_failure(is_pinned):
         jobs = [*others, {"name": "ring", "collective": STRIPED}]
         instance = load(FABRIC, jobs=jobs, routes="per_target")
         plan, subflows = pl.solve(instance).plan, ecmp.nccl_connections(instance)
-        return worst_failure(instance.view, plan, subflows, is_pinned=is_pinned)[0]
+        return worst_failure(instance.view, plan, subflows, follows_plan=is_pinned)[0]
 
     probe = {"name": "probe", "flows": [{"from": "host0", "to": "host1", "size": "1 B"}]}
     assert time(probe) == pytest.approx(time(), rel=0.04)

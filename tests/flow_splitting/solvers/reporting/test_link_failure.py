@@ -77,7 +77,7 @@ def test_the_worst_failure_equals_an_enumeration(spines, lanes, absent, is_pinne
         if not absent or (leaf, spine, lane) != (1, 0, lanes - 1)
     ]
     exact = enumerated(cables, list(part_rows(instance, plan)), is_pinned=is_pinned)
-    time, tried = worst_failure(instance.view, plan, [1], is_pinned=is_pinned)
+    time, tried = worst_failure(instance.view, plan, [1], follows_plan=is_pinned)
     assert tried == len(cables)
     assert time == pytest.approx(exact, rel=0.03)
 
@@ -85,7 +85,9 @@ def test_the_worst_failure_equals_an_enumeration(spines, lanes, absent, is_pinne
 def test_a_displaced_flow_of_a_full_ring_shares_a_link():
     ring = {"collective": RING | {"size": "16 GB"}}
     instance, plan = solved(ring, leaves=4, spines=4, hosts_per_leaf=4, nic_rate="1 GB/s")
-    assert worst_failure(instance.view, plan, [1] * len(instance.view.steps), is_pinned=True) == (
+    assert worst_failure(
+        instance.view, plan, [1] * len(instance.view.steps), follows_plan=True
+    ) == (
         pytest.approx(2),
         16,
     )
@@ -94,7 +96,7 @@ def test_a_displaced_flow_of_a_full_ring_shares_a_link():
 def test_steps_add_up_and_none_is_faster_than_its_nics():
     ring = {"collective": RING | {"size": "6 GB", "step": None}}
     instance, plan = solved(ring, spines=2, nic_rate="0.25 GB/s")
-    assert worst_failure(instance.view, plan, [1] * len(instance.view.steps), is_pinned=True)[
+    assert worst_failure(instance.view, plan, [1] * len(instance.view.steps), follows_plan=True)[
         0
     ] == pytest.approx(5 * 4)
 
@@ -104,7 +106,9 @@ def test_a_flow_keeps_the_plane_that_its_host_chose():
     flows = listed([(n, n + 4, 1) for n in range(4)])
     planes = {"planes": {"count": 2}, "nic_rate": "100 GB/s"}
     instance, plan = solved(flows, leaves=2, spines=2, hosts_per_leaf=4, **planes)
-    assert worst_failure(instance.view, plan, [1] * len(instance.view.steps), is_pinned=True) == (
+    assert worst_failure(
+        instance.view, plan, [1] * len(instance.view.steps), follows_plan=True
+    ) == (
         pytest.approx(2),
         8,
     )
@@ -113,7 +117,7 @@ def test_a_flow_keeps_the_plane_that_its_host_chose():
 def test_the_only_link_leaves_no_path():
     instance, plan = solved(listed(FLOWS), spines=1)
     assert (
-        worst_failure(instance.view, plan, [1] * len(instance.view.steps), is_pinned=True)[0]
+        worst_failure(instance.view, plan, [1] * len(instance.view.steps), follows_plan=True)[0]
         == math.inf
     )
 
@@ -123,7 +127,9 @@ def test_a_large_fabric_tries_the_leaf_with_the_fewest_links_first(monkeypatch):
     flows = listed([(0, 2, 1), (1, 3, 1), (4, 0, 1), (5, 1, 1)])
     instance, plan = solved(flows, spines=4, failed_links=failed)
     monkeypatch.setattr("planner.solvers.flow_splitting.reporting.link_failure.MAX_WORK", 1)
-    assert worst_failure(instance.view, plan, [1] * len(instance.view.steps), is_pinned=True) == (
+    assert worst_failure(
+        instance.view, plan, [1] * len(instance.view.steps), follows_plan=True
+    ) == (
         pytest.approx(2),
         1,
     )
@@ -134,5 +140,5 @@ def test_queue_pairs_spread_a_displaced_flow_of_the_plan(monkeypatch):
     monkeypatch.setattr(f"{worst_failure.__module__}.MAX_SAMPLES", 100)
     ring = {"collective": RING | {"size": "16 GB"}}
     instance, plan = solved(ring, leaves=4, spines=4, hosts_per_leaf=4, nic_rate="1 GB/s")
-    time, _ = worst_failure(instance.view, plan, [256], is_pinned=True)
+    time, _ = worst_failure(instance.view, plan, [256], follows_plan=True)
     assert 4 / 3 < time < 1.4
