@@ -4,11 +4,8 @@ A `cluster` lists pools of nodes with their NICs, and the fabrics that these con
 runs on the fastest fabric that all its nodes share, and each of its NICs becomes a host of the
 topology. Line rates are multiplied by the NICs' efficiency, so the topology holds payload rates.
 
-The derived fields are added to an `Expansion`, with notes for the user and, for error messages, the
-field of `cluster` that each comes from. `given` is what the user wrote in the instance.
-
-A fabric is cabled if it lists its own hosts. With rails, the k-th NIC of every node connects to a
-leaf of rail k. The scale-up rate is that of the links within a node (NVLink).
+The derived fields are added to an `Expansion`, with notes for the user. Throughout, `given` is what
+the user wrote in the instance, and `topology` is the field that is being derived.
 """
 
 import functools
@@ -44,7 +41,7 @@ _LINK_RATES = ("link_rate", "core_rate", "up_rate", "down_rate", "rate", "nic_ra
 _WITHOUT_RATES = ("hosts", "servers", "nodes", "forwarding")
 """Long fields whose keys are the user's names, and which are not searched for rates."""
 _RATE = TypeAdapter[float](LinkRate)
-_ALTERNATIVES = {
+_EXCLUDED_BY = {
     "hosts": ("hosts", "servers", "host_rates"),
     "hosts_per_leaf": ("hosts", "servers", "host_rates"),
     "spines": ("spine_groups",),
@@ -81,7 +78,8 @@ def topology_of(
     fabric = cluster.fabrics.get(nic.fabric) or _non_blocking(expansion, nic)
 
     efficiency = payload_share(cluster)
-    topology = _achieved(fabric.model_dump(mode="json", exclude_defaults=True), efficiency)
+    fabric_fields = fabric.model_dump(mode="json", exclude_defaults=True)
+    topology = _with_payload_rates(fabric_fields, efficiency)
     if nic.protocol == "ib":
         topology["protocol"] = "ib"
     if efficiency < 1 and notes_rate:
@@ -90,42 +88,42 @@ def topology_of(
             "rate: the NICs' `efficiency` for large transfers."
         )
 
-    # Rails in the user's own `topology` decide how the hosts are wired.
-    if isinstance(rails := given_at(given, "topology.rails"), dict):
-        fabric = fabric.model_copy(update={"rails": rails})
+    # With rails, the k-th NIC of every node connects to a leaf of rail k. If the user's own
+    # `topology` has rails, the hosts are wired to those.
+    if isinstance(given_rails := given_at(given, "topology.rails"), dict):
+        fabric = fabric.model_copy(update={"rails": given_rails})
         topology.setdefault("rails", {})
 
-    training = given_at(given, "workload.training")
-    is_training = isinstance(training, Mapping)
+    # Find the ports of each of the job's nodes.
     nodes = job_nodes(cluster)
-
-    # A fabric that lists its hosts is used as it is cabled; otherwise the pools fill its leaves.
     servers: dict[str, tuple[str, ...]] = {}
     cabled = fabric.cabled
     if cabled is not None:
+        # The fabric lists its hosts, and is used as it is cabled.
         servers = {node: cabled.ports[node] for node in nodes}
-        # The links of a graph include those of its hosts. Other fabrics need a NIC rate.
-        if fabric.kind != "graph" and topology.get("nic_rate") is None:
+        if _lacks_nic_rate(fabric, topology):
             topology |= _pool_rates(cluster, nic, servers, efficiency, topology)
-        rail_count = max(map(len, cabled.ports.values()))
-        _add_servers(expansion, topology, pools, nic, rail_count, given)
+        _complete_rails(topology, pools, rail_count=max(map(len, cabled.ports.values())))
+        expansion.notes += _intra_node_notes(topology, pools, nic, given)
     elif fabric.kind == "graph":
         expansion.notes.append("A `graph` is used as written: the pools add no hosts to it.")
     else:
-        # A training job keeps the order of its nodes; other workloads rank them pool by pool.
-        ranked = nodes if is_training else [host for pool in pools for host in pool.host_names]
-        servers = {node: tuple(device_names([node], nic.count)) for node in ranked}
-        topology["hosts"] = hosts_by_leaf(cluster, _with_own_leaves(fabric, given), nic)
+        # The NICs of the pools fill the leaves.
+        ranked_nodes = _in_rank_order(nodes, pools, given)
+        servers = {node: tuple(device_names([node], nic.count)) for node in ranked_nodes}
+        topology["hosts"] = hosts_by_leaf(cluster, _with_given_leaves(fabric, given), nic)
         topology.pop("hosts_per_leaf", None)
         topology["nic_rate"] = quantity(nic.bandwidth * efficiency, RATE)
-        if is_training and nic.count > 1:
+        if _is_training(given) and nic.count > 1:
             topology["servers"] = {node: list(ports) for node, ports in servers.items()}
-        _add_servers(expansion, topology, pools, nic, nic.count, given)
+
+        _complete_rails(topology, pools, rail_count=nic.count)
+        expansion.notes += _intra_node_notes(topology, pools, nic, given)
         _drop_foreign_ports(topology, cluster, nic)
 
     topology = _without_excluded(topology, given)
     expansion.fields["topology"] = topology
-    if is_training and "hosts" in topology and "hosts" not in training:
+    if "hosts" in topology and _is_training_without_hosts(given):
         expansion.fields["workload"] = {"training": {"hosts": nodes}}
 
     _add_sources(expansion, cluster, nic)
@@ -134,9 +132,35 @@ def topology_of(
     return JobFabric(servers, is_cabled=cabled is not None)
 
 
+def _is_training(given: Mapping[str, Any]) -> bool:
+    """Return whether the workload is a training job."""
+    return isinstance(given_at(given, "workload.training"), Mapping)
+
+
+def _is_training_without_hosts(given: Mapping[str, Any]) -> bool:
+    """Return whether the workload is a training job that does not name its hosts."""
+    return _is_training(given) and "hosts" not in given_at(given, "workload.training")
+
+
+def _in_rank_order(
+    nodes: list[str], pools: tuple[Pool, ...], given: Mapping[str, Any]
+) -> list[str]:
+    """Return the `nodes` of a training job as they are; other workloads rank them pool by pool."""
+    if _is_training(given):
+        return nodes
+    return [host for pool in pools for host in pool.host_names]
+
+
+def _lacks_nic_rate(fabric: Fabric, topology: Mapping[str, Any]) -> bool:
+    """Return whether a fabric that lists its hosts says nothing about the rate of their NICs."""
+    if fabric.kind == "graph":
+        return False  # The links of a graph include those of its hosts.
+    return topology.get("nic_rate") is None
+
+
 def _without_excluded(topology: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the derived topology without the fields that the user's own ones exclude."""
-    for written, excluded in _ALTERNATIVES.items():
+    for written, excluded in _EXCLUDED_BY.items():
         if given_at(given, f"topology.{written}") is not None:
             topology = {key: value for key, value in topology.items() if key not in excluded}
     return topology
@@ -157,14 +181,14 @@ def _add_sources(expansion: Expansion, cluster: Cluster, nic: PoolNic) -> None:
     }
     expansion.sources["workload"] = "cluster"
 
-    written = {}
+    fabric_fields = {}
     if (fabric := cluster.fabrics.get(nic.fabric)) is None:
         expansion.sources |= {"topology": "cluster", "topology.link_rate": nic_rate}
     else:
         expansion.sources["topology"] = f'cluster.fabrics["{nic.fabric}"]'
-        written = fabric.model_dump(exclude_defaults=True)
+        fabric_fields = fabric.model_dump(exclude_defaults=True)
     for name, source in from_pools.items():
-        if given_at(written, name) is None:
+        if given_at(fabric_fields, name) is None:
             expansion.sources[f"topology.{name}"] = source
 
 
@@ -219,12 +243,12 @@ def _pool_rates(
 
 def _common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...]) -> PoolNic:
     """Return the NICs on the fastest fabric that all the job's nodes have."""
-    select = f"Select one pool with `pool: {pools[0].name}`."
+    select_fix = f"Select one pool with `pool: {pools[0].name}`."
     common = [nic for nic in pools[0].nics if all(nic_on(pool, nic.fabric) for pool in pools)]
     if not common:
-        fix = "Add NICs, for example `nics: [{fabric: ib, profile: NDR, count: 8}]`."
+        add_fix = "Add NICs, for example `nics: [{fabric: ib, profile: NDR, count: 8}]`."
         message = "no fabric connects all nodes of the job"
-        raise ExpansionError("cluster.pools", message, select if len(pools) > 1 else fix)
+        raise ExpansionError("cluster.pools", message, select_fix if len(pools) > 1 else add_fix)
 
     nic = max(common, key=lambda each: each.node_bandwidth * each.large_efficiency)
     if len(common) > 1:
@@ -239,12 +263,12 @@ def _common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...])
     is_cabled = nic.fabric in cluster.fabrics and cluster.fabrics[nic.fabric].lists_hosts
     if len(kinds) > 1 and not is_cabled:
         message = f"this problem needs identical NICs, and the pools differ on `{nic.fabric}`"
-        raise ExpansionError("cluster.pools", message, select)
+        raise ExpansionError("cluster.pools", message, select_fix)
 
     for one, other in itertools.combinations(pools, 2):
         if any(link.down or link.trunk for link in links_between(cluster, one, other, nic.fabric)):
             message = f"a fabric cannot express the link between `{one.name}` and `{other.name}`"
-            fix = f"{select} For flows in a WAN, replace `cluster` by a `topology` of `links`."
+            fix = f"{select_fix} For flows in a WAN, replace `cluster` by a `topology` of `links`."
             raise ExpansionError("cluster.links", message, fix)
     return nic
 
@@ -260,7 +284,7 @@ def _non_blocking(expansion: Expansion, nic: PoolNic) -> Fabric:
     return Fabric.model_validate({"kind": "leaf_spine", **switches, **rails})
 
 
-def _with_own_leaves(fabric: Fabric, given: Mapping[str, Any]) -> Fabric:
+def _with_given_leaves(fabric: Fabric, given: Mapping[str, Any]) -> Fabric:
     """Return the fabric with the user's `topology.leaves`, so that the hosts are wired to those."""
     fields = {"kind": fabric.kind, "leaves": given_at(given, "topology.leaves")}
     try:
@@ -270,8 +294,8 @@ def _with_own_leaves(fabric: Fabric, given: Mapping[str, Any]) -> Fabric:
     return fabric.model_copy(update={"leaves": leaves or fabric.leaves})
 
 
-def _achieved(fields: dict[str, Any], efficiency: float) -> dict[str, Any]:
-    """Return the fields of a fabric with every line rate replaced by what payload achieves."""
+def _with_payload_rates(fields: dict[str, Any], efficiency: float) -> dict[str, Any]:
+    """Return the fields of a fabric with every line rate in them multiplied by `efficiency`."""
 
     @functools.cache
     def scaled(rate: object) -> object:
@@ -285,39 +309,39 @@ def _achieved(fields: dict[str, Any], efficiency: float) -> dict[str, Any]:
         if key in _WITHOUT_RATES:
             return value
         if isinstance(value, dict):
-            is_rates = key == "host_rates"
-            return {name: walk(each, "rate" if is_rates else name) for name, each in value.items()}
+            if key == "host_rates":  # Every value is a rate, and the keys are names of hosts.
+                return {host: walk(each, "rate") for host, each in value.items()}
+            return {name: walk(each, name) for name, each in value.items()}
         if isinstance(value, list):
-            return [walk(each, "") for each in value]
+            return [walk(each, key="") for each in value]  # The entries of a list have no key.
         return scaled(value) if key in _LINK_RATES else value
 
     return {key: walk(value, key) for key, value in fields.items()}
 
 
-def _add_servers(
-    expansion: Expansion,
-    topology: dict[str, Any],
-    pools: tuple[Pool, ...],
-    nic: PoolNic,
-    rail_count: int,
-    given: Mapping[str, Any],
-) -> None:
-    """Add the rate within a node to the rails, and note what of the nodes is not modelled."""
+def _complete_rails(topology: dict[str, Any], pools: tuple[Pool, ...], rail_count: int) -> None:
+    """If there are rails, give them a default count and scale-up rate (that of NVLink)."""
     rails = topology.get("rails")
-    has_collectives = given_at(given, "workload.collective") or given_at(given, "workload.jobs")
-    notes = []
     if isinstance(rails, dict):
         topology["rails"] = {"count": rail_count} | scale_up_of(pools) | rails
-        notes += [note for pool in pools for note in link_notes(pool)]
-    elif nic.count > 1 and pools[0].nodes_per_domain == 1 and not has_collectives:
-        notes.append(
+
+
+def _intra_node_notes(
+    topology: Mapping[str, Any], pools: tuple[Pool, ...], nic: PoolNic, given: Mapping[str, Any]
+) -> list[str]:
+    """Return the notes on how traffic within a node is modelled."""
+    if _is_training(given):
+        return []  # A training job gives its bytes per port, and has no such traffic.
+    if isinstance(topology.get("rails"), dict):
+        return [note for pool in pools for note in link_notes(pool)]
+
+    has_collectives = given_at(given, "workload.collective") or given_at(given, "workload.jobs")
+    if nic.count > 1 and pools[0].nodes_per_domain == 1 and not has_collectives:
+        return [
             "Without `rails`, intra-node traffic is charged to the NICs, so times may be "
             "overestimated."
-        )
-
-    # A training job gives its bytes per port, and has no traffic within a node.
-    if not isinstance(given_at(given, "workload.training"), Mapping):
-        expansion.notes += notes
+        ]
+    return []
 
 
 def scale_up_of(pools: tuple[Pool, ...]) -> dict[str, Any]:
@@ -332,9 +356,9 @@ def _drop_foreign_ports(topology: dict[str, Any], cluster: Cluster, nic: PoolNic
     if not isinstance(ports, list):
         return
 
-    foreign = {host for pool in cluster.pools for host in pool.host_names}
-    foreign -= {host for pool in cluster.selected for host in pool.host_names}
-    names = set(device_names(list(foreign), nic.count))
+    all_nodes = {node for pool in cluster.pools for node in pool.host_names}
+    nodes_of_job = {node for pool in cluster.selected for node in pool.host_names}
+    foreign_nics = set(device_names(list(all_nodes - nodes_of_job), nic.count))
 
-    of_job = [port for port in ports if str(given_at(port, "host")) not in names]
-    topology["planes"]["failed_ports"] = of_job
+    ports_of_job = [port for port in ports if str(given_at(port, "host")) not in foreign_nics]
+    topology["planes"]["failed_ports"] = ports_of_job

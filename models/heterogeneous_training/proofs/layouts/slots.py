@@ -1,25 +1,12 @@
 """Construction of the relaxation behind the period bound: pipeline stages assigned to GPU slots.
 
-The period bound refutes an iteration time T by showing that the stages cannot hold all layers in
-that time. This module computes its coefficients, each at its best case over all placements.
+The bound refutes an iteration time T by showing that the p stages cannot hold all layers in that
+time. The pipeline has m micro-batches, and v chunks (virtual stages) per stage.
 
 Each cluster is divided into *slots* with the GPUs of one stage. The stages are grouped into
 *positions*: the first stage, runs of middle stages, and the last stage. For each slot and position,
 `build_relaxation` computes the time of a stage without layers, its time per layer, and the layers
-that fit into memory. Where layers differ, each kind of layer gets a weight, and these values are
-per unit of weight. Several such weightings are built.
-
-The type of a slot decides how fast its stage can send. A *pure* stage, which lies in one cluster,
-takes an *edge* slot if it must send to another cluster, and otherwise an *inner* slot. A *mixed*
-stage has replicas in several clusters, and takes a mixed slot. It can send over NVLink only if a
-neighbour lies in the same NVLink domains, and is then called *sharing*.
-
-There are p stages, m micro-batches, and v chunks (virtual stages) per stage. *Work* is the time of
-the forward and backward pass of a micro-batch. Each pass of a chunk also has a fixed overhead, the
-*handoff*. The *load* of a stage is its work and its handoffs, plus its transfers if sends *block*,
-that is, if the stage must wait for them. The sum of all loads is the round trip R, and the largest
-is the period q. Once per iteration a stage *closes*, by its gradient synchronisation and optimizer
-step.
+that fit into memory. Each value is the best case over all placements.
 
 Unless noted, arrays are `[type of slot, cluster, variant, part or position, configuration]`, in
 seconds or bytes. A variant is a stage's choice of TP degree and recomputation. The parts are the
@@ -59,6 +46,10 @@ _TINY = 1e-30
 _LAYERS = np.s_[:, :, :, :EMBEDDING]
 """Selects the kinds of layer on the `part` axis."""
 _PART_AXIS = 3
+_ROUNDING = 1e-9
+"""Keeps a quotient that should be an integer from being rounded down to the one below."""
+_HALF_FORWARD = 0.5
+"""The share of a stage's handoffs and transfers that belongs to its forward passes."""
 
 
 class ConfigurationCosts(NamedTuple):
@@ -82,17 +73,14 @@ class _Positions(NamedTuple):
 
 
 class _CriticalPath(NamedTuple):
-    """Coefficients of the bound T >= `round_trips` R + `periods` q for plain 1F1B."""
+    """The result of `_critical_path`: T >= `round_trips` R + `periods` q."""
 
     round_trips: FloatArray
     periods: FloatArray
 
 
 class _FirstChunks(NamedTuple):
-    """Coefficients of a bound on the time of the first chunks of stages whose loads add up to P.
-
-    The bound is max(`share` P/v, P/v - `deficit`) - `empty_chunk`.
-    """
+    """The result of `_first_chunks`, which explains the fields."""
 
     share: FloatArray
     deficit: FloatArray
@@ -104,34 +92,11 @@ class _Memory(NamedTuple):
 
     available: FloatArray
     resident: FloatArray
+    """The bytes of a layer's state and buffers."""
     activations: FloatArray
+    """The bytes that a layer keeps for one micro-batch."""
     depth: IntArray
     """Chunks in flight at each position; all count as the largest of the stage."""
-
-    def capacity(self, weights: FloatArray, chunks: IntArray, *, is_integral: bool) -> FloatArray:
-        """Return the maximum weight of layers that fits at each position."""
-        # At best, the layers are divided evenly among the v chunks, so that a layer's activations
-        # are held `depth` / v times. These arrays are `[type of slot, cluster, variant, kind of
-        # layer, position, configuration]`, until the minimum over the kinds removes that axis.
-        layer_activations = self.activations[..., None, :]
-        layer_resident = self.resident[..., None, :]
-        layer_bytes = layer_resident + self.depth / chunks * layer_activations
-        bytes_per_weight = _per_weight(layer_bytes, weights[:, None]).squeeze(_PART_AXIS)
-        with_even_chunks = self.available / np.maximum(bytes_per_weight, _TINY)
-        if not is_integral:
-            return np.asarray(with_even_chunks)
-
-        # With weights of 0 or 1, n layers need n x resident + ceil(n / v) x depth x activations
-        # bytes, since the largest chunk has ceil(n / v) layers. So count *rounds* of v layers. A
-        # last, partial round needs as many bytes for activations as a full one.
-        resident = np.maximum(_per_weight(self.resident, weights), _TINY)
-        round_activations = self.depth * _per_weight(self.activations, weights)
-        round_bytes = chunks * resident + round_activations
-        full_rounds = np.floor(self.available / round_bytes + 1e-9)
-
-        spare_bytes = self.available - full_rounds * round_bytes - round_activations
-        partial_round = np.clip(spare_bytes / resident, 0, chunks - 1)
-        return np.asarray(np.minimum(chunks * full_rounds + partial_round, with_even_chunks))
 
 
 def build_relaxation(
@@ -164,20 +129,28 @@ def build_relaxation(
     sizes_differ = "tensor" in view.search.per_stage  # Each stage chooses its own TP degree.
 
     # The slots, the positions, and the costs of a stage in each type of slot.
-    stage_kinds = _stage_kinds(best_case)
+    cost_rows = _cost_rows(best_case)
+    slot_types = len(cost_rows)
     slots = _count_slots(best_case, inputs, degrees.stage_gpus, stages)
     positions = _positions(stages, middle_positions)
-    costs = BestCaseCosts._make(values[stage_kinds] for values in inputs.costs)
+    costs = BestCaseCosts._make(values[cost_rows] for values in inputs.costs)
 
-    # Transfers add to a stage's load only if sends block. Their times are known only between
+    # A stage waits for its transfers only if sends block. Their times are known only between
     # stages of equal size.
     blocks_sends = (chunks == 1) & view.blocks_sends(interleave=1) & (not sizes_differ)
-    slot_transfers = _transfers(inputs.boundaries, slots, positions)[: len(stage_kinds)]
+    slot_transfers = _transfers(inputs.boundaries, slots, positions)[:slot_types]
     transfers = np.where(blocks_sends, slot_transfers[:, :, None], 0)  # Equal for all variants.
 
-    # Each chunk makes two passes per micro-batch, and the handoff is equal at all positions.
+    # A *handoff* is the fixed overhead of a pass. Each chunk makes two passes per micro-batch.
     handoffs = 2 * chunks * costs.handoff[:, :, :, None]
 
+    # The *load* of a stage is its time per micro-batch: its *work* (the forward and the backward
+    # pass), handoffs and transfers. Once per iteration it also *closes*, by its gradient
+    # synchronisation and optimizer step. These are the two times of a stage without layers.
+    fixed_load = _end_costs(costs.work, positions) + handoffs + transfers
+    fixed_closing = _end_costs(costs.closing, positions) + costs.sync_latency[:, :, :, None]
+
+    # The times and the memory that layers add.
     layer_counts = np.bincount(view.prices.kinds)[:, None]
     min_work = _min_over_slots(costs, costs.work)
     memory = _stage_memory(costs, positions, configs, batches)
@@ -185,30 +158,18 @@ def build_relaxation(
         costs, memory, min_work, layer_counts, batches, chunks, is_fine=middle_positions > COARSE
     )
 
-    layers_work = (layer_counts * min_work[:EMBEDDING]).sum(axis=0)
-    end_work = min_work[EMBEDDING:].sum(axis=0)  # The embedding and the output layer.
+    # The *round trip* is the sum of the loads of all stages. At best, every part of the model is on
+    # its fastest slot.
+    all_layers_work = (layer_counts * min_work[:EMBEDDING]).sum(axis=0)
+    embedding_and_output_work = min_work[EMBEDDING:].sum(axis=0)
+    all_handoffs = stages * _min_over_slots(costs, handoffs)[0]
+    all_transfers = _round_trip_transfers(best_case, inputs.boundaries, stages, blocks_sends)
+    min_round_trip = all_layers_work + embedding_and_output_work + (all_handoffs + all_transfers)
 
-    # The shortest round trip has every part on its fastest slot. It has the handoffs of all stages,
-    # and crosses each of the p - 1 boundaries twice, at the speed of the fastest. That is the one
-    # of a sharing stage if stages may mix, and otherwise the one of an inner stage.
-    min_round_trip = layers_work + end_work
-    boundary_times = inputs.boundaries.sharing if best_case.may_mix else inputs.boundaries.inner
-    blocking_sends = np.where(blocks_sends, 2 * (stages - 1), 0)
-    handoff_time = stages * _min_over_slots(costs, handoffs)[0]
-    min_round_trip += handoff_time + blocking_sends * boundary_times.min(axis=0)
-
+    # The delays that the order of the passes imposes.
     forward_share, backward_share = _min_pass_shares(costs)
     path = _critical_path(batches, stages + view.search.extra_warmup, forward_share)
     first_chunks = _first_chunks(costs, layer_counts, chunks)
-
-    # Each chunk needs a layer, but the embedding and the loss may be chunks of their own. The same
-    # allowance is made at every position if the model has fewer layers than chunks.
-    may_have_empty_chunk = positions.is_first | positions.is_last | (stages * chunks > view.layers)
-    min_layers = np.maximum(np.where(may_have_empty_chunk, chunks - 1, chunks), 1)
-
-    # The costs of a stage without layers.
-    fixed_load = _end_costs(costs.work, positions) + handoffs + transfers
-    fixed_closing = _end_costs(costs.closing, positions) + costs.sync_latency[:, :, :, None]
 
     # The link out of a cluster with edge slots carries m v transfers, one after the other.
     crossing_time = np.where(slots[EDGE] > 0, batches * chunks * inputs.boundaries.outer_busy, 0)
@@ -219,18 +180,18 @@ def build_relaxation(
         chunks=chunks,
         extra_warmup=np.full_like(stages, view.search.extra_warmup),
         weightings=weightings,
-        slots=slots[: len(stage_kinds)],
+        slots=slots[:slot_types],
         slots_per_stage=np.outer(_variant_sizes(best_case, costs), np.ones(len(stages))),
         stage_counts=positions.stage_counts,
         min_downstream=positions.min_downstream,
         max_downstream=positions.max_downstream,
-        min_layers=min_layers,
+        min_layers=_min_layers(positions, stages, chunks, view.layers),
         fixed_load=fixed_load,
         transfers=transfers,
         fixed_closing=fixed_closing,
         crossing_time=crossing_time,
         sending_time=np.zeros(len(stages)),  # `crossings` may raise it below.
-        layers_work=layers_work,
+        layers_work=all_layers_work,
         min_round_trip=min_round_trip,
         round_trips=path.round_trips,
         periods=path.periods,
@@ -242,18 +203,48 @@ def build_relaxation(
         lead_deficit=first_chunks.deficit,
         empty_chunk=first_chunks.empty_chunk,
     )
-
-    # A pipeline that is too long for one NVLink domain must send over NICs somewhere. The bound on
-    # these crossings needs stages of equal size, and a cost model in which sends share the NICs
-    # (`shared_nics`). It does not hold for stages that are spread over the nodes, which can all
-    # send over NVLink.
-    if not view.training.shared_nics or sizes_differ or best_case.covers_spread:
+    if not _can_bound_crossings(best_case, sizes_differ=sizes_differ):
         return relaxation
 
-    # The fewest bytes that all tensor groups of a stage together send per micro-batch.
+    # A pipeline that is too long for one NVLink domain must send over NICs somewhere. Add the time
+    # of these *crossings*, for the fewest bytes that a whole stage sends per micro-batch.
     sent = costs.sent.min(axis=(0, 1, 2)) * degrees.data * degrees.context
     crossings = least_crossings(best_case, inputs.boundaries, configs, degrees.stage_gpus, sent)
-    return crossings.added_to(relaxation, blocks_sends, min_work[:EMBEDDING].min(axis=0))
+    fastest_layer_work = min_work[:EMBEDDING].min(axis=0)
+    return crossings.added_to(relaxation, blocks_sends, fastest_layer_work)
+
+
+def _can_bound_crossings(best_case: BestCaseModel, *, sizes_differ: bool) -> bool:
+    """Return whether the bound on the transfers between NVLink domains is valid."""
+    # It assumes that a stage's sends share the NICs, and that all stages have the same size.
+    if not best_case.view.training.shared_nics or sizes_differ:
+        return False
+
+    # Stages whose replicas are spread over the nodes can all send over NVLink.
+    return not best_case.covers_spread
+
+
+def _round_trip_transfers(
+    best_case: BestCaseModel, boundaries: BoundaryTimes, stages: IntArray, blocks_sends: BoolArray
+) -> FloatArray:
+    """Return the least time for which all stages together wait for one micro-batch's transfers."""
+    # The micro-batch crosses each of the p - 1 boundaries forward and backward.
+    blocking_sends = np.where(blocks_sends, 2 * (stages - 1), 0)
+
+    # Each counts at the speed of the fastest type of boundary that the instance allows.
+    fastest_boundary = boundaries.sharing if best_case.may_mix else boundaries.inner
+    return np.asarray(blocking_sends * fastest_boundary.min(axis=0))
+
+
+def _min_layers(
+    positions: _Positions, stages: IntArray, chunks: IntArray, model_layers: int
+) -> IntArray:
+    """Return the fewest layers of a stage at each position, which is usually one per chunk."""
+    # A chunk of an end stage may hold only the embedding or the loss.
+    is_end = positions.is_first | positions.is_last
+    has_too_few_layers = stages * chunks > model_layers
+    may_have_empty_chunk = is_end | has_too_few_layers
+    return np.asarray(np.maximum(np.where(may_have_empty_chunk, chunks - 1, chunks), 1))
 
 
 def _min_pass_shares(costs: BestCaseCosts) -> tuple[FloatArray, FloatArray]:
@@ -264,8 +255,9 @@ def _min_pass_shares(costs: BestCaseCosts) -> tuple[FloatArray, FloatArray]:
     part_shares = costs.forward / np.maximum(costs.work, _TINY)
     without_embedding = np.delete(part_shares, EMBEDDING, axis=_PART_AXIS)
 
-    # A load also has handoffs and transfers, of which exactly half are forward.
-    forward_share = np.minimum(_min_over_slots(costs, without_embedding).min(axis=0), 0.5)
+    # The share of a sum is at least the least share of its terms: work, handoffs and transfers.
+    share_of_work = _min_over_slots(costs, without_embedding).min(axis=0)
+    forward_share = np.minimum(share_of_work, _HALF_FORWARD)
     backward_share = 1 - _max_over_slots(costs, part_shares[_LAYERS])
     return forward_share, backward_share
 
@@ -274,6 +266,8 @@ def _critical_path(
     batches: IntArray, in_flight: IntArray, forward_share: FloatArray
 ) -> _CriticalPath:
     """Return a bound on plain 1F1B whose first stage holds at most w = `in_flight` micro-batches.
+
+    Let R be the round trip, and q the *period*, which is the largest load of a stage.
 
     If m > w, micro-batch w + 1 starts only when the first has made its round trip. The last one
     follows m - w - 1 periods later, and makes a round trip too: T >= 2 R + (m - w - 1) q.
@@ -287,24 +281,32 @@ def _critical_path(
 
 
 def _first_chunks(costs: BestCaseCosts, layer_counts: IntArray, chunks: IntArray) -> _FirstChunks:
-    """Return by how much the first chunks of some stages may fall short of 1 / v of their loads.
+    """Return a bound on the time of the first chunks of some stages, which delay later stages.
 
-    A stage cannot start before the first chunks upstream have run. Each of these has at least 1 / v
-    of its stage's layers, but they may be of a lighter kind than the others.
+    Let the loads of these stages add up to P. The first chunk of a stage has at least 1 / v of its
+    layers, so with equal layers the first chunks take at least P / v. They can take less because:
+
+    1. Their layers may be of a lighter kind. They still take `share` P / v, where `share` is the
+       work of the lightest kind relative to the heaviest.
+    2. They also take P / v - `deficit`, where `deficit` is the time that the whole model saves by
+       not having only the heaviest kind.
+    3. The model's first chunk may hold only the embedding. That saves the work of one more layer,
+       `empty_chunk`.
+
+    For example, a model with two layers of 3 ms and six of 4 ms has a share of 3/4, a deficit of
+    2 ms and an empty chunk of 4 ms.
     """
     layer_work = costs.work[_LAYERS]
-    slowest_layer = layer_work.max(axis=_PART_AXIS, keepdims=True)
+    heaviest_work = layer_work.max(axis=_PART_AXIS, keepdims=True)
 
-    # Compared with the slowest kind of layer, any layer has at least `min_relative_work` of the
-    # work, and all layers together lack `work_deficit` seconds.
-    min_relative_work = _min_over_slots(costs, layer_work / slowest_layer).min(axis=0)
-    work_deficit = (layer_counts * (slowest_layer - layer_work)).sum(axis=_PART_AXIS, keepdims=True)
+    share = _min_over_slots(costs, layer_work / heaviest_work).min(axis=0)
+    deficit = (layer_counts * (heaviest_work - layer_work)).sum(axis=_PART_AXIS, keepdims=True)
 
+    # With v = 1, the first chunk is the whole stage.
     return _FirstChunks(
-        share=np.where(chunks == 1, 1.0, min_relative_work),
-        deficit=_max_over_slots(costs, work_deficit),
-        # As an exception, the model's first chunk may hold only the embedding, and so lack a layer.
-        empty_chunk=np.where(chunks > 1, _max_over_slots(costs, slowest_layer), 0),
+        share=np.where(chunks == 1, 1.0, share),
+        deficit=_max_over_slots(costs, deficit),
+        empty_chunk=np.where(chunks > 1, _max_over_slots(costs, heaviest_work), 0),
     )
 
 
@@ -334,11 +336,16 @@ def _positions(stages: IntArray, max_middle: int) -> _Positions:
     )
 
 
-def _stage_kinds(best_case: BestCaseModel) -> list[int]:
-    """Return the kind of stage whose costs apply to each type of slot that the instance has.
+def _cost_rows(best_case: BestCaseModel) -> list[int]:
+    """Return the row of `BestCaseCosts` for each type of slot that the instance has.
 
-    Inner and edge slots hold pure stages. Mixed slots have two entries, for mixed stages that are
-    not sharing and for those that are.
+    A *pure* stage lies in one cluster, and a *mixed* stage has replicas in several. The type of a
+    slot decides how fast its stage can send:
+
+    0. An *inner* slot holds a pure stage whose neighbours may be in the same cluster.
+    1. An *edge* slot holds a pure stage that must send to another cluster.
+    2. A *mixed* slot holds a mixed stage, which sends over NICs.
+    3. A *sharing* slot is a mixed one whose stage has a neighbour in the same NVLink domains.
     """
     if len(best_case.clusters) <= 1:
         return [PURE]
@@ -377,31 +384,40 @@ def _count_slots(
     pure = np.where(is_possible[PURE], cluster_gpus // stage_gpus, 0)
     edges = np.where(pure < stages, np.minimum(pure, 2), 0)
 
-    # Mixed slots are formed from the GPUs that the pure slots leave over, in whole blocks. These
-    # GPUs are accumulated from the fastest cluster on, and each slot is credited to the cluster
-    # that completes it. For example, if a stage has 4 GPUs and three clusters leave 2 each, the
-    # mixed slots are (0, 1, 0).
+    # Mixed stages take the GPUs that the pure slots leave over, in whole blocks.
     can_mix = is_possible[MIXED:].any(axis=0)
     gpus_in_blocks = cluster_gpus // inputs.block * inputs.block
     left_over = np.where(can_mix, gpus_in_blocks - pure * stage_gpus, 0)
-    mixed = np.diff(left_over.cumsum(axis=0) // stage_gpus, axis=0, prepend=0)
-    return np.array([pure - edges, edges, mixed], float)
+    return np.array([pure - edges, edges, _mixed_slots(left_over, stage_gpus)], float)
+
+
+def _mixed_slots(left_over: IntArray, stage_gpus: IntArray) -> IntArray:
+    """Return the slots formed from the GPUs `left_over`, both as `[cluster, configuration]`.
+
+    The GPUs are accumulated from the fastest cluster on, and each slot is credited to the cluster
+    that completes it. If a stage has 4 GPUs and three clusters leave 2 each, that gives (0, 1, 0).
+    """
+    completed_slots = left_over.cumsum(axis=0) // stage_gpus
+    return np.asarray(np.diff(completed_slots, axis=0, prepend=0))
 
 
 def _transfers(boundaries: BoundaryTimes, slots: FloatArray, positions: _Positions) -> FloatArray:
     """Return the total time of a stage's boundaries; the result has no `variant` axis."""
-    # `faster` and `slower` are the two boundaries of a stage in each type of slot. An edge has one
-    # neighbour in another cluster (`outer`), or both if it is its cluster's only pure slot.
+    # An edge slot has a neighbour in another cluster, behind an `outer` boundary. Its other
+    # neighbour can be in the same cluster only if that has a second pure slot.
     is_only_slot = slots[INNER] + slots[EDGE] < 2
-    faster_of_edge = np.where(is_only_slot, boundaries.outer, boundaries.inner)
-    of_mixed = boundaries.mixed, boundaries.sharing
-    faster = np.array([boundaries.inner, faster_of_edge, *of_mixed])[:, :, None]
-    slower = np.array([boundaries.inner, boundaries.outer, *of_mixed])[:, :, None]
+    other_side_of_edge = np.where(is_only_slot, boundaries.outer, boundaries.inner)
+
+    # The two boundaries of a stage in an inner, an edge, a mixed and a sharing slot.
+    faster = np.array([boundaries.inner, other_side_of_edge, boundaries.mixed, boundaries.sharing])
+    slower = np.array([boundaries.inner, boundaries.outer, boundaries.mixed, boundaries.sharing])
 
     # A middle stage has both boundaries. An end stage has only one, which at best is the faster.
     has_neighbour = ~(positions.is_first & positions.is_last)
     has_two_neighbours = ~(positions.is_first | positions.is_last)
-    return np.asarray(np.where(has_neighbour, faster, 0) + np.where(has_two_neighbours, slower, 0))
+    first_boundary = np.where(has_neighbour, faster[:, :, None], 0)
+    second_boundary = np.where(has_two_neighbours, slower[:, :, None], 0)
+    return np.asarray(first_boundary + second_boundary)
 
 
 def _stage_memory(
@@ -424,6 +440,49 @@ def _stage_memory(
     return _Memory(available, costs.resident[_LAYERS], costs.activations[_LAYERS], depth)
 
 
+def _memory_capacity(
+    memory: _Memory, weights: FloatArray, chunks: IntArray, *, is_integral: bool
+) -> FloatArray:
+    """Return the most weight of layers that fits; `is_integral` says that weights are 0 or 1."""
+    with_even_chunks = _capacity_of_even_chunks(memory, weights, chunks)
+    if not is_integral:
+        return with_even_chunks
+    with_whole_layers = _capacity_of_whole_layers(memory, weights, chunks)
+    return np.asarray(np.minimum(with_whole_layers, with_even_chunks))
+
+
+def _capacity_of_even_chunks(memory: _Memory, weights: FloatArray, chunks: IntArray) -> FloatArray:
+    """Return the weight that fits if the layers could be divided evenly among the v chunks.
+
+    A layer's activations are then held `depth` / v times.
+    """
+    # Insert an axis for the position after that for the kind of layer, which is then removed.
+    activations = memory.activations[..., None, :]
+    resident = memory.resident[..., None, :]
+    layer_bytes = resident + memory.depth / chunks * activations
+    bytes_per_weight = _per_weight(layer_bytes, weights[:, None]).squeeze(_PART_AXIS)
+    return np.asarray(memory.available / np.maximum(bytes_per_weight, _TINY))
+
+
+def _capacity_of_whole_layers(memory: _Memory, weights: FloatArray, chunks: IntArray) -> FloatArray:
+    """Return how many layers of weight 1 fit, given that a chunk holds whole layers.
+
+    Deal the layers to the v chunks in *rounds*. Each layer needs its resident bytes. Each round,
+    even a partial one, adds a layer to the largest chunk, and so `depth` times its activations.
+
+    For example, take v = 2, 10 resident bytes per layer and 30 bytes of activations per round.
+    Then 140 bytes hold two full rounds of 50, and a partial round of one layer: 5 layers in all.
+    """
+    resident = np.maximum(_per_weight(memory.resident, weights), _TINY)
+    round_activations = memory.depth * _per_weight(memory.activations, weights)
+    round_bytes = chunks * resident + round_activations
+    full_rounds = np.floor(memory.available / round_bytes + _ROUNDING)
+
+    spare_bytes = memory.available - full_rounds * round_bytes - round_activations
+    partial_round_layers = np.clip(spare_bytes / resident, 0, chunks - 1)
+    return np.asarray(chunks * full_rounds + partial_round_layers)
+
+
 def _weightings(
     costs: BestCaseCosts,
     memory: _Memory,
@@ -436,6 +495,9 @@ def _weightings(
 ) -> tuple[LayerWeighting, ...]:
     """Return the weightings of the kinds of layer, each with its costs per unit of weight.
 
+    A *weighting* gives each kind of layer a weight, so that unequal layers can be counted together.
+    Any weights give a valid bound, since the stages must hold the model's total weight.
+
     `min_work` is the work of each part on its fastest slot, and `layer_counts` is the number of
     layers of each kind. With `is_fine`, there are more weightings.
     """
@@ -444,7 +506,7 @@ def _weightings(
     total_time = batches * work + closing
     min_layer_work = min_work[:EMBEDDING]
 
-    # Any weights give a valid bound, so a layer's bytes at the mean depth of the positions will do.
+    # These costs only choose the weights, so the mean depth over the positions will do.
     mean_in_flight = memory.depth.mean(axis=0) / chunks
     typical_bytes = _min_over_slots(costs, memory.resident + mean_in_flight * memory.activations)
     min_total_time = _min_over_slots(costs, total_time)
@@ -459,7 +521,7 @@ def _weightings(
             closing=np.maximum(_per_weight(closing, weights), _TINY),
             total_time=np.maximum(_per_weight(total_time, weights), _TINY),
             excess=np.maximum(_per_weight(work - min_layer_work, weights), 0),
-            memory_capacity=memory.capacity(weights, chunks, is_integral=is_integral),
+            memory_capacity=_memory_capacity(memory, weights, chunks, is_integral=is_integral),
         )
         for weights, is_integral in all_weights
     )
@@ -468,10 +530,7 @@ def _weightings(
 def _layer_weights(
     work: FloatArray, total_time: FloatArray, memory: FloatArray, *, is_fine: bool
 ) -> Iterator[tuple[FloatArray, bool]]:
-    """Yield weights as `[kind of layer, configuration]`, and whether they are all 0 or 1.
-
-    Each is a surrogate constraint: the stages must hold the model's total weight.
-    """
+    """Yield weights as `[kind of layer, configuration]`, and whether they are all 0 or 1."""
     # Count all layers.
     yield np.ones_like(work), True
     if len(work) == 1:

@@ -1,20 +1,15 @@
 """Depth-first branch and bound over the contiguous plans of a pipeline with per-layer costs.
 
-A plan is *contiguous* if its stages take consecutive GPUs of one cluster after another, and a
-*configuration* fixes the parallelism degrees and the number of stages. The *stage graph* of a
-configuration lists the *candidates* for each stage, which are GPUs with a range of layers, and the
-*boundaries* (sends) that can join them. Every contiguous plan that may beat a cutoff time is a path
-in this graph.
+A plan is *contiguous* if its stages take consecutive GPUs of one cluster after another. Given the
+parallelism degrees and the number of stages (a *configuration*), a `StageGraph` lists the
+*candidates* for each stage, which are GPUs with a range of layers. Every contiguous plan that may
+beat a cutoff time is a path through these candidates.
 
-`exhaust` searches these paths. A node of its tree is a *suffix*, the last stages of a pipeline, and
-branching prepends one candidate. Suffixes are bounded in batches, each together with the best
-earlier stages that the graph allows. The complete plans that remain below the cutoff are simulated.
+`exhaust` searches the paths from the last stage backwards. A node of its tree is a *suffix* of the
+pipeline, and branching prepends one candidate. A suffix is pruned if it misses the cutoff even with
+the best earlier stages. The complete plans that remain are simulated.
 
-A batch of suffixes is stored as a *trail*, an array of indices with the shape `[2, stage, suffix]`.
-`trail[CANDIDATE]` has the candidate of each stage, and the other row has the boundary after it.
-
-Effort is counted in *steps*. A step is the simulation of one forward or backward pass of one plan,
-and takes a few nanoseconds. The caller's `Effort` counts in a coarser unit, about a microsecond.
+Work is counted in *steps* of a few nanoseconds: the simulation of one pass of one plan.
 """
 
 import math
@@ -23,7 +18,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.effort import Effort
@@ -47,8 +42,10 @@ from planner.models.heterogeneous_training.view import Configuration, View
 # Tuning values.
 MAX_STEPS = 2e10
 """The default limit on the steps for one configuration."""
-_STEPS_PER_EFFORT = 200
-"""The number of steps in one step of an `Effort`, which is about a microsecond."""
+_STEPS_PER_EFFORT_UNIT = 200
+"""An `Effort` counts in a coarser unit, which is about a microsecond."""
+_BOUND_STEPS_PER_STAGE = 50
+"""The cost of bounding a suffix, for each of its stages and once more for the stages before it."""
 _BATCH_SIZE = 2_048
 """The number of suffixes that are bounded or simulated at once."""
 _MAX_STORED_STAGES = 20_000_000
@@ -65,47 +62,55 @@ class BestPlan(NamedTuple):
     steps: float
 
 
+class _Batch(NamedTuple):
+    """Suffixes of equal length, which are extended together."""
+
+    trail: IntArray
+    """Indices into the graph, as `[2, stage, suffix]`. The row `CANDIDATE` has the candidate of
+    each stage, and the other row has the send that follows it."""
+    spans: FloatArray
+    """Two bounds on the duration of each suffix, as `[2, suffix]`. `graph.paths.bound` returns
+    them, and takes them back to bound the suffixes that are one stage longer."""
+
+
 def has_faster_contiguous(view: View, value: float, effort: Effort) -> bool:
     """Return whether a contiguous plan takes less than `value` seconds; may raise `SpentError`."""
     builder = StageGraphBuilder(view, effort.tick)
 
     for config in _open_configurations(view, value, effort):
         graph = builder.below(config, value)
-        effort.spend(graph.steps // _STEPS_PER_EFFORT)
+        effort.spend(graph.steps // _STEPS_PER_EFFORT_UNIT)
 
-        remaining_steps = (effort.max_steps - effort.steps) * _STEPS_PER_EFFORT
-        best = exhaust(graph, remaining_steps, effort.tick)
+        remaining_units = effort.max_steps - effort.steps
+        best = exhaust(graph, remaining_units * _STEPS_PER_EFFORT_UNIT, effort.tick)
         if best.plan is not None:
             return True
-        effort.spend(int(best.steps / _STEPS_PER_EFFORT))
+        effort.spend(int(best.steps / _STEPS_PER_EFFORT_UNIT))
     return False
 
 
 def _open_configurations(view: View, value: float, effort: Effort) -> list[Configuration]:
-    """Return the configurations whose work bound and pooled bound are both below `value`.
-
-    The work bound needs no search. The pooled bound searches a relaxation in which similar clusters
-    are merged. One such search bounds a whole *group* of configurations, which differ only in their
-    DP degree and their number of stages.
-    """
+    """Return the configurations that two cheaper bounds cannot rule out below `value` seconds."""
+    # The first bound needs no search.
     bounded = bounded_configurations(view, effort.tick)
     configs = [config for bound, config in bounded if bound < value]
 
-    # The pooled relaxation needs measured profiles of the layers, and not too many layers.
+    # The second merges similar clusters into pools, and searches that relaxation. It needs
+    # measured profiles of the layers, and not too many layers.
     if not view.profiles:
         return configs
     pools = Pools(view)
     if not pools.is_tractable:
         return configs
 
-    # A group is open until its bound reaches `value`. `family_groups` represents it by a *family*:
-    # the configuration with the smallest of its `data_degrees`, with the stage count left open.
+    # One search bounds a whole *group* of configurations, which differ only in their DP degree and
+    # their number of stages.
     open_groups = {group_of(view, config) for config in configs}
     make_bounds = bounds_factory(pools)
-    for family, data_degrees in family_groups(view):
-        group = group_of(view, family)
+    for representative, data_degrees in family_groups(view):
+        group = group_of(view, representative)
         if group in open_groups:
-            bounds = make_bounds(family, data_degrees, effort)
+            bounds = make_bounds(representative, data_degrees, effort)
             if search_labels(bounds, value, _POOLED_BEAM_WIDTH).bound >= value:
                 open_groups.remove(group)
 
@@ -116,32 +121,40 @@ def exhaust(
     graph: StageGraph, max_steps: float = MAX_STEPS, tick: Callable[[], None] = lambda: None
 ) -> BestPlan:
     """Return the best plan below the graph's cutoff; raise `SpentError` beyond `max_steps`."""
-    leaves, steps = _branch(graph, max_steps, tick)
-    plan_count = sum(leaf.shape[2] for leaf in leaves)
+    trails, steps = _branch(graph, max_steps, tick)
+    plan_count = sum(trail.shape[2] for trail in trails)
     if plan_count == 0:
         return BestPlan(math.inf, None, steps)
-    trail = np.concatenate(leaves, axis=2)
+    plans = np.concatenate(trails, axis=2)
 
-    # A stage may add forward passes to its warm-up, which changes the order of its passes. Only
-    # plans with the same order can be simulated together, so the plans are sorted by `warmups`,
-    # which is `[stage, plan]`.
-    stage_rows = zip(graph.stages, trail[CANDIDATE], strict=True)
-    warmups = np.array([candidates.extra_warmup[rows] for candidates, rows in stage_rows])
-    order = np.lexsort(warmups)
-    schedule_changes = int(np.diff(warmups[:, order]).any(axis=0).sum())
-
+    order, schedule_changes = _order_by_schedule(graph, plans)
     steps += graph.paths.steps(plan_count, schedule_changes)
     if steps > max_steps:
         raise SpentError
 
     batch_times = []
     for batch in np.array_split(order, math.ceil(plan_count / _BATCH_SIZE)):
-        batch_times.append(graph.paths.times(graph.suffixes(trail[:, :, batch]), tick))
+        batch_times.append(graph.paths.times(graph.suffixes(plans[:, :, batch]), tick))
     times = np.concatenate(batch_times)
 
     if times.min() >= graph.cutoff:
         return BestPlan(math.inf, None, steps)
-    return BestPlan(float(times.min()), graph.plan(trail, order[times.argmin()]), steps)
+    return BestPlan(float(times.min()), graph.plan(plans, order[times.argmin()]), steps)
+
+
+def _order_by_schedule(graph: StageGraph, plans: IntArray) -> tuple[IntArray, int]:
+    """Sort the plans of a trail by schedule; return their order and how often the schedule changes.
+
+    Only plans with the same schedule can be simulated together. Schedules differ in the forward
+    passes that each stage adds to its warm-up.
+    """
+    by_stage = zip(graph.stages, plans[CANDIDATE], strict=True)
+    warmups = np.array([candidates.extra_warmup[chosen] for candidates, chosen in by_stage])
+
+    # `warmups` is `[stage, plan]`, so this sorts its columns and compares neighbouring ones.
+    order = np.lexsort(warmups)
+    differs_from_next = np.diff(warmups[:, order]).any(axis=0)
+    return order, int(differs_from_next.sum())
 
 
 def _branch(
@@ -149,42 +162,39 @@ def _branch(
 ) -> tuple[list[IntArray], float]:
     """Return trails of all complete plans whose bound is below the cutoff, and the steps used."""
     stages = graph.config.stages
-    leaves: list[IntArray] = []
+    complete_trails: list[IntArray] = []
     plan_count = 0
     steps = 0.0
     if not graph.has_plans:
-        return leaves, steps
+        return complete_trails, steps
 
-    # Each entry is a trail with its `spans`, as `[2, suffix]`. These bound the time from the first
-    # pass of a suffix until its first stage ends its passes, and until all its stages finish. The
-    # bound of a longer suffix builds on them. The search starts from the one empty suffix.
-    stack = [(np.zeros((2, 0, 1), np.int64), np.zeros((2, 1)))]
+    empty_suffix = _Batch(trail=np.zeros((2, 0, 1), np.int64), spans=np.zeros((2, 1)))
+    stack = [empty_suffix]
     while stack:
-        trail, spans = stack.pop()
-        suffix_length = trail.shape[1]
-        stage = stages - suffix_length - 1  # The stage to prepend.
+        batch = stack.pop()
+        child_length = batch.trail.shape[1] + 1
+        new_stage = stages - child_length
 
-        # A child has a parent, which is the index of the suffix that it extends, and a head, which
-        # is the new stage's candidate and boundary. The effort per child is a tuning value.
-        all_parents, all_heads = graph.extensions(trail)
-        steps += 50 * len(all_parents) * (suffix_length + 2)
+        # Child i prepends the stage `all_heads[:, i]` to the suffix number `all_parents[i]`.
+        all_parents, all_heads = graph.extensions(batch.trail)
+        steps += _BOUND_STEPS_PER_STAGE * len(all_parents) * (child_length + 1)
 
         for first in range(0, len(all_parents), _BATCH_SIZE):
             tick()
             parents = all_parents[first : first + _BATCH_SIZE]
             heads = all_heads[:, first : first + _BATCH_SIZE]
-            children = np.concatenate([heads[:, None], trail[:, :, parents]], axis=1)
+            children = np.concatenate([heads[:, None], batch.trail[:, :, parents]], axis=1)
 
-            # For each candidate, the graph has the shortest critical paths of any earlier stages.
-            prefix = graph.prefix[stage][:, heads[CANDIDATE]]
+            # Bound each child together with the best stages that can precede its new candidate.
+            best_prefix = graph.prefix[new_stage][:, heads[CANDIDATE]]
             suffixes = graph.suffixes(children)
-            bound, child_spans = graph.paths.bound(prefix, suffixes, spans[:, parents])
+            bound, child_spans = graph.paths.bound(best_prefix, suffixes, batch.spans[:, parents])
             survives = bound < graph.cutoff
 
-            if stage > 0:
-                stack.append((children[:, :, survives], child_spans[:, survives]))
+            if new_stage > 0:
+                stack.append(_Batch(children[:, :, survives], child_spans[:, survives]))
             else:
-                leaves.append(children[:, :, survives])
+                complete_trails.append(children[:, :, survives])
                 plan_count += int(survives.sum())
 
             # Give up as soon as the plans found so far are too many to simulate or to store.
@@ -192,4 +202,4 @@ def _branch(
             if steps + simulation_steps > max_steps or plan_count * stages > _MAX_STORED_STAGES:
                 raise SpentError
 
-    return leaves, steps
+    return complete_trails, steps
