@@ -1,20 +1,15 @@
 """The training cost model: time and memory of each part of a transformer on one GPU.
 
-A part is a kind of layer, the embedding, or the output layer with the loss. `model_costs` is the
-main function. For each part, it combines three terms:
+A part is a kind of layer, the embedding, or the output layer with the loss, and a pipeline stage
+costs the sum of its parts. For each part, `model_costs` combines three terms:
 
-1. the time of the forward and backward pass (`passes`, `kernels`);
-2. the memory, collectives and update of its state: parameters, gradients and optimizer (`state`);
-3. the activations that it keeps for the backward pass (`activations`).
+1. the time of the forward and backward pass;
+2. the memory, collectives and update of its *state*: parameters, gradients and optimizer;
+3. the activations that it keeps for the backward pass.
 
-A pipeline stage costs the sum of its parts; `parts` defines the results. Times are in seconds and
-sizes in bytes. `fit` holds the calibration constants, and a "table" is the vocabulary x hidden
-matrix of the embedding or the output layer.
-
-The degrees `tensor`, `data`, `context`, `expert`, `expert_tensor` and `shard_group`, the
-`micro_batch` and the rings may be arrays; `only_if(condition, value)` is `value` where the
-condition holds, and otherwise 0. Costs depend on `pipeline` and `interleave` only through whether
-they exceed 1, and on `micro_batches` only without a pipeline.
+Times are in seconds and sizes in bytes, and `fit` holds the calibration constants. Values may be
+arrays, to price many layouts at once. `only_if(condition, value)` is `value` where the condition
+holds, and otherwise 0.
 """
 
 import functools
@@ -42,6 +37,8 @@ from planner.models.descriptions.transformer import Transformer
 OUTSIDE_ALLOCATOR = 1.5 * 2**30
 """Bytes of a GPU that PyTorch cannot reserve: about 0.5 GiB of the driver (it reports 44.5 GiB of
 a 45 GiB L40S), and an assumed 1 GiB of the CUDA context and NCCL."""
+_FULLY_EXPOSED = 1.0
+"""The exposed share of a collective that does not overlap with computation."""
 
 
 def layer_kinds(model: Transformer) -> tuple[int, ...]:
@@ -67,6 +64,7 @@ def training_flop(
             unmasked = min(attention.window or sequence, sequence)
             keys = attention.seen(sequence) if causal else unmasked
             forward_attention = attention.flop_per_key * keys
+        # The backward pass of attention costs twice as much as the forward pass.
         return per_parameter * widths.passed_parameters + 3 * forward_attention
 
     widths = widths_of(model)
@@ -98,6 +96,10 @@ def model_costs(
 ) -> ModelCosts:
     """Return the time and memory that each part of a model costs one GPU.
 
+    The degrees `tensor`, `data`, `context`, `expert`, `expert_tensor` and `shard_group`, the
+    `micro_batch` and the rings may be arrays. Costs depend on `pipeline` and `interleave` only
+    through whether they exceed 1, and on `micro_batches` only without a pipeline.
+
     Parameters
     ----------
     model
@@ -119,17 +121,14 @@ def model_costs(
     length = timed_length(layout, sequence)
     timed_parts = _uniform_costs(model, Setting.of(length, layout, device, links)).parts
 
-    # DPO adds a forward pass of the reference model, which has no adapters.
     if recipe.preference == "dpo":
+        # DPO adds a forward pass of the reference model, which has no adapters.
         reference_layout = layout.with_recipe(adapter=None, master_weights=False)
         reference_setting = Setting.of(length, reference_layout, device, links)
         reference_parts = _uniform_costs(model, reference_setting).parts
-        # The reference does no more work than the model being trained (the policy), so its time is
-        # capped there. Without the cap it could seem slower: a layout without adapters has no
-        # frozen weights, so quantised weights would be priced with 16-bit all-gathers.
         timed_parts = [
-            policy._replace(forward=policy.forward + np.minimum(policy.forward, reference.forward))
-            for policy, reference in zip(timed_parts, reference_parts, strict=True)
+            _with_reference_pass(trained, reference)
+            for trained, reference in zip(timed_parts, reference_parts, strict=True)
         ]
 
     # Combine the times at the expected length with the memory at the longest.
@@ -138,6 +137,14 @@ def model_costs(
         for timed, longest in zip(timed_parts, at_longest.parts, strict=True)
     )
     return at_longest._replace(layers=tuple(layers), embedding=embedding, output=output)
+
+
+def _with_reference_pass(trained: PartCosts, reference: PartCosts) -> PartCosts:
+    """Return the costs of a part with the forward pass of DPO's reference model added."""
+    # The reference does no more work than the trained model. It can still be priced as slower,
+    # because its layout counts 16-bit all-gathers even where the real weights are quantised.
+    reference_forward = np.minimum(trained.forward, reference.forward)
+    return trained._replace(forward=trained.forward + reference_forward)
 
 
 def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
@@ -158,7 +165,8 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
 
         # Only one layer at a time is recomputed or gathered, so the largest workspace counts.
         recomputed = np.maximum(sum(activations) - kept, 0.0)
-        workspaces.append(recomputed + _buffer_bytes(setting, model, kind, state, embedding_state))
+        buffers = _layer_buffer_bytes(setting, model, kind, state, embedding_state)
+        workspaces.append(recomputed + buffers)
 
     all_reduce = groups.tensor_seconds(setting, model.hidden)
     prediction_layer = layers[widths.prediction_kind]
@@ -173,21 +181,40 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
         sent=ACTIVATION_BYTES * setting.group_tokens * model.hidden,
     )
 
-    # Usually, peak memory is taken to be the sum of all parts and the workspace. The exception is
-    # fine-tuning without a pipeline, outside Megatron-LM and TorchTitan. There, gradients are
-    # allocated while activations are freed, so `StepMemory` looks for the fullest moment of a step.
-    if not layout.has_moving_peak:
-        return costs
+    if layout.has_moving_peak:
+        return _with_moving_peak(costs, model, setting, layer_states, embedding_state, output_state)
+    return costs
 
-    parts = [*(layers[kind] for kind in widths.layers), costs.embedding, costs.output]
+
+def _with_moving_peak(
+    costs: ModelCosts,
+    model: Transformer,
+    setting: Setting,
+    layer_states: list[State],
+    embedding_state: State,
+    output_state: State,
+) -> ModelCosts:
+    """Return the costs with the peak memory taken at the fullest moment of a step.
+
+    This is for frameworks that allocate gradients while they free activations, so that the sum of
+    all parts and the workspace is never held at once.
+    """
+    layers = [costs.layers[kind] for kind in layer_kinds(model)]
+    parts = [*layers, costs.embedding, costs.output]
     all_kept = sum(part.kept for part in parts)
     step = StepMemory(setting, model, layer_states, embedding_state, output_state, all_kept)
-    peak, moment = step.peak()
+    peak_terms, moment = step.peak()
 
-    # Callers still add the workspace to the parts. It is therefore replaced by the difference that
-    # makes this sum equal the peak, which may be negative.
+    # Callers compute the peak as parts plus workspace, so the workspace is set to make that true.
+    # It may be negative.
     sum_of_parts = all_kept + sum(part.state + part.buffers for part in parts)
-    return costs._replace(peak=peak, peak_moment=moment, workspace=sum(peak) - sum_of_parts)
+    workspace = sum(peak_terms) - sum_of_parts
+    return costs._replace(peak=peak_terms, peak_moment=moment, workspace=workspace)
+
+
+def _table_parameters(model: Transformer, layout: Layout) -> Values:
+    """Return one GPU's share of a *table*: the matrix of the embedding or of the output layer."""
+    return model.vocabulary * model.hidden / layout.tensor
 
 
 def _table_states(model: Transformer, setting: Setting) -> tuple[State, State]:
@@ -195,7 +222,7 @@ def _table_states(model: Transformer, setting: Setting) -> tuple[State, State]:
     layout = setting.layout
     embedding_unit, output_unit = end_units(layout, is_tied=model.tied)
     embedding_adapters, output_adapters = trained_copies(model, layout.recipe)
-    table = model.vocabulary * model.hidden / layout.tensor
+    table = _table_parameters(model, layout)
 
     embedding = state_of(setting, table, unit=embedding_unit, adapters=embedding_adapters)
     output = state_of(
@@ -221,7 +248,7 @@ def _exposed_share(setting: Setting) -> Values:
     # Hugging Face's Trainer runs DistributedDataParallel here, which always overlaps.
     if layout.recipe.overlap_gradients or layout.framework == "transformers":
         return fit.optimizer_exposed if layout.zero_stage else fit.gradients_exposed
-    return 1.0
+    return _FULLY_EXPOSED
 
 
 def _part_costs(
@@ -229,36 +256,13 @@ def _part_costs(
 ) -> PartCosts:
     """Return the costs of a part, whose data-parallel collectives overlap only with its own passes.
 
-    The "cover" of a pass is its compute time, behind which a collective can hide; `groups.exposed`
-    returns the delay that remains. `kept` is the part's bytes of activations per micro-batch, and
-    `buffers` the bytes that it holds once.
+    `kept` is the part's bytes of activations per micro-batch, and `buffers` the bytes that it holds
+    once.
     """
     layout = setting.layout
-    transfers = state.transfers
     share = _exposed_share(setting)
-
-    # The collectives of every micro-batch. They exist only if weights or gradients are sharded.
-    forward_wait = backward_wait = 0.0
-    if layout.uses_fsdp or layout.sharding == "gradients":
-        forward_wait = groups.exposed(transfers.forward, passes.forward_cover, share)
-        backward_wait = groups.exposed(transfers.backward, passes.backward_cover, share)
-
-    # The collectives that run once per iteration: an all-gather in the first forward pass, and a
-    # reduction in the last backward pass.
-    if layout.framework == "deepspeed":
-        share = 1.0  # DeepSpeed runs them between the passes.
-
-    # An interleaved stage runs a chunk of layers on as many micro-batches in a row as there are
-    # stages, and all these passes give cover. Only two are counted, the fewest that any pipeline
-    # has, so that the costs do not depend on the number of stages.
-    covering_passes = 1 + only_if(layout.interleave > 1, 1)
-    first_cover = covering_passes * passes.forward_cover
-    first_wait = groups.exposed(transfers.first_forward, first_cover, share)
-
-    # PyTorch's 1F1B starts to reduce only when the last backward pass has ended.
-    reduces_after = layout.follows_torchtitan and layout.pipeline > 1 and layout.interleave == 1
-    last_cover = 0.0 if reduces_after else covering_passes * passes.backward_cover
-    last_wait = groups.exposed(transfers.last_backward, last_cover, share)
+    forward_wait, backward_wait = _waits_per_micro_batch(layout, passes, state, share)
+    sync_wait = _wait_per_iteration(layout, passes, state, share)
 
     # The safety margin on all times is 0 except for Megatron-FSDP, which few measurements support.
     scale = 1 + layout.margin
@@ -266,7 +270,7 @@ def _part_costs(
         forward=scale * (passes.forward + forward_wait),
         backward=scale * (passes.backward + backward_wait),
         communication=scale * (passes.communication + forward_wait + backward_wait),
-        sync=scale * (first_wait + last_wait),
+        sync=scale * sync_wait,
         update=scale * state.update,
         state=state.size,
         kept=kept,
@@ -274,6 +278,43 @@ def _part_costs(
         gradients=state.memory.gradients,
         optimizer=state.memory.optimizer,
     )
+
+
+def _waits_per_micro_batch(
+    layout: Layout, passes: Passes, state: State, exposed_share: Values
+) -> tuple[Values, Values]:
+    """Return how long each forward pass and each backward pass waits for collectives.
+
+    The *cover* of a pass is its compute time, behind which a collective can hide. `groups.exposed`
+    returns the delay that remains.
+    """
+    shards_weights_or_gradients = layout.uses_fsdp or layout.sharding == "gradients"
+    if not shards_weights_or_gradients:
+        return 0.0, 0.0
+
+    forward_wait = groups.exposed(state.transfers.forward, passes.forward_cover, exposed_share)
+    backward_wait = groups.exposed(state.transfers.backward, passes.backward_cover, exposed_share)
+    return forward_wait, backward_wait
+
+
+def _wait_per_iteration(
+    layout: Layout, passes: Passes, state: State, exposed_share: Values
+) -> Values:
+    """Return the wait for the first forward pass's all-gather and the last backward's reduction."""
+    # DeepSpeed runs these collectives between the passes.
+    share = _FULLY_EXPOSED if layout.framework == "deepspeed" else exposed_share
+
+    # An interleaved stage runs a chunk of layers on one micro-batch per stage in a row, and all
+    # these passes give cover. Two are counted, so that costs do not depend on the number of stages.
+    covering_passes = 1 + only_if(layout.interleave > 1, 1)
+    gather_cover = covering_passes * passes.forward_cover
+    gather_wait = groups.exposed(state.transfers.first_forward, gather_cover, share)
+
+    # PyTorch's 1F1B starts to reduce only when the last backward pass has ended.
+    reduces_after = layout.follows_torchtitan and layout.pipeline > 1 and layout.interleave == 1
+    reduction_cover = 0.0 if reduces_after else covering_passes * passes.backward_cover
+    reduction_wait = groups.exposed(state.transfers.last_backward, reduction_cover, share)
+    return gather_wait + reduction_wait
 
 
 def _embedding_costs(setting: Setting, state: State, all_reduce: Values) -> PartCosts:
@@ -290,7 +331,7 @@ def _embedding_costs(setting: Setting, state: State, all_reduce: Values) -> Part
 
 def output_parameters(model: Transformer, layout: Layout) -> Values:
     """Return the parameters of one GPU after the last layer, except whole prediction layers."""
-    table = model.vocabulary * model.hidden / layout.tensor
+    table = _table_parameters(model, layout)
     output_tables = 0 if model.tied else 1
 
     # The last stage of a pipeline has its own copy of the embedding if it needs one.
@@ -335,19 +376,8 @@ def _output_costs(
         backward_cover=only_if(overlaps, backward_compute),
     )
 
-    table = model.vocabulary * model.hidden / layout.tensor
     logits = losses * logit_bytes(setting, model.vocabulary)
-
-    # The table gets a 16-bit buffer of its own size in the cases in which `_buffer_bytes` gives a
-    # layer one: Megatron-LM has a buffer for the gradient, and ZeRO-3 gathers the weights.
-    has_table_buffer = layout.framework == "megatron" or layout.sharding == "parameters"
-    buffers = logits + only_if(has_table_buffer, COMPUTED_BYTES * table)
-
-    # A chunked loss sums the table's unsharded gradient over its chunks. Where FSDP keeps unsharded
-    # gradients between micro-batches anyway (`accumulates_whole`), `state` has these bytes already.
-    if is_in_chunked_loss(layout, "output") and not accumulates_whole(layout):
-        buffers = buffers + layout.recipe.gradient_bytes * table
-
+    buffers = _output_buffer_bytes(model, layout, logits)
     output = _part_costs(setting, passes, state, buffers=buffers)._replace(logits=logits)
     if not predictions:
         return output
@@ -357,7 +387,23 @@ def _output_costs(
     )
 
 
-def _buffer_bytes(
+def _output_buffer_bytes(model: Transformer, layout: Layout, logits: Values) -> Values:
+    """Return the bytes that the output layer holds once: its `logits`, and copies of its table."""
+    table = _table_parameters(model, layout)
+
+    # A 16-bit copy is Megatron-LM's buffer for the gradient, or ZeRO-3's gathered weights.
+    has_16_bit_copy = layout.framework == "megatron" or layout.sharding == "parameters"
+    buffers = logits + only_if(has_16_bit_copy, COMPUTED_BYTES * table)
+
+    # A chunked loss sums the table's unsharded gradient over its chunks, in a further buffer.
+    if not is_in_chunked_loss(layout, "output"):
+        return buffers
+    if accumulates_whole(layout):
+        return buffers  # FSDP keeps unsharded gradients anyway, and they count as state.
+    return buffers + layout.recipe.gradient_bytes * table
+
+
+def _layer_buffer_bytes(
     setting: Setting, model: Transformer, widths: Widths, layer: State, embedding: State
 ) -> Values:
     """Return the bytes of FSDP's gathered layers and buckets, or of Megatron's gradient buffer."""
@@ -369,14 +415,14 @@ def _buffer_bytes(
     # ZeRO-3 holds the gathered weights of this layer and of the next.
     gathered = only_if(layout.sharding == "parameters", 2 * layer.gathered)
 
-    # A gradient is unsharded until it has been reduced. Usually, one layer's gradients are counted.
-    # Megatron-FSDP queues several buckets for reduction, and the bucket that is being filled may be
-    # the embedding's, so the size of the embedding matters too.
-    unreduced = layer.trained
+    # Gradients are unsharded until they have been reduced.
     if layout.framework == "megatron" and layout.recipe.reduction_queue:
+        # Megatron-FSDP queues several buckets for reduction, and one may be the embedding's.
         unreduced = gradient_buckets(
             layout.zero_stage, layout.replicas, layer.trained, embedding.trained, is_tied=model.tied
         )
+    else:
+        unreduced = layer.trained  # The parameters of one layer.
     return gathered + layout.recipe.gradient_bytes * unreduced
 
 

@@ -1,10 +1,12 @@
 """Reads `ModelSettings` (RoPE, norms, activation, router) from a Hugging Face `config.json`.
 
-Each key has the meaning that `transformers` gives it. `read_settings` starts from the settings that
-the model type implies, copies the keys that map directly to a field, and then handles the keys that
-need translation. `config.traits` is the type's entry in `hf_types.toml`; a type reads some keys
-only if it has `defaults` for them. A key whose value the settings cannot hold is added to
-`config.unsupported`: such a model can be planned, but gets no launch file.
+Each key has the meaning that `transformers` gives it. `config.values` has the keys of the file, and
+`config.traits` what `hf_types.toml` says about its model type. `read_settings` starts from the
+settings that the type implies, copies the keys that map directly to a field, and then handles the
+keys that need translation.
+
+A key whose value the settings cannot hold is added to `config.unsupported`: such a model can be
+planned, but gets no launch file.
 """
 
 import math
@@ -60,6 +62,12 @@ _WITHOUT_EFFECT = (
     _ORIGINAL_LENGTH,
 )
 """Keys of RoPE that may be left over. On text, multimodal RoPE is ordinary RoPE."""
+_OPTIONAL_SCALING_KEYS = frozenset(_SCALING_KEYS["yarn"])
+"""The parameters of scaling that a file may omit."""
+_MAX_UNSUPPORTED = 100
+"""The most names that the field `unsupported` holds."""
+_MAX_KEY_LENGTH = 100
+"""The characters of an unknown key that are reported."""
 
 
 class _Draft:
@@ -102,7 +110,6 @@ def read_settings(config: Config, shape: Mapping[str, Any]) -> dict[str, Any]:
     `shape` holds the fields of `Transformer` that were read from the same file.
     """
     settings = _Draft(config)
-    defaults = config.traits.get("defaults", {})
     for key, paths in config.traits["keys"].items():
         for path in paths:
             settings.put(path, key, config.values.get(key))
@@ -110,7 +117,7 @@ def read_settings(config: Config, shape: Mapping[str, Any]) -> dict[str, Any]:
     _note_unsupported_keys(config)
     _read_activation(settings, config)
     _read_multipliers(settings, config, shape)
-    if "use_qk_norm" in defaults and not config.flag("use_qk_norm"):
+    if _type_reads(config, "use_qk_norm") and not config.flag("use_qk_norm"):
         del settings.fields["qk_norm"]
     if config.type == "gpt2" and config.values.get("embd_pdrop") != config.values["resid_pdrop"]:
         config.unsupported.append("embd_pdrop")  # The settings have one dropout for both.
@@ -118,7 +125,7 @@ def read_settings(config: Config, shape: Mapping[str, Any]) -> dict[str, Any]:
     has_rope = config.traits["settings"].get("rope_share") != 0
     if has_rope:
         _read_rope(settings, config, shape)
-    if "no_rope_layer_interval" in defaults:
+    if _type_reads(config, "no_rope_layer_interval"):
         _read_no_rope_layers(settings, config, shape["layers"])
 
     if shape.get("experts"):
@@ -126,10 +133,14 @@ def read_settings(config: Config, shape: Mapping[str, Any]) -> dict[str, Any]:
     else:
         del settings.fields["router"]
 
-    # The field `unsupported` holds at most 100 names.
     unsupported = (*settings.fields.get("unsupported", ()), *config.unsupported)
-    settings.fields["unsupported"] = list(dict.fromkeys(unsupported))[:100]
+    settings.fields["unsupported"] = list(dict.fromkeys(unsupported))[:_MAX_UNSUPPORTED]
     return settings.checked().model_dump(mode="json", exclude_defaults=True)
+
+
+def _type_reads(config: Config, key: str) -> bool:
+    """Return whether the model type uses a key that only some do; those have a default for it."""
+    return key in config.traits.get("defaults", {})
 
 
 def _note_unsupported_keys(config: Config) -> None:
@@ -137,8 +148,11 @@ def _note_unsupported_keys(config: Config) -> None:
     for key, accepted in config.traits["only"].items():
         if config.values.get(key) not in (None, *accepted):
             config.unsupported.append(key)
-    if "AutoModel" in str(config.outer.get("auto_map")) and not config.traits.get("remote_code"):
-        config.unsupported.append("auto_map")  # Its own code may compute anything.
+
+    # Custom code may compute anything, unless the type's traits describe that very code.
+    has_custom_code = "AutoModel" in str(config.outer.get("auto_map"))
+    if has_custom_code and not config.traits.get("remote_code"):
+        config.unsupported.append("auto_map")
 
 
 def _read_activation(settings: _Draft, config: Config) -> None:
@@ -162,19 +176,18 @@ def _read_activation(settings: _Draft, config: Config) -> None:
 
 def _read_multipliers(settings: _Draft, config: Config, shape: Mapping[str, Any]) -> None:
     """Set the scale factors of embeddings, attention scores, logits and queries."""
-    defaults = config.traits.get("defaults", {})
     if config.traits.get("scaled_embeddings"):
         settings.fields["embedding_multiplier"] = math.sqrt(shape["hidden"])
 
-    if "query_pre_attn_scalar" in defaults:
+    if _type_reads(config, "query_pre_attn_scalar"):
         scalar = config.positive("query_pre_attn_scalar")
         if scalar != shape["head_size"]:
             settings.put("attention_scale", "query_pre_attn_scalar", scalar**-0.5)
 
-    if "logits_scaling" in defaults:
+    if _type_reads(config, "logits_scaling"):
         settings.put("logit_multiplier", "logits_scaling", 1 / config.positive("logits_scaling"))
 
-    if "floor_scale" in defaults and config.values["attn_temperature_tuning"]:
+    if _type_reads(config, "floor_scale") and config.values["attn_temperature_tuning"]:
         # Llama 4 counts positions from 1.
         unscaled_tokens = max(config.required("floor_scale") - 1, 1)
         settings.put("query_scaling_after", "floor_scale", unscaled_tokens)
@@ -190,56 +203,77 @@ def _mapping(key: str, value: object) -> dict[str, Any]:
 
 
 def _read_rope(settings: _Draft, config: Config, shape: Mapping[str, Any]) -> None:
-    """Read `rope_scaling` or, as transformers 5 writes it, `rope_parameters`."""
-    scaling = _mapping("rope_scaling", config.values.get("rope_scaling"))
-    parameters = _mapping("rope_parameters", config.values.get("rope_parameters"))
-    section = "rope_scaling" if scaling else "rope_parameters"
+    """Read the base of RoPE, the rotated share of a head, and the scaling for long contexts.
 
-    # A model with windows may have separate parameters for its two kinds of layer.
-    if parameters.keys() & {"full_attention", "sliding_attention"}:
-        _read_window_rope(settings, config, parameters.get("sliding_attention"))
-        scaling = _mapping(f"{section}.full_attention", parameters.get("full_attention")) | scaling
+    Older files describe these in the section `rope_scaling`, and transformers 5 writes
+    `rope_parameters` instead. If a file has both, the old section wins.
+    """
+    old_style = _mapping("rope_scaling", config.values.get("rope_scaling"))
+    new_style = _mapping("rope_parameters", config.values.get("rope_parameters"))
+    section = "rope_scaling" if old_style else "rope_parameters"  # The name used in messages.
 
-    # Keys are removed from `rope` as they are read, so that the rest can be reported.
-    rope = scaling or parameters or dict(config.traits.get("rope_parameters", {}))
+    # `unread` has the entries that apply. They are removed as they are read.
+    if new_style.keys() & {"full_attention", "sliding_attention"}:
+        # The layers with and without a window have separate parameters.
+        _read_window_rope(settings, config, new_style.get("sliding_attention"))
+        full_attention = _mapping(f"{section}.full_attention", new_style.get("full_attention"))
+        unread = (full_attention | old_style) or new_style
+    else:
+        unread = old_style or new_style or dict(config.traits.get("rope_parameters", {}))
 
-    # A `rope_scaling` that was added to a file of transformers 5 leaves the base where it is.
-    base = rope.pop("rope_theta", parameters.get("rope_theta"))
+    # Even where the old section wins, the new one supplies these two values if the old lacks them.
+    base = unread.pop("rope_theta", new_style.get("rope_theta"))
+    share = unread.pop("partial_rotary_factor", new_style.get("partial_rotary_factor"))
     settings.put("rope_base", f"{section}.rope_theta", base)
+    _read_rotary_dim(settings, config, shape["head_size"])
+    _read_rope_share(settings, config, section, share)
 
-    share = rope.pop("partial_rotary_factor", parameters.get("partial_rotary_factor"))
-    _read_rope_share(settings, config, shape["head_size"], section, share)
-
-    if config.type == "ministral3" and rope.pop("llama_4_scaling_beta", None):
-        original_length = rope.get(_ORIGINAL_LENGTH, 1)
+    if config.type == "ministral3" and unread.pop("llama_4_scaling_beta", None):
+        original_length = unread.get(_ORIGINAL_LENGTH, 1)
         settings.put("query_scaling_after", f"{section}.{_ORIGINAL_LENGTH}", original_length)
 
-    kind = rope.pop("rope_type", rope.pop("type", "default"))
+    kind = _pop_scaling_kind(config, section, unread)
+    if kind in _SCALING_KEYS:
+        _read_scaling(settings, kind, section, unread)
+    elif kind not in ("default", "mrope"):
+        # Report the unknown kind instead of its parameters.
+        config.unsupported.append(f"{section}.rope_type")
+        return
+
+    for key in unread:
+        if key not in _WITHOUT_EFFECT:
+            config.unsupported.append(f"{section}.{key[:_MAX_KEY_LENGTH]}")
+
+
+def _pop_scaling_kind(config: Config, section: str, unread: dict[str, Any]) -> str:
+    """Remove and return the kind of scaling, whose key is `rope_type` or else `type`."""
+    kind = unread.pop("rope_type", unread.pop("type", "default"))
     if not isinstance(kind, str):
         raise invalid(f"{section}.rope_type", kind, "the name of a kind of scaling")
     if config.type == "phi3" and kind in ("su", "yarn"):
-        kind = "longrope"  # Phi-3's files may have these other names for it.
-
-    if kind in _SCALING_KEYS:
-        _read_scaling(settings, kind, section, rope)
-    elif kind not in ("default", "mrope"):
-        rope = {"rope_type": kind}  # Report the unknown kind instead of its parameters.
-    config.unsupported += [f"{section}.{key[:100]}" for key in rope if key not in _WITHOUT_EFFECT]
+        return "longrope"  # Phi-3's files may have these other names for it.
+    return kind
 
 
-def _read_rope_share(
-    settings: _Draft, config: Config, head_size: int | None, section: str, share: object
-) -> None:
-    """Set the rotated share of a head; `share` is the `partial_rotary_factor` in `section`."""
-    if config.type == "minimax_m2" and head_size and "rope_share" not in settings.origins:
+def _read_rotary_dim(settings: _Draft, config: Config, head_size: int | None) -> None:
+    """Set the rotated share of a head from MiniMax-M2's `rotary_dim`, unless a key has given it."""
+    is_share_given = "rope_share" in settings.origins
+    if config.type == "minimax_m2" and head_size and not is_share_given:
         rotated_width = config.optional("rotary_dim", least=1)
         if rotated_width is not None:
             settings.put("rope_share", "rotary_dim", rotated_width / head_size)
 
-    # Only a type that has a `rope_share` can rotate part of a head.
-    if "rope_share" in config.traits["settings"]:
+
+def _read_rope_share(settings: _Draft, config: Config, section: str, share: object) -> None:
+    """Set the rotated share of a head; `share` is the `partial_rotary_factor` in `section`."""
+    can_rotate_part = "rope_share" in config.traits["settings"]
+    if can_rotate_part:
         settings.put("rope_share", f"{section}.partial_rotary_factor", share)
-    elif (share or config.values.get("partial_rotary_factor")) not in (None, 1):
+        return
+
+    # Other types rotate the whole head, so no other share may be asked for, here or at top level.
+    asked_share = share or config.values.get("partial_rotary_factor")
+    if asked_share not in (None, 1):
         config.unsupported.append("partial_rotary_factor")
 
 
@@ -253,28 +287,32 @@ def _read_window_rope(settings: _Draft, config: Config, parameters: object) -> N
         config.unsupported.append(section)
 
 
-def _read_scaling(settings: _Draft, kind: str, section: str, rope: dict[str, Any]) -> None:
-    """Move the parameters of a kind of scaling from `rope`, the file's `section`, to `settings`."""
+def _read_scaling(settings: _Draft, kind: str, section: str, unread: dict[str, Any]) -> None:
+    """Move the parameters of a kind of scaling from `unread` to `settings`."""
     context_length = settings.checked().context_length or 1
     settings.fields["rope_scaling"] = {"kind": kind}
 
+    # These kinds extend the context from an original length.
     if kind in ("llama3", "yarn", "longrope"):
-        # Phi-3 has the original length outside the section, and that one takes precedence. The
-        # nested value is stored under its path, so that `optional` checks it too.
-        config = settings.config
-        nested_key = f"{section}.{_ORIGINAL_LENGTH}"
-        config.values[nested_key] = rope.get(_ORIGINAL_LENGTH)
-        original_length = config.optional(_ORIGINAL_LENGTH, nested_key, least=1) or context_length
-        settings.put("rope_scaling.original_context", nested_key, original_length)
-        if kind != "llama3":
-            rope.setdefault("factor", context_length / original_length)
+        key_path = f"{section}.{_ORIGINAL_LENGTH}"
+        given_length = _original_length(settings.config, key_path, unread.get(_ORIGINAL_LENGTH))
+        original_length = given_length or context_length
+        settings.put("rope_scaling.original_context", key_path, original_length)
+        if kind in ("yarn", "longrope"):
+            unread.setdefault("factor", context_length / original_length)
 
-    # Only the keys that YaRN has beyond the factor may be absent; all others are required.
-    keys_with_defaults = _SCALING_KEYS["yarn"]
-    for key, field in {"factor": "factor", **_SCALING_KEYS[kind]}.items():
-        if key not in rope and key not in keys_with_defaults:
+    field_of_key = {"factor": "factor", **_SCALING_KEYS[kind]}
+    for key, field in field_of_key.items():
+        if key not in unread and key not in _OPTIONAL_SCALING_KEYS:
             raise invalid(section, kind, f"complete: it lacks `{key}`")
-        settings.put(f"rope_scaling.{field}", f"{section}.{key}", rope.pop(key, None))
+        settings.put(f"rope_scaling.{field}", f"{section}.{key}", unread.pop(key, None))
+
+
+def _original_length(config: Config, key_path: str, in_section: object) -> int | None:
+    """Return the original length at the file's top level (as in Phi-3), or else `in_section`."""
+    # `optional` validates only top-level values, so the section's value is stored as one.
+    config.values[key_path] = in_section
+    return config.optional(_ORIGINAL_LENGTH, key_path, least=1)
 
 
 def layers_without_rope(config: Config, layers: int) -> list[int]:

@@ -19,6 +19,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.flow_splitting.evaluation import fluid
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.plans.hashing import MIN_SAMPLES, SAMPLING_WORK, sample_count
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run, Spread
@@ -40,6 +41,7 @@ USUAL_WORK = 600_000
 EXTENDED_WORK = 3 * USUAL_WORK
 """Work that one count may take in order to reach `FEW_SAMPLES`."""
 FEW_SAMPLES = 20
+"""Draws that are worth `EXTENDED_WORK` if `USUAL_WORK` pays for fewer."""
 MAX_WORK = 25_000_000
 """Work for all counts together; larger counts are then left out."""
 MAX_ERROR = 0.01
@@ -92,11 +94,10 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
 
     The seed is fixed and the work is bounded. On InfiniBand the count changes no static route.
     """
-    # Even if our plans may choose the ports of a NIC, ECMP uses them as stock NCCL does.
-    # `under_nccl` is the instance without that choice.
-    plans_choose_ports = instance.under_nccl is not instance
-    if plans_choose_ports:
-        return tune_queue_pairs(instance.under_nccl)
+    # ECMP uses the ports of a NIC as stock NCCL does, even where a plan may choose among them.
+    with_nccl_ports = instance.under_nccl
+    if with_nccl_ports is not instance:
+        return tune_queue_pairs(with_nccl_ports)
 
     view = instance.view
     if not ecmp.is_hashed(view) or not _can_sample(view) or is_infeasible(instance):
@@ -134,9 +135,9 @@ def _tune(instance: FlowSplitting, *, is_weighted: bool) -> Tuning | None:
     best_mean = min(time.mean for time in times.values())
     near_best = [count for count in times if times[count].mean <= NEGLIGIBLE_RATIO * best_mean]
 
-    # Queue pairs change how concurrent jobs share a link if each gets a fair share of its own. The
-    # option `counts_connections`, which a new solve switches on, models this.
-    if instance.workload.jobs and instance.workload.counts_connections:
+    # If each queue pair gets a fair share of a link, the count changes how concurrent jobs fare.
+    shares_by_queue_pair = instance.workload.counts_connections
+    if instance.workload.jobs and shares_by_queue_pair:
         with suppress(CapabilityError):  # There are too many flows to simulate.
             count, job_times = _tune_for_jobs(instance, near_best, is_weighted)
             return Tuning(times, count, limit, job_times)
@@ -146,59 +147,75 @@ def _tune(instance: FlowSplitting, *, is_weighted: bool) -> Tuning | None:
 def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[int, Spread], str]:
     """Return the completion time by count of queue pairs, and why no larger ones were tried.
 
-    Each time is a mean over random hashes (draws), from one of two sources:
-
-    - The evaluator, given the plan that leaves all flows to ECMP, yields the very time that the
-      method `ecmp` reports. It takes as many draws as its budget `SAMPLING_WORK` pays for, but at
-      least `MIN_SAMPLES`, so it is slow on many flows.
-    - The samplers are quicker, and take as many draws as `_affordable_draws` allows.
+    Each time is a mean over random hashes (draws), from one of two sources. The plan evaluator
+    gives the very time that the method `ecmp` reports, but always takes at least `MIN_SAMPLES`
+    draws. The samplers are quicker, and take only as many draws as are affordable.
     """
     view = instance.view
     samplers = [ecmp_sampling.Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
-    steps = list(zip(samplers, ecmp.nccl_connections(instance), strict=True))
+    by_step = list(zip(samplers, ecmp.nccl_connections(instance), strict=True))
     counts, limit = usable_counts(instance)
-
-    # The evaluator spends at least one unit of work per flow and draw. With more flows than this,
-    # even its `MIN_SAMPLES` draws would exceed its budget.
-    max_evaluated_flows = SAMPLING_WORK // MIN_SAMPLES
-    has_few_flows = sum(len(step.traffic) for step in view.steps) <= max_evaluated_flows
 
     run = Run()
     times: dict[int, Spread] = {}
     total_work = 0
     for count in counts:
-        work_per_draw = sum(sampler.work(count * connections) for sampler, connections in steps)
+        work_per_draw = sum(sampler.work(count * connections) for sampler, connections in by_step)
         draws = _affordable_draws(work_per_draw)
         total_work += draws * work_per_draw
         if total_work > MAX_WORK:
             return times, "there are too many flows to sample more"
 
-        # Use the evaluator where it is cheap: its budget pays for more than its minimum of draws.
-        options = {"queue_pairs": count, "weighted": is_weighted}
-        plan = ecmp.as_plan(instance, options) if has_few_flows else None
-        if plan is not None and sample_count(view, plan) > MIN_SAMPLES:
-            times[count] = hashed_answer(instance, plan).statistics["completion_time"]
+        # The evaluator is the first choice where it is cheap.
+        plan = _plan_to_evaluate(instance, count, is_weighted)
+        if plan is not None and _is_cheap_to_evaluate(view, plan):
+            times[count] = _evaluated_time(instance, plan)
             continue
 
         rng = run.rng("ecmp")
-        by_step = [sampler.times(count * connections, draws, rng) for sampler, connections in steps]
-        times[count] = statistics(instance, np.transpose(by_step), run.seed)["completion_time"]
+        step_times = [
+            sampler.times(count * connections, draws, rng) for sampler, connections in by_step
+        ]
+        sampled_time = statistics(instance, np.transpose(step_times), run.seed)["completion_time"]
 
-        # A noisy mean of fewer draws than the evaluator's minimum is replaced by the evaluator's.
-        is_noisy = times[count].stderr > MAX_ERROR * times[count].mean
+        # Even a costly evaluation is worthwhile if it replaces a noisy mean by one of more draws.
+        is_noisy = sampled_time.stderr > MAX_ERROR * sampled_time.mean
         if plan is not None and is_noisy and draws < MIN_SAMPLES:
-            times[count] = hashed_answer(instance, plan).statistics["completion_time"]
+            times[count] = _evaluated_time(instance, plan)
+        else:
+            times[count] = sampled_time
     return times, limit
+
+
+def _plan_to_evaluate(
+    instance: FlowSplitting, count: int, is_weighted: bool
+) -> ExplicitPlan | None:
+    """Return the plan that leaves all flows to ECMP, or `None` if the evaluator cannot be used."""
+    # A draw costs at least one unit of work per flow, and the evaluator has `SAMPLING_WORK` in all.
+    flows = sum(len(step.traffic) for step in instance.view.steps)
+    if flows > SAMPLING_WORK // MIN_SAMPLES:
+        return None
+    return ecmp.as_plan(instance, {"queue_pairs": count, "weighted": is_weighted})
+
+
+def _is_cheap_to_evaluate(view: View, plan: ExplicitPlan) -> bool:
+    """Return whether the evaluator's budget pays for more than its minimum of draws."""
+    return sample_count(view, plan) > MIN_SAMPLES
+
+
+def _evaluated_time(instance: FlowSplitting, plan: ExplicitPlan) -> Spread:
+    """Return the completion time that the evaluator samples for a plan."""
+    return hashed_answer(instance, plan).statistics["completion_time"]
 
 
 def _affordable_draws(work_per_draw: int) -> int:
     """Return the number of random hashes that the samplers draw for one count of queue pairs."""
-    usual_draws = USUAL_WORK // work_per_draw
+    draws = USUAL_WORK // work_per_draw
+    if draws < FEW_SAMPLES:
+        draws = min(FEW_SAMPLES, EXTENDED_WORK // work_per_draw)
 
-    # Where draws are costly, extra work is spent to get up to `FEW_SAMPLES`, and at least one.
-    extended_draws = min(FEW_SAMPLES, EXTENDED_WORK // work_per_draw)
-    min_draws = max(extended_draws, 1)
-    return min(max(min_draws, usual_draws), ecmp.DRAWS)
+    # Take at least one draw, and no more than the method `ecmp` does by default.
+    return min(max(draws, 1), ecmp.DRAWS)
 
 
 def _tune_for_jobs(
@@ -229,9 +246,9 @@ def _job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatA
     if plan is not None:
         return fluid.job_times(instance, plan)
 
-    steps = [
-        (ecmp_sampling.Sampler(instance.view, step, is_weighted=is_weighted), count * connections)
-    ]
+    # No plan can express this hash, so draw the paths here and simulate each draw.
+    sampler = ecmp_sampling.Sampler(instance.view, step, is_weighted=is_weighted)
+    steps = [(sampler, count * connections)]
     rng = Run().rng("ecmp")
     times_by_sample = []
     for _ in fluid.samples_for(subflows):
