@@ -2,8 +2,7 @@
 
 A *pin* restricts an expert to some GPUs: the mask `allowed` [G, E] says which of G GPUs may hold
 which of E experts. A layer [G, c] holds the expert in each of a GPU's c slots, or -1 for none, and
-a placement [L, G, c] has L layers. An instance may also keep each *group* of consecutive experts
-on one node. Assigning the groups to nodes then gives a narrower mask.
+a placement [L, G, c] has L layers.
 
 `repair_pins` repairs a whole placement by linear assignment. `repair_by_swaps` changes the GPUs'
 loads less, and serves the local search. In both, `distinct` forbids two replicas of an expert on
@@ -34,7 +33,11 @@ def pin_violations(allowed: BoolArray, placed: IntArray) -> BoolArray:
 
 
 def repair_pins(view: View, placed: IntArray) -> IntArray:
-    """Return [L, G, c] repaired for pins and groups on nodes; raises `GroupAssignmentError`."""
+    """Return the placement [L, G, c] repaired for its pins; raises `GroupAssignmentError`.
+
+    If `view.groups` is not 0, the experts form that many *groups* of consecutive experts, each of
+    which must stay on one node. Assigning the groups to nodes then narrows the mask.
+    """
     if view.allowed is None:
         return placed
 
@@ -67,15 +70,20 @@ def _candidate_masks(view: View, layer: int, slots: IntArray) -> Iterator[BoolAr
         yield view.allowed[layer]
         return
 
-    # `group_of_slot` is [nodes, slots per node]. `groups_by_node` lists the groups that occur on
-    # the first node, then those on the second, and so on.
-    group_of_slot = slots.reshape(view.nodes, -1) // (view.experts // view.groups)
-    _, groups_by_node = np.nonzero(holdings(group_of_slot, view.groups))
-    yield pinned_group_mask(view, layer, groups_by_node.reshape(view.nodes, -1))
+    yield pinned_group_mask(view, layer, _groups_by_node(view, slots))
 
     rng = np.random.default_rng(layer)
     for _ in range(GROUP_ATTEMPTS):
         yield assign_groups(view, layer, rng.random((view.nodes, view.groups)))
+
+
+def _groups_by_node(view: View, slots: IntArray) -> IntArray:
+    """Return the groups [nodes, groups per node] that the layer `slots` [G, c] has on each node."""
+    group_size = view.experts // view.groups
+    group_of_slot = slots.reshape(view.nodes, -1) // group_size
+    node_holds_group = holdings(group_of_slot, view.groups)  # [nodes, groups]
+    _, held_groups = np.nonzero(node_holds_group)  # These come node by node.
+    return held_groups.reshape(view.nodes, -1)
 
 
 def assign_groups(view: View, layer: int, preference: FloatArray) -> BoolArray:
@@ -93,27 +101,31 @@ def assign_groups(view: View, layer: int, preference: FloatArray) -> BoolArray:
     column_costs = costs.T.repeat(groups_per_node, axis=1)  # [groups, columns]
     node_of_group = linear_assignment(column_costs) // groups_per_node
     node_of_expert = node_of_group.repeat(view.experts // view.groups)
-    allowed = view.node[:, None] == node_of_expert
-    return np.asarray(allowed if view.allowed is None else allowed & view.allowed[layer])
+    is_on_its_node = view.node[:, None] == node_of_expert
+    if view.allowed is None:
+        return np.asarray(is_on_its_node)
+    return np.asarray(is_on_its_node & view.allowed[layer])
 
 
 def pinned_group_mask(view: View, layer: int, assignment: IntArray) -> BoolArray:
     """Return the mask [G, E] of an `assignment` [nodes, groups per node], adapted to the pins."""
-    # Keep together the groups that share a node, and match these sets to the nodes so that the
-    # fewest groups conflict with their pins.
+    # Each row of `assignment` is a set of groups. First give every node one whole set, such that
+    # the fewest groups are on a node that their pins exclude.
     is_excluded = ~group_nodes(view, layer)  # [nodes, groups]
     conflicts = is_excluded[:, assignment].sum(axis=2)  # [nodes, sets of groups]
     reordered = assignment[linear_assignment(conflicts.astype(float))]
 
-    # Then separate the groups where the pins still demand it.
-    return assign_groups(view, layer, preference=holdings(reordered, view.groups).astype(float))
+    # Then move single groups where the pins still demand it; the others prefer to stay.
+    node_holds_group = holdings(reordered, view.groups)
+    return assign_groups(view, layer, preference=node_holds_group.astype(float))
 
 
 def repair_layer_pins(
     view: View, layer: int, slots: IntArray, allowed: BoolArray
 ) -> IntArray | None:
     """Return a layer near `slots` [G, c] within the mask `allowed`; `None` if the repair fails."""
-    if not allowed.any(axis=0).all():
+    every_expert_has_gpu = allowed.any(axis=0).all()
+    if not every_expert_has_gpu:
         return None
     distinct = view.fields.limits.distinct_gpus
     weights = view.profile.weights[layer]
@@ -165,60 +177,79 @@ def repair_by_swaps(
 ) -> IntArray:
     """Repair n layers [n, G, c] in place for the pins [n, G, E], which must be feasible.
 
-    Each round fixes one misplaced replica in each layer. It swaps with the eligible replica that is
-    closest to it in load. If there is none, a substitute expert takes its slot.
+    Each round fixes one misplaced replica in each layer, in the first of these ways that works:
+
+    1. It swaps with the eligible replica that is closest to it in load.
+    2. It is overwritten by a new replica of another expert, the *substitute*.
+    3. The whole layer is repaired by linear assignment.
     """
     _, gpus, slots_per_gpu = placed.shape
-    experts = weights.shape[1]
-    rows = np.arange(len(placed))
+    layers = np.arange(len(placed))  # Those that may still have a misplaced replica.
     while True:
-        is_misplaced = pin_violations(allowed[rows], placed[rows])
-        is_misplaced = is_misplaced.reshape(len(rows), gpus * slots_per_gpu)
+        is_misplaced = pin_violations(allowed[layers], placed[layers])
+        is_misplaced = is_misplaced.reshape(len(layers), gpus * slots_per_gpu)
         needs_repair = is_misplaced.any(axis=1)
         if not needs_repair.any():
             return placed
 
-        # Take the first misplaced replica of each layer. `index` numbers the remaining `rows`.
-        rows = rows[needs_repair]
-        index = np.arange(len(rows))
-        before = placed[rows]
-        gpu, slot = np.divmod(is_misplaced[needs_repair].argmax(axis=1), slots_per_gpu)
-        expert = before[index, gpu, slot]
+        layers = layers[needs_repair]
+        first_misplaced = is_misplaced[needs_repair].argmax(axis=1)
+        gpu, slot = np.divmod(first_misplaced, slots_per_gpu)
+        placed[layers] = _fix_one_replica(
+            allowed[layers], placed[layers], weights[layers], gpu, slot, distinct=distinct
+        )
 
-        # Find the GPUs [rows, G] that may take it, and the experts [rows, E] that may replace it.
-        may_host = allowed[rows, :, expert]
-        may_replace = allowed[rows, gpu]
-        if distinct:
-            may_host &= (before != expert[:, None, None]).all(axis=2)
-            may_replace &= ~holdings(before[index, gpu], experts)
 
-        # A slot [rows, G, c] is eligible for the swap if its GPU may take the misplaced expert,
-        # and its own expert may replace that one.
-        loads = slot_loads(weights[rows], before)
-        load_difference = np.abs(loads - loads[index, gpu, slot, None, None])
-        is_eligible = may_host[:, :, None] & may_replace[index[:, None, None], before]
-        load_difference[~is_eligible] = np.inf
-        closest = load_difference.reshape(len(rows), -1).argmin(axis=1)
-        other_gpu, other_slot = np.divmod(closest, slots_per_gpu)
-        can_swap = np.isfinite(load_difference[index, other_gpu, other_slot])
+def _fix_one_replica(
+    allowed: BoolArray,
+    placed: IntArray,
+    weights: FloatArray,
+    gpu: IntArray,
+    slot: IntArray,
+    *,
+    distinct: bool,
+) -> IntArray:
+    """Return n layers after a round of `repair_by_swaps` on the replicas at `gpu`, `slot` [n]."""
+    layer = np.arange(len(placed))
+    experts = weights.shape[1]
+    misplaced = placed[layer, gpu, slot]
 
-        # The substitute is the eligible expert with the highest load per replica.
-        replica_counts = by_expert(before, experts)
-        substitute = np.where(may_replace, weights[rows] / replica_counts, -1).argmax(axis=1)
-        partner = before[index, other_gpu, other_slot]
-        placed[rows, gpu, slot] = np.where(can_swap, partner, substitute)
-        placed[rows[can_swap], other_gpu[can_swap], other_slot[can_swap]] = expert[can_swap]
+    # Find the GPUs [n, G] that may take the misplaced expert, and the experts [n, E] that may take
+    # its slot. A slot [n, G, c] is eligible for a swap if both its GPU and its expert qualify.
+    may_host = allowed[layer, :, misplaced]
+    may_replace = allowed[layer, gpu]
+    if distinct:
+        may_host &= (placed != misplaced[:, None, None]).all(axis=2)
+        may_replace &= ~holdings(placed[layer, gpu], experts)
+    is_eligible = may_host[:, :, None] & may_replace[layer[:, None, None], placed]
 
-        # A substitute must exist, and must not remove an expert's last replica. A layer with
-        # neither a swap nor such a substitute is repaired as a whole by linear assignment.
-        can_substitute = may_replace[index, substitute] & (replica_counts[index, expert] > 1)
-        for stuck in np.flatnonzero(~can_swap & ~can_substitute):
-            row = rows[stuck]
-            repaired = repair_by_assignment(
-                allowed[row], before[stuck], weights[row], distinct=distinct
-            )
-            assert repaired is not None
-            placed[row] = repaired
+    # Way 1: find the partner of the swap.
+    loads = slot_loads(weights, placed)
+    load_difference = np.abs(loads - loads[layer, gpu, slot, None, None])
+    load_difference[~is_eligible] = np.inf
+    closest = load_difference.reshape(len(placed), -1).argmin(axis=1)
+    partner_gpu, partner_slot = np.divmod(closest, placed.shape[2])
+    partner = placed[layer, partner_gpu, partner_slot]
+    can_swap = np.isfinite(load_difference[layer, partner_gpu, partner_slot])
+
+    # Way 2: the substitute is the expert with the highest load per replica that may take the slot.
+    # It must not overwrite the last replica of the misplaced expert.
+    replica_counts = by_expert(placed, experts)
+    substitute = np.where(may_replace, weights / replica_counts, -1).argmax(axis=1)
+    can_substitute = may_replace[layer, substitute] & (replica_counts[layer, misplaced] > 1)
+
+    result = placed.copy()
+    result[layer, gpu, slot] = np.where(can_swap, partner, substitute)
+    result[layer[can_swap], partner_gpu[can_swap], partner_slot[can_swap]] = misplaced[can_swap]
+
+    # Way 3 replaces the result of the layers in which neither is possible.
+    for stuck in np.flatnonzero(~can_swap & ~can_substitute):
+        repaired = repair_by_assignment(
+            allowed[stuck], placed[stuck], weights[stuck], distinct=distinct
+        )
+        assert repaired is not None
+        result[stuck] = repaired
+    return result
 
 
 def padded_pins(view: View) -> BoolArray | None:

@@ -1,7 +1,7 @@
 """The method `packing`: local search, then exact search and the ILP for layers with a gap.
 
 The method minimises the *peak*, the highest load of a GPU divided by its speed, summed over L
-layers. A placement [L, G, c] holds the expert in each of c slots of G GPUs. The steps are:
+layers. A placement [L, G, c] holds the expert in each of c slots of G GPUs. There are three phases:
 
 1. The local search of `balance` finds a placement.
 2. Exhaustive searches try to prove each layer optimal. Their bounds go into the certificate, since
@@ -9,7 +9,6 @@ layers. A placement [L, G, c] holds the expert in each of c slots of G GPUs. The
 3. Each layer whose cost still exceeds its lower bound goes to the integer program of
    `formulation/load_ilp.py`. The solver's bound is reported separately.
 
-Under the objective `step_load`, a layer has one peak for each recorded step, and they are summed.
 A *move* is a replica that a GPU has to fetch, given the current placement. Moves may have a price,
 which is added to the objective, or a limit.
 """
@@ -43,6 +42,10 @@ DEFAULT_SECONDS = 60.0
 """Seconds for all programs together if there is no time limit."""
 MAX_TIME_SHARE = 0.9
 """Largest share of the remaining time that one program gets. A tuning value."""
+_SOLVER_TOLERANCE = 1e-9
+"""Relative error that is allowed for in the objective and the bound of a program."""
+_ROUNDING = 1e-12
+"""Relative difference up to which a layer's cost counts as equal to its bound."""
 
 
 @method
@@ -50,17 +53,18 @@ def solve(view: View, run: Run) -> Answer:
     """Run the local search, then solve the program for each layer that still has a gap."""
     bounds = _LayerBounds(view, run)
     initial_proof = bounds.certificate()
-    placed, heuristic = _solve_heuristically(view, initial_proof, bounds, run)
+    placed, heuristic_answer = _solve_heuristically(view, initial_proof, bounds, run)
 
-    # The local search ignores moves, whereas `heuristic.plan` accounts for them, so continue from
-    # that plan. Without one, each layer costs infinity and is unplaced until a program places it.
+    # Continue from the answer's plan, since only that accounts for moves. Without a plan, a layer
+    # costs infinity until a program places it.
+    heuristic_plan = heuristic_answer.plan
     costs = np.full(view.layers, np.inf)
-    if isinstance(heuristic.plan, Placement):
-        placed = heuristic.plan.by_gpu(view).copy()
-        costs = _costs_by_layer(view, placed, heuristic.plan.shares)
-    is_placed = np.full(view.layers, heuristic.plan is not None)
+    if isinstance(heuristic_plan, Placement):
+        placed = heuristic_plan.by_gpu(view).copy()
+        costs = _costs_by_layer(view, placed, heuristic_plan.shares)
+    is_placed = np.full(view.layers, heuristic_plan is not None)
 
-    # Step 3. A block is a list of the layers that are solved in one program.
+    # Phase 3. A block is a list of the layers that are solved in one program.
     blocks = _unsolved_blocks(view, has_gap=costs > bounds.lower * (1 + run.budget.gap))
     ilp_run = run.part(seconds=DEFAULT_SECONDS) if run.remaining() is None else run
     solver_bound = float(bounds.lower.sum())
@@ -69,31 +73,30 @@ def solve(view: View, run: Run) -> Answer:
         if ilp_run.stopping():
             break
 
-        # A program may take up to about twice its equal share of the remaining time.
         is_integral = has_integer_loads(view, layers)
-        program, copies = build_load_ilp(view, layers, bounds.lower, is_integral=is_integral)
-        time_share = min(MAX_TIME_SHARE, 2 / (len(blocks) - index + 1))
-        outcome = program.solve(ilp_run.part(time_share))
+        program, variables = build_load_ilp(view, layers, bounds.lower, is_integral=is_integral)
+        outcome = program.solve(ilp_run.part(_time_share(blocks_left=len(blocks) - index)))
         outcomes.append(outcome)
-        if outcome.status is Status.INFEASIBLE and heuristic.plan is None:
-            return Answer(infeasible=True, solver=outcome.backend, notes=heuristic.notes)
+        if outcome.status is Status.INFEASIBLE and heuristic_plan is None:
+            return Answer(infeasible=True, solver=outcome.backend, notes=heuristic_answer.notes)
 
-        # Raise the total bound by as much as the solver's bound exceeds that of these layers.
-        # Dividing by `scale` converts from the units of the program to those of the objective.
+        # The program's objective is the cost of its layers times `scale`.
+        block_cost = math.inf if outcome.objective is None else outcome.objective / program.scale
         block_bound = (outcome.bound or 0.0) / program.scale
+
+        # The total has the verifiable bounds of these layers already, so add only the improvement.
         solver_bound += max(block_bound - bounds.lower[layers].sum(), 0.0)
 
-        objective = math.inf if outcome.objective is None else outcome.objective / program.scale
-        if objective < costs[layers].sum() * (1 - 1e-9):
-            placed[layers] = load_placement(program, copies, outcome.values)
+        if block_cost < costs[layers].sum() * (1 - _SOLVER_TOLERANCE):
+            placed[layers] = load_placement(program, variables, outcome.values)
             is_placed[layers] = True
             bounds.try_to_prove(placed, layers)
 
     if not is_placed.all():
-        return heuristic
+        return heuristic_answer
     answer = balance.with_shares(view, relabelled(view, placed), bounds.certificate(), run)
 
-    # The run may already hold a better plan. `better` takes the one that is closer to the bound.
+    # A plan that was reported earlier is kept if it is closer to the bound.
     best_answer = run.better(answer, initial_proof.bound)
     if not outcomes:
         return best_answer
@@ -101,12 +104,20 @@ def solve(view: View, run: Run) -> Answer:
     stop_reasons = (outcome.stopped_by for outcome in outcomes if outcome.stopped_by)
     return replace(
         best_answer,
-        solver_bound=min(solver_bound * (1 - 1e-9), answer.objective or 0.0),
+        solver_bound=min(solver_bound * (1 - _SOLVER_TOLERANCE), answer.objective or 0.0),
         solver=outcomes[0].backend,
         backends=outcomes[0].backends,
         stopped_by=next(stop_reasons, ilp_run.stopping()),
         deterministic=False,
     )
+
+
+def _time_share(blocks_left: int) -> float:
+    """Return the share of the remaining time for the next program, at most twice an equal share.
+
+    With 9 blocks left it is 1/5, and with 3 it is 1/2.
+    """
+    return min(MAX_TIME_SHARE, 2 / (blocks_left + 1))
 
 
 def _costs_by_layer(view: View, placed: IntArray, shares: FloatArray | None) -> FloatArray:
@@ -127,7 +138,7 @@ def _unsolved_blocks(view: View, has_gap: BoolArray) -> list[list[int]]:
 def _solve_heuristically(
     view: View, proof: PeakCertificate, bounds: "_LayerBounds", run: Run
 ) -> tuple[IntArray, Answer]:
-    """Run steps 1 and 2, which raise `bounds`; return a placement and an answer with `proof`.
+    """Run phases 1 and 2, which raise `bounds`; return a placement and an answer with `proof`.
 
     The answer has no plan if none was found within the pins and the limits on moves. The placement
     is then merely a placeholder.
@@ -140,9 +151,10 @@ def _solve_heuristically(
     answer = balance.finish_answer(view, placed, proof, run)
     run.report("search", answer=answer, bound=proof.bound)
 
-    # This search minimises the sum of the steps' peaks, and knows no price or limit on moves.
+    # Under the objective `step_load`, a layer costs the sum of its peaks in the recorded steps. The
+    # exact search for that objective cannot account for moves.
     if view.sums_steps and not view.counts_moves:
-        placed = bounds.branch_and_bound(placed.copy())
+        placed = bounds.optimise_step_load(placed.copy())
         answer = balance.finish_answer(view, placed, proof, run)
     bounds.try_to_prove(placed, list(range(view.layers)))
     return placed, answer
@@ -165,10 +177,10 @@ class _LayerBounds:
         self._initial_proof, self.lower = peak_certificate(view, run)
         self.exhausted = np.zeros(view.layers)
 
-    def branch_and_bound(self, placed: IntArray) -> IntArray:
+    def optimise_step_load(self, placed: IntArray) -> IntArray:
         """Make the layers of a placement optimal for `step_load`, in place, and return it.
 
-        The first layer that is too large for the search ends the attempt.
+        The first layer that is too large for branch and bound ends the attempt.
         """
         view = self.view
         for layer, cost in enumerate(layer_costs(view, view.profile, placed)):
@@ -188,8 +200,8 @@ class _LayerBounds:
 
     def try_to_prove(self, placed: IntArray, layers: list[int]) -> None:
         """Try to prove by exhaustive search that these layers of a placement are optimal."""
-        # These are the peaks [L] of the loads summed over all steps, without the price of moves.
-        # A layer's bound rises to its peak if the search finds that no placement is below it.
+        # A layer's bound rises to its peak if no placement has a lower one. The peaks [L] here are
+        # those of the experts' total loads, and exclude the price of moves.
         peaks = split_peaks(self.view, self.view.profile.weights, placed)
         for layer in layers:
             begun = time.monotonic()
@@ -209,7 +221,7 @@ class _LayerBounds:
 
     def _exceeds_bound(self, layer: int, cost: float) -> bool:
         """Return whether a cost is above the layer's bound by more than a rounding error."""
-        return bool(cost > self.lower[layer] * (1 + 1e-12))
+        return bool(cost > self.lower[layer] * (1 + _ROUNDING))
 
     def _record_optimum(self, layer: int, optimum: float, begun: float) -> None:
         """Raise a layer's bound to an optimum whose exhaustive search started at `begun`."""

@@ -1,11 +1,11 @@
 """Edge selection: the k edges of maximum algebraic connectivity lambda_2, by branch and bound.
 
-Each selected edge runs at its maximum rate. Any embedding of the nodes as points gives an upper
-bound on lambda_2 of all selections, by the Rayleigh quotient. The method has three steps:
+Each selected edge runs at its maximum rate. An *embedding* places the nodes at points x with mean
+zero. By the Rayleigh quotient, lambda_2 is at most the sum over the selected edges (i, j) of
+rate |x_i - x_j|^2 / |x|^2, so any embedding gives an upper bound. The method has three steps:
 
 1. Greedy and local search give an incumbent, and the SDP relaxation gives the root's embedding.
 2. If the selection must be a spanning tree, a specialised enumeration tries to finish the search.
-   Its certificate is just the bound, which verification confirms by enumerating again.
 3. Otherwise, or if that is cut short, general branch and bound runs. Its certificate is the search
    tree, with an embedding at each leaf.
 
@@ -32,7 +32,7 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.engines.threads import blas_threads
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
-from planner.solvers.gossip_rates.search.edges.branch_and_bound import EdgeBranchAndBound
+from planner.solvers.gossip_rates.search.edges.branch_and_bound import EdgeBranchAndBound, Node
 from planner.solvers.gossip_rates.search.edges.local_search import fiedler_pair
 from planner.solvers.gossip_rates.search.edges.relaxation import (
     ROOT_GAP,
@@ -81,7 +81,7 @@ class _EdgeSelection:
 
     view: NetworkView
     run: Run
-    proof: CasesCertificate | None = None
+    root_proof: CasesCertificate | None = None
     """The certificate of the best root embedding so far."""
 
     def answer(self) -> Answer:
@@ -96,57 +96,60 @@ class _EdgeSelection:
         self._set_certificate(search, _root_certificate(view, points))
         root = search.make_root(points, edge_ranking)
 
-        if wants_tree(view) and root.bound > search.cutoff and self._enumerate_trees(search):
-            # No tree beats the incumbent. The claim leaves twice the rounding error of a computed
-            # eigenvalue, so that verification agrees. The search below is built only to read
-            # that error.
-            rounding = 2 * tree_search(view, cutoff=0.0).rounding
-            bound = (search.connectivity + rounding) * (1 + ENUMERATION_MARGIN)
-            return Answer(plan=_plan(view, search), certificate=TreesCertificate(value=bound))
+        must_be_spanning_tree = wants_tree(view)
+        if must_be_spanning_tree and root.bound > search.cutoff:
+            is_optimal = self._enumerate_spanning_trees(search)
+            if is_optimal:
+                proof = _enumeration_certificate(view, search.connectivity)
+                return Answer(plan=_plan(view, search), certificate=proof)
+        return self._branch_and_bound(search, root)
 
+    def _branch_and_bound(self, search: EdgeBranchAndBound, root: Node) -> Answer:
+        """Explore the search tree, and return the answer with that tree as its certificate."""
         search.explore(root)
-        tree = search.tree(root)
+        search_tree = search.tree(root)
 
-        # If the tree is too large to store, only the root's bound can be verified. A tighter bound
-        # is then reported as the solver's.
-        root_bound = np.inf if self.proof is None else self.proof.value
-        is_uncertified = tree is None and search.bound < root_bound
-        proof = self.proof if tree is None else _certificate(view, tree)
+        proof = self.root_proof
+        solver_bound = None
+        if search_tree is not None:
+            proof = _certificate(self.view, search_tree)
+        elif search.bound < self._root_bound():
+            # The search tree is too large to store, so its tighter bound cannot be verified.
+            solver_bound = search.bound
+
         stopped_by: StopReason | None = None
-        if search.bound > search.cutoff:
+        has_gap = search.bound > search.cutoff
+        if has_gap:
             stopped_by = self.run.stopping() or "time"
         return Answer(
-            plan=_plan(view, search),
+            plan=_plan(self.view, search),
             certificate=proof,
-            solver_bound=search.bound if is_uncertified else None,
-            solver=SOLVER_NAME if is_uncertified else None,
+            solver_bound=solver_bound,
+            solver=None if solver_bound is None else SOLVER_NAME,
             stopped_by=stopped_by,
         )
 
     def _solve_heuristically(self, search: EdgeBranchAndBound) -> Answer:
-        """Return a heuristic selection, with the best root bound that the time allows."""
+        """Return a heuristic selection, with the best bound of up to three embeddings."""
         view, run = self.view, self.run
 
-        # Equidistant points give the trace bound: lambda_2 is at most the mean positive eigenvalue.
-        if view.nodes <= MAX_SIMPLEX_NODES:
-            points = np.eye(view.nodes)
-        else:
-            points = run.rng("apart").choice([-1.0, 1.0], (view.nodes, RANDOM_DIMENSIONS))
+        # 1. Equidistant points, followed by the greedy search.
+        points = _equidistant_points(view, run)
         self._set_certificate(search, _root_certificate(view, points))
         search.run_greedy()
 
-        # The next embedding is the Fiedler vector of all usable edges.
+        # 2. The Fiedler vector of all usable edges, followed by the local search.
         is_too_costly = view.edges > MAX_FIEDLER_EDGES and wants_tree(view)
         if not is_too_costly:
             _, fiedler_vector = fiedler_pair(view, view.usable)
             points = fiedler_vector[:, None]
             fiedler_proof = _root_certificate(view, points)
             if self._is_tighter(fiedler_proof):
-                self.proof = fiedler_proof
-        self._set_certificate(search, self.proof)
-        search.make_root(points, view.max_rate)  # This runs the local search.
+                self.root_proof = fiedler_proof
+        self._set_certificate(search, self.root_proof)
+        search.make_root(points, view.max_rate)  # This runs the local search; the root is unused.
 
-        # The relaxation gives a last embedding, and another start for the local search.
+        # 3. The points of the relaxation, followed by a local search from its fractional selection.
         if view.edges <= MAX_RELAXATION_EDGES and not run.stopping():
             relaxation = self._root_relaxation()
             if relaxation is not None and relaxation.points is not None:
@@ -158,18 +161,23 @@ class _EdgeSelection:
         stopped_by = run.stopping()
         if stopped_by is None and search.should_stop():
             stopped_by = "time"
-        return Answer(plan=_plan(view, search), certificate=self.proof, stopped_by=stopped_by)
+        return Answer(plan=_plan(view, search), certificate=self.root_proof, stopped_by=stopped_by)
+
+    def _root_bound(self) -> float:
+        """Return the upper bound that `root_proof` proves; infinite without one."""
+        return np.inf if self.root_proof is None else self.root_proof.value
 
     def _is_tighter(self, proof: CasesCertificate | None) -> bool:
         """Return whether a certificate proves a smaller upper bound than the current one."""
         if proof is None:
             return False
-        return self.proof is None or proof.value < self.proof.value
+        return self.root_proof is None or proof.value < self.root_proof.value
 
     def _root_relaxation(self) -> Relaxation | None:
         """Solve the SDP relaxation; `None` if it fails, or if the budget allows all edges."""
         subproblem = root_subproblem(self.view)
-        if int(subproblem.undecided.sum()) <= subproblem.count:
+        selectable_edges = subproblem.count
+        if int(subproblem.undecided.sum()) <= selectable_edges:
             return None
         return solve_relaxation(
             self.view,
@@ -182,18 +190,19 @@ class _EdgeSelection:
     def _root_embedding(self) -> tuple[FloatArray, FloatArray]:
         """Return an embedding that bounds every selection, and a ranking of the edges.
 
-        Both come from the relaxation; failing that, the Fiedler vector and rates of all edges.
+        Both come from the relaxation if possible.
         """
         relaxation = self._root_relaxation()
         if relaxation is not None and relaxation.points is not None:
             return relaxation.points, relaxation.share
 
+        # Otherwise take the Fiedler vector of all usable edges, and rank the edges by their rates.
         view = self.view
         matrix = dense_laplacian(view.nodes, view.ends, np.where(view.usable, view.max_rate, 0.0))
         _, eigenvectors = np.linalg.eigh(matrix)
         return eigenvectors[:, 1:2], view.max_rate
 
-    def _enumerate_trees(self, search: EdgeBranchAndBound) -> bool:
+    def _enumerate_spanning_trees(self, search: EdgeBranchAndBound) -> bool:
         """Look for a spanning tree that beats the incumbent; return whether all were covered."""
         run = self.run
         trees = tree_search(self.view, search.connectivity)
@@ -212,7 +221,7 @@ class _EdgeSelection:
 
     def _set_certificate(self, search: EdgeBranchAndBound, proof: CasesCertificate | None) -> None:
         """Make a certificate the current one, and report the incumbent again with it."""
-        self.proof = proof
+        self.root_proof = proof
         search.improved = True
         self._report(search)
 
@@ -221,9 +230,9 @@ class _EdgeSelection:
         answer = None
         if search.improved:
             search.improved = False
-            answer = Answer(plan=_plan(self.view, search), certificate=self.proof)
+            answer = Answer(plan=_plan(self.view, search), certificate=self.root_proof)
 
-        bound = min(search.bound, np.inf if self.proof is None else self.proof.value)
+        bound = min(search.bound, self._root_bound())
         self.run.report(
             "select",
             answer=answer,
@@ -232,9 +241,30 @@ class _EdgeSelection:
         )
 
 
+def _equidistant_points(view: NetworkView, run: Run) -> FloatArray:
+    """Return an embedding whose bound on lambda_2 is the mean of the positive eigenvalues.
+
+    The corners of a simplex give that bound exactly, and random signs approximate it.
+    """
+    if view.nodes <= MAX_SIMPLEX_NODES:
+        return np.eye(view.nodes)
+    return run.rng("apart").choice([-1.0, 1.0], (view.nodes, RANDOM_DIMENSIONS))
+
+
+def _enumeration_certificate(view: NetworkView, best_connectivity: float) -> TreesCertificate:
+    """Return the claim that no spanning tree beats the best one, whose lambda_2 is given.
+
+    Verification confirms the claim by enumerating again. The claim is therefore raised by twice the
+    rounding error of a computed eigenvalue.
+    """
+    eigenvalue_error = tree_search(view, cutoff=0.0).rounding  # This search is never run.
+    bound = (best_connectivity + 2 * eigenvalue_error) * (1 + ENUMERATION_MARGIN)
+    return TreesCertificate(value=bound)
+
+
 def _root_certificate(view: NetworkView, points: FloatArray) -> CasesCertificate | None:
     """Return the certificate of a single embedding, without branching."""
-    # The tree is a single leaf, which embedding number 0 bounds.
+    # The search tree is a single leaf, which embedding number 0 bounds.
     return _certificate(view, BranchTree(np.array([LEAF]), np.array([0]), points))
 
 
