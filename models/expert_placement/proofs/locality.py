@@ -1,31 +1,16 @@
 """Graph-partitioning lower bounds on the tokens that travel between GPUs or nodes.
 
-A placement partitions the expert slots of each layer into P *parts*, which are GPUs or nodes, of s
-slots each; n = P s. A token *stays* if its experts in two consecutive layers are in the same part.
-An upper bound on the tokens that stay gives a lower bound on the traffic.
+A placement partitions the n = P s expert slots of each layer into P *parts*, which are GPUs or
+nodes. A token *stays* if its experts in two consecutive layers are in the same part. An upper bound
+on the tokens that stay gives a lower bound on the traffic.
 
-The layers are bounded in *windows* of m consecutive layers. Let Y [m n, m n] be the unknown 0/1
-matrix of pairs of slots that are in the same part, and C the symmetric matrix of the tokens between
-slots. The tokens that stay are <C, Y>, the sum of the entrywise product. There are two bounds:
+Take a *window* of m consecutive layers. Let Y [m n, m n] be the unknown 0/1 matrix of the pairs of
+slots that are in the same part, and C the symmetric matrix of the tokens between slots. The tokens
+that stay are <C, Y>, the sum of the entrywise product. `subgraph_bound` bounds it by a b-matching
+problem, and `eigenvalue_bound` by the spectrum of C (Donath and Hoffman 1973).
 
-- `subgraph_bound`, for m = 2, uses only that a slot shares its part with s slots of the other
-  layer. It is the Lagrangian dual of that b-matching problem.
-- `eigenvalue_bound` is the spectral bound of Donath and Hoffman (1973), projected onto the balance
-  constraints. With multipliers added to C, it is the dual of a semidefinite relaxation.
-
-A certificate has one `Window` record for each window, and its fields select the bound. If it has
-`prices`, these are the duals of the subgraph bound. Otherwise the eigenvalue bound applies, with
-the record's `multipliers`, if it has any, multiplied by its `scale` and added to C.
-
-The two entry points turn these bounds into bounds on an objective:
-
-- `chain_bound` adds up the windows. It serves `affinity`, the total cost of the tokens that change
-  GPU between layers, and `max_link`, which sums the cost on the worst link after each layer.
-- `fan_out_bound` serves `fan_out`, which counts the parts that the tokens reach. It applies the
-  same two bounds to the pairs of experts that a token chooses within one layer.
-
-Bounds must hold despite rounding: `lower(x, k)` rounds x down by the error of k floating-point
-operations.
+`chain_bound` and `fan_out_bound` turn these into bounds on an objective. To allow for rounding,
+`lower(x, k)` rounds x down by the error of k floating-point operations.
 """
 
 import math
@@ -47,6 +32,8 @@ MAX_MULTIPLIER = 1e60
 """Maximum magnitude of a certificate's duals and scale, which keeps the norms from overflowing."""
 _DUAL_ITERATIONS = 8
 """Updates of the duals in the bound on `fan_out`. A tuning value: any duals give a valid bound."""
+_SUM_OPERATIONS = 64
+"""The floating-point operations that are allowed for in rounding a sum down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +66,11 @@ def level_of(view: View, part_of_gpu: IntArray, cost: float) -> Level:
 
 
 def levels(view: View) -> tuple[Level, Level]:
-    """Return the level of GPUs and the level of nodes, with their costs under the objective."""
+    """Return the level of GPUs and the level of nodes, with their costs under the objective.
+
+    The objective `affinity` is the total cost of the tokens that change GPU between layers.
+    `max_link` counts only the cost on the worst link after each layer.
+    """
     gpus = np.arange(view.gpus)
     between_gpus = view.distance[gpus[:, None] != gpus]
     between_nodes = view.distance[view.node[:, None] != view.node]
@@ -108,8 +99,9 @@ def _parallel_link_cost(link_costs: FloatArray) -> float:
 def subgraph_bound(counts: FloatArray, size: int, duals: FloatArray) -> float:
     """Return an upper bound on <counts, Y> for a 0/1 matrix Y with `size` ones per row and column.
 
-    The column sums are relaxed with the multipliers `duals` [n], so each row of `counts` [n, n]
-    takes its `size` best columns. By weak duality, any multipliers give a valid bound.
+    This is the Lagrangian dual of a b-matching problem. The column sums are relaxed with the
+    multipliers `duals` [n], so each row of `counts` [n, n] takes its `size` best columns. By weak
+    duality, any multipliers give a valid bound.
     """
     best_entries = np.sort(counts - duals, axis=1)[:, -size:]
     rounding_error = 4 * _EPS * (np.abs(best_entries).sum() + size * np.abs(duals).sum())
@@ -142,7 +134,8 @@ def deflated(matrix: FloatArray, width: int) -> FloatArray:
     blocks = blocks - blocks.mean(axis=1, keepdims=True)
     blocks -= blocks.mean(axis=3, keepdims=True)
 
-    # A constant on the diagonal blocks moves the indicators' eigenvalue to -2 times the norm.
+    # No eigenvalue is below minus the norm. Subtracting x / width from every entry of the diagonal
+    # blocks moves that of the indicators from 0 to -x, and x is twice the norm.
     blocks[np.arange(layers), :, np.arange(layers)] -= 2 * np.linalg.norm(blocks) / width
     return np.asarray(blocks.reshape(matrix.shape))
 
@@ -150,21 +143,23 @@ def deflated(matrix: FloatArray, width: int) -> FloatArray:
 def eigenvalue_bound(matrix: FloatArray, level: Level) -> float:
     """Return an upper bound on the off-diagonal terms of <M, Y>, for a symmetric `matrix` M.
 
-    Each part has m s slots in the window, so Y / (m s) is the projection onto the indicator vectors
-    of the P parts. Let J be the all-ones matrix. Subtracting J / P removes the direction of the
-    all-ones vector, so Y - J / P is m s times a projection of rank P - 1. Every part has s slots of
-    every layer, so that projection is orthogonal to the layers' indicator vectors.
+    1. Each part has m s slots in the window, so Y / (m s) is the projection onto the indicator
+       vectors of the P parts.
+    2. Removing the direction of the all-ones vector leaves a projection Q of rank P - 1. With J the
+       all-ones matrix, Y = J / P + m s Q, and so <M, Y> = sum(M) / P + m s <M, Q>.
+    3. Every part has equally many slots of each layer, so Q is orthogonal to the layers' indicator
+       vectors. Deflating M therefore leaves <M, Q> unchanged.
+    4. By Ky Fan's inequality, <M, Q> is at most the sum of the deflated matrix's P - 1 largest
+       eigenvalues.
+    5. The diagonal of Y is 1, so subtracting the trace of M leaves the off-diagonal terms.
 
-    By Ky Fan's inequality, the inner product of a matrix with a projection of rank P - 1 is at most
-    the sum of the matrix's P - 1 largest eigenvalues. Therefore
-
-        <M, Y> <= sum(M) / P + m s (sum of the P - 1 largest eigenvalues of the deflated M).
-
-    The diagonal of Y is 1, so the diagonal terms are the trace of M.
+    For example, take one layer of four slots in two parts, with M = 1 for the pairs (0, 1) and
+    (2, 3) in both orders. The largest eigenvalue is 1, and the bound 4 / 2 + 2 x 1 = 4 is exact.
     """
     order = len(matrix)  # m n, so that m s = order / P
     eigenvalues = np.linalg.eigvalsh(deflated(matrix, level.parts * level.size))
-    largest_sum = eigenvalues[order - level.parts + 1 :].sum()
+    rank = level.parts - 1
+    largest_sum = eigenvalues[order - rank :].sum()
 
     # The margin covers the backward error of the eigenvalues.
     margin = 16 * order**2 * _EPS * np.linalg.norm(matrix)
@@ -173,25 +168,31 @@ def eigenvalue_bound(matrix: FloatArray, level: Level) -> float:
 
 def window_bound(counts: FloatArray, level: Level, window: Window) -> float:
     """Return an upper bound on the tokens that stay, of a window's `counts` [m - 1, n, n]."""
+    # The certificate's `window` selects the bound: its `prices` are duals of the subgraph bound.
     if window.prices is not None:
         return subgraph_bound(counts[0], level.size, window.prices)
 
     matrix = chain_matrix(counts)
-    if window.multipliers is None:
-        return eigenvalue_bound(matrix, level)
-
-    # The bound stays valid for M = C + N + Diag(u), with any vector u and any matrix N >= 0. Only
-    # off-diagonal terms are bounded, so u does not change the quantity, and N can only raise it,
-    # because Y >= 0. The multipliers are u alone, or the upper triangle of N + Diag(u).
-    multipliers = window.multipliers * window.scale
-    if len(multipliers) == len(matrix):
-        matrix += np.diag(multipliers)
-    else:
-        triangle = np.zeros_like(matrix)
-        triangle[np.triu_indices(len(matrix))] = multipliers
-        above_diagonal = np.maximum(np.triu(triangle, 1), 0.0)
-        matrix += above_diagonal + above_diagonal.T + np.diag(triangle.diagonal())
+    if window.multipliers is not None:
+        matrix += _multiplier_matrix(window.multipliers * window.scale, len(matrix))
     return eigenvalue_bound(matrix, level)
+
+
+def _multiplier_matrix(multipliers: FloatArray, order: int) -> FloatArray:
+    """Return a symmetric matrix that may be added to C, and may tighten the eigenvalue bound.
+
+    `multipliers` is its diagonal alone, or its whole upper triangle by rows. The bound stays valid:
+
+    - The diagonal can be anything, since only the off-diagonal terms of <C, Y> are bounded.
+    - The other entries are clipped at 0. Since Y >= 0, they can then only raise <C, Y>.
+    """
+    if len(multipliers) == order:
+        return np.diag(multipliers)
+
+    triangle = np.zeros((order, order))
+    triangle[np.triu_indices(order)] = multipliers
+    above_diagonal = np.maximum(np.triu(triangle, 1), 0.0)
+    return np.asarray(above_diagonal + above_diagonal.T + np.diag(triangle.diagonal()))
 
 
 def are_valid_windows(view: View, level: Level, windows: Sequence[Window]) -> bool:
@@ -234,11 +235,13 @@ def crossing_bound(view: View, level: Level, windows: Sequence[Window]) -> float
     for window in all_windows:
         last_layer = first_layer + window.layers - 1
         counts = level.padded(transitions[first_layer:last_layer])
-        bound = max(lower(float(counts.sum()), 64) - window_bound(counts, level, window), 0.0)
+        tokens = lower(float(counts.sum()), _SUM_OPERATIONS)
+        max_staying = window_bound(counts, level, window)
+        min_leaving = max(tokens - max_staying, 0.0)
 
         # If all counts are integers, so is the number of tokens that leave.
         is_integral = (counts == np.rint(counts)).all()
-        leaving += math.ceil(bound) if is_integral else bound
+        leaving += math.ceil(min_leaving) if is_integral else min_leaving
         first_layer = last_layer
     return leaving
 
@@ -255,7 +258,7 @@ def chain_bound(view: View, gpus: Sequence[Window], nodes: Sequence[Window]) -> 
     # For `affinity` the node level has only the extra cost of changing the node, so the two bounds
     # add up. For `max_link` each level bounds the same worst link, so the larger one is taken.
     total = math.fsum(level_bounds) if view.fields.objective == "affinity" else max(level_bounds)
-    return total if total.is_integer() else lower(total, view.layers + 64)
+    return total if total.is_integer() else lower(total, view.layers + _SUM_OPERATIONS)
 
 
 def fan_out_bound(view: View) -> float:
@@ -275,16 +278,19 @@ def fan_out_bound(view: View) -> float:
     for layer in range(view.layers):
         chosen = view.profile.records[:, layer]  # [tokens, k] expert ids, padded with -1
         experts_per_token = (chosen >= 0).sum(axis=1)
-        routed = float(experts_per_token.sum())
+        total_k = float(experts_per_token.sum())
         co_occurrence = pair_counts(chosen, chosen, view.experts)
         np.fill_diagonal(co_occurrence, 0.0)
 
         for cost, part_of_gpu in view.fan_out_levels:
             level = level_of(view, part_of_gpu, cost)
-            ordered_pairs = _colocated_pairs_bound(level.padded(co_occurrence), level)  # 2 p
-            pair_bound = max(routed - ordered_pairs / 2, routed**2 / (routed + ordered_pairs))
-            size_bound = int(np.ceil(experts_per_token / level.size).sum())
-            total += cost * max(math.ceil(lower(pair_bound, 8)), size_bound)
+            max_twice_p = _colocated_pairs_bound(level.padded(co_occurrence), level)
+
+            by_size = int(np.ceil(experts_per_token / level.size).sum())
+            by_pairs = total_k - max_twice_p / 2
+            by_cauchy_schwarz = total_k**2 / (total_k + max_twice_p)
+            rounded_up = math.ceil(lower(max(by_pairs, by_cauchy_schwarz), operations=8))
+            total += cost * max(rounded_up, by_size)
 
     return total if total.is_integer() else lower(total, 4 * view.layers)
 
@@ -297,10 +303,11 @@ def _colocated_pairs_bound(co_occurrence: FloatArray, level: Level) -> float:
     if level.size == 1:
         return 0.0
 
-    # Each slot shares its part with s - 1 others. The best dual of a row is the smallest of the
-    # s - 1 entries that it would take. The matrix is symmetric, so one vector holds the duals of
-    # both rows and columns, and each update moves it halfway towards these values.
+    # Each slot shares its part with s - 1 others, so the subgraph bound applies.
     neighbours = level.size - 1
+
+    # Tune its duals. The best dual of a row is the smallest of the s - 1 entries that the row would
+    # take. The matrix is symmetric, so the column's dual is moved halfway towards that value.
     duals = np.zeros(len(co_occurrence))
     for _ in range(_DUAL_ITERATIONS):
         marginal_entry = np.sort(co_occurrence - duals, axis=1)[:, -neighbours]

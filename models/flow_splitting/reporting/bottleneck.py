@@ -1,25 +1,15 @@
 """Bottleneck analysis: the leaf, pair of leaves or cut that determines the time of a step.
 
-A cut is a set of links that some traffic cannot avoid. It explains a time if this traffic divided
-by its capacity nearly reaches that time. `find_cause` tries the cuts behind the lower bounds
-(docs/problems/flow_splitting.md), simplest first:
+A step is a set of concurrent flows, and a cut is a set of links that some of them cannot avoid. A
+cut explains a time if this traffic divided by its capacity nearly reaches that time. `find_cause`
+tries these cuts, simplest first:
 
-1. the outgoing or incoming links of one leaf, or of one node of a graph (both are called an end);
+1. the outgoing or incoming links of one *end*, which is a leaf of a fabric or a node of a graph;
 2. the paths between one pair of leaves;
-3. on fat-trees and planes, the links of a pod or a host;
-4. the links with a positive length (dual variable) in the step's certificate.
+3. on fat-trees and multi-plane fabrics, the links of a pod or a host;
+4. the links with a positive *length*, which is their dual variable in the certificate's flow LP.
 
-The lengths are dual variables of the flow LP. With distances measured by them, every routing has
-
-    time >= (sum over flows of size * distance) / (sum over links of rate * length).
-
-No routing can therefore bring all links of positive length below that time at once.
-
-A fat-tree groups its leaves into pods, and planes are parallel copies of a fabric. Their links are
-numbered by `Routes`, tier by tier, where a tier is one direction of one layer of links.
-
-The explanation also names failed and degraded links at the leaves or nodes concerned. A step is a
-set of concurrent flows, and a pin is a spine or path that the user has fixed for a flow.
+The explanation also names failed and degraded links at the ends concerned.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -64,8 +54,8 @@ MAX_NAMED = 4
 _FULL_CUT = "No routing can take load off all of these links at once"
 
 
-End = tuple[str, int]
-"""A leaf or node that sends (`out`) or receives (`in`)."""
+DirectedEnd = tuple[str, int]
+"""A direction, `out` or `in`, and the number of a leaf or node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,19 +83,19 @@ def find_cause(
     has_lengths = isinstance(proof, MetricProof | ArcMetricProof)
     threshold = time * (1 - (METRIC_TOLERANCE if has_lengths else TOLERANCE))
 
-    sides = [_DirectionLoads(instance, step, side) for side in ("out", "in")]
-    longest = max(float(side.time.max(initial=0.0)) for side in sides)
-    if longest < threshold:
+    both_directions = [_DirectionLoads(instance, step, direction) for direction in ("out", "in")]
+    longest_time = max(float(loads.time.max(initial=0.0)) for loads in both_directions)
+    if longest_time < threshold:
         return _wider_cut_cause(instance, step, proof, threshold)
 
-    # A single end explains the time. List all ends that tie for the longest, with their direction.
-    busy = [(side, end) for side in sides for end in side.busy(longest)]
-    if len({end for _, end in busy}) == 1:
-        side, end = busy[0]
-        return _single_end_cause(instance, side, end)
+    # The links of one end explain the time. List all ends that tie for the longest time.
+    slowest = [(loads, end) for loads in both_directions for end in loads.ends_taking(longest_time)]
+    if len({end for _, end in slowest}) == 1:
+        loads, end = slowest[0]
+        return _single_end_cause(instance, loads, end)
 
     # Several ends tie, as the sender and the receiver of one dominant pair do.
-    tied_ends = [(side.name, end) for side, end in busy]
+    tied_ends = [(loads.direction, end) for loads, end in slowest]
     return _pair_cause(instance, step, threshold) or _tied_ends_cause(instance, tied_ends)
 
 
@@ -124,7 +114,7 @@ def _wider_cut_cause(
 
 
 def _needs_pins(view: View, step: Step, proof: StepProof | None) -> bool:
-    """Return whether the lengths of a proof would prove less without the pins."""
+    """Return whether the lengths of a proof would prove less if the user had fixed no paths."""
     if view.pins is None or not isinstance(proof, ArcMetricProof):
         return False
     unpinned = replace(step, traffic=replace(step.flows, pins=None))
@@ -134,55 +124,57 @@ def _needs_pins(view: View, step: Step, proof: StepProof | None) -> bool:
 class _DirectionLoads:
     """Load, capacity and minimum time of every leaf or node in one direction, `out` or `in`."""
 
-    def __init__(self, instance: FlowSplitting, step: Step, side: str) -> None:
-        self.name = side
-        self.verb = "send" if side == "out" else "receive"
-        self.load, self.rate = _loads(instance, step, side)
-        self.time = _times(instance, step, side, self.load, self.rate)
+    def __init__(self, instance: FlowSplitting, step: Step, direction: str) -> None:
+        self.direction = direction
+        self.verb = "send" if direction == "out" else "receive"
+        self.load, self.rate = _loads(instance, step, direction)
+        self.time = _times(instance, step, direction, self.load, self.rate)
 
-    def busy(self, longest: float) -> list[int]:
-        """Return the leaves or nodes whose time ties with `longest`."""
-        ends: list[int] = np.flatnonzero(self.time >= longest * (1 - COMBINATORIAL)).tolist()
+    def ends_taking(self, longest_time: float) -> list[int]:
+        """Return the ends whose time equals the longest, up to the rounding of `COMBINATORIAL`."""
+        ends: list[int] = np.flatnonzero(self.time >= longest_time * (1 - COMBINATORIAL)).tolist()
         return ends
 
 
-def _single_end_cause(instance: FlowSplitting, side: _DirectionLoads, end: int) -> Cause:
+def _single_end_cause(instance: FlowSplitting, loads: _DirectionLoads, end: int) -> Cause:
     """Describe a single bottleneck leaf or node by its load and capacity."""
-    load, rate = side.load[end], side.rate[end]
+    load, rate = loads.load[end], loads.rate[end]
     message = (
-        f"It has to {side.verb} {_format_load(instance, load)} "
+        f"It has to {loads.verb} {_format_load(instance, load)} "
         f"over links of {_format_rate(instance, rate)} in all"
     )
 
-    # The time exceeds load / rate only through the counting bound for unsplittable flows.
-    if side.time[end] > load / rate * (1 + COMBINATORIAL):
+    # The time exceeds load / rate only if unsplittable flows cannot be divided evenly.
+    if loads.time[end] > load / rate * (1 + COMBINATORIAL):
         effect = f"take only {format_time(instance.view, load / rate)}"
         if instance.workload.is_steady:
             effect = f"load them to only {format_percentage(load / rate)}"
         message += f". An even split would {effect}, but flows are not split"
-    return _with_degraded_links(instance, Labels(instance).ends[end], message, [(side.name, end)])
+
+    where = Labels(instance).ends[end]
+    return _with_degraded_links(instance, where, message, [(loads.direction, end)])
 
 
-def _tied_ends_cause(instance: FlowSplitting, busy: Sequence[End]) -> Cause:
+def _tied_ends_cause(instance: FlowSplitting, tied: Sequence[DirectedEnd]) -> Cause:
     """Describe several leaves or nodes that tie as the bottleneck."""
     labels = Labels(instance)
-    ends = sorted({end for _, end in busy})
+    ends = sorted({end for _, end in tied})
     named = ends[:MAX_NAMED]
     where = _format_names([labels.ends[end] for end in named], len(ends))
 
     message = "Each of them sends or receives as much as its links allow"
     if instance.view.splitting == "whole":
         message += " without splitting flows"
-    named_busy = [(side, end) for side, end in busy if end in named]
-    return _with_degraded_links(instance, where, message, named_busy)
+    named_with_direction = [(direction, end) for direction, end in tied if end in named]
+    return _with_degraded_links(instance, where, message, named_with_direction)
 
 
-def _loads(instance: FlowSplitting, step: Step, side: str) -> tuple[FloatArray, FloatArray]:
+def _loads(instance: FlowSplitting, step: Step, direction: str) -> tuple[FloatArray, FloatArray]:
     """Return the traffic that each end sends (`out`) or receives, and the rate of its links."""
     fabric, network = instance.view.fabric, instance.view.network
     if fabric is not None:
         demand = leaf_demand(step.traffic, fabric.leaves)
-        if side == "out":
+        if direction == "out":
             return demand.sum(axis=1), fabric.up_total.sum(axis=1)
         return demand.sum(axis=0), fabric.down_total.sum(axis=1)
 
@@ -190,24 +182,28 @@ def _loads(instance: FlowSplitting, step: Step, side: str) -> tuple[FloatArray, 
         raise ValueError("the view has no network")
     source, target, size = step.between_nodes.crossing
     nodes = network.nodes
-    if side == "out":
+    if direction == "out":
         return sum_by(source, size, nodes), sum_by(network.tail, network.rate, nodes)
     return sum_by(target, size, nodes), sum_by(network.head, network.rate, nodes)
 
 
 def _times(
-    instance: FlowSplitting, step: Step, side: str, load: FloatArray, rate: FloatArray
+    instance: FlowSplitting, step: Step, direction: str, load: FloatArray, rate: FloatArray
 ) -> FloatArray:
-    """Return a lower bound on time[end]: load / rate, or the counting bound if unsplittable."""
+    """Return a lower bound on the time of each end, which is at least its load / rate."""
     times = np.divide(load, rate, out=np.zeros_like(load), where=rate > 0)
-    if instance.view.splitting == "whole":
-        # Each end with traffic has one group: its flows and its links. Equal groups recur often.
-        time_of_group: dict[GroupKey, float] = {}
-        groups = end_groups(instance.view, step.traffic, side)
-        for end, group in zip(np.flatnonzero(load > 0).tolist(), groups, strict=True):
-            if group.key not in time_of_group:
-                time_of_group[group.key] = group_time(group)
-            times[end] = max(times[end], time_of_group[group.key])
+    if instance.view.splitting != "whole":
+        return times
+
+    # Unsplittable flows may need longer: of three equal flows on two links, two must share a link.
+    # `group_time` gives this bound for a group, which is the flows and the links of one end.
+    ends_with_traffic = np.flatnonzero(load > 0).tolist()
+    groups = end_groups(instance.view, step.traffic, direction)
+    time_of_group: dict[GroupKey, float] = {}  # Equal groups recur often.
+    for end, group in zip(ends_with_traffic, groups, strict=True):
+        if group.key not in time_of_group:
+            time_of_group[group.key] = group_time(group)
+        times[end] = max(times[end], time_of_group[group.key])
     return times
 
 
@@ -218,20 +214,20 @@ def _pair_cause(instance: FlowSplitting, step: Step, threshold: float) -> Cause 
         return None
 
     demand = leaf_demand(step.traffic, fabric.leaves)
-    cuts = pair_cuts(fabric)
-    times = np.divide(demand, cuts, out=np.zeros_like(demand), where=cuts > 0)
+    pair_rate = pair_cuts(fabric)
+    times = np.divide(demand, pair_rate, out=np.zeros_like(demand), where=pair_rate > 0)
     source, target = np.unravel_index(int(times.argmax()), times.shape)
     longest = times[source, target]
     tied_pairs = np.count_nonzero(times >= longest * (1 - COMBINATORIAL))
     if longest < threshold or tied_pairs > 1:
         return None
 
-    ends = Labels(instance).ends
+    leaf_names = Labels(instance).ends
     message = (
         f"The first leaf has to send {_format_load(instance, demand[source, target])} "
-        f"to the second over paths of {_format_rate(instance, cuts[source, target])} in all"
+        f"to the second over paths of {_format_rate(instance, pair_rate[source, target])} in all"
     )
-    where = f"{ends[int(source)]} -> {ends[int(target)]}"
+    where = f"{leaf_names[int(source)]} -> {leaf_names[int(target)]}"
     return _with_degraded_links(
         instance, where, message, [("out", int(source)), ("in", int(target))]
     )
@@ -242,14 +238,15 @@ def _tier_cause(
 ) -> Cause | None:
     """Describe link by link the cut of a fat-tree, of planes, or with flows pinned to spines."""
     fabric = instance.view.fabric
-    # In these three cases (`has_route_lengths`), a proof has a length for every single link.
-    if fabric is None or not instance.view.has_route_lengths:
+    has_length_per_link = instance.view.has_route_lengths  # True in just these three cases.
+    if fabric is None or not has_length_per_link:
         return None
 
     routes = Routes(fabric, step.flows)
     if isinstance(proof, ArcMetricProof):
-        # The lengths are numbered from 0, but the real links of `routes` from `first[0]`.
-        links = routes.first[0] + _long_arcs(proof)
+        # `routes` numbers its links after some placeholders, which have no length in the proof.
+        first_real_link = routes.first[0]
+        links = first_real_link + _long_arcs(proof)
     else:
         links = _saturated_links(routes, threshold)
     if not len(links):
@@ -261,17 +258,28 @@ def _tier_cause(
 
 
 def _saturated_links(routes: Routes, threshold: float) -> IntArray:
-    """Return the working links of each leaf, pod or host whose traffic needs `threshold`."""
+    """Return the working links of each leaf, pod or host whose traffic needs `threshold`.
+
+    A *tier* is one direction of one layer of links, such as the uplinks of all leaves. Each of its
+    links has an *owner* at its lower side: a leaf, a pod or a host.
+    """
     links = []
-    # `routes.first` has one entry more than there are tiers: the total number of links.
-    for first, end, tier in zip(routes.first, routes.ends, routes.tiers, strict=False):
-        rate = tier.reshape(len(tier), -1)  # [leaf, pod or host; its links]
-        # A flow that skips this tier of links has the end -1, and goes to a bin that is dropped.
-        load = sum_by(end + 1, routes.flows.size, len(tier) + 1)[1:]
+    for tier, tier_rates in enumerate(routes.tiers):
+        owners = len(tier_rates)
+        rate = tier_rates.reshape(owners, -1)  # [owner, link]
+        load = _load_by_owner(routes.ends[tier], routes.flows.size, owners)
+
         is_saturated = load >= threshold * rate.sum(axis=1)
         is_in_cut = is_saturated[:, None] & (rate > 0)
-        links.append(first + np.flatnonzero(is_in_cut))  # `first` numbers the tier's first link.
+        first_link = routes.first[tier]
+        links.append(first_link + np.flatnonzero(is_in_cut))
     return np.concatenate(links)
+
+
+def _load_by_owner(owner_of_flow: IntArray, size: FloatArray, owners: int) -> FloatArray:
+    """Sum the sizes of the flows by owner; a flow that skips the tier has the owner -1."""
+    # Shifting by one collects those flows in a first bin, which is dropped.
+    return sum_by(owner_of_flow + 1, size, owners + 1)[1:]
 
 
 def _long_arcs(proof: ArcMetricProof) -> IntArray:
@@ -280,7 +288,12 @@ def _long_arcs(proof: ArcMetricProof) -> IntArray:
 
 
 def _dual_cut_cause(instance: FlowSplitting, proof: StepProof | None) -> Cause | None:
-    """Describe the links of positive dual length: no plan can relieve all of them."""
+    """Describe the links of positive length, which no routing can relieve all at once.
+
+    With distances measured by these lengths, every routing has
+
+        time >= (sum over flows of size * distance) / (sum over links of rate * length).
+    """
     view = instance.view
     if isinstance(proof, ArcMetricProof) and view.network is not None:
         return _graph_cut_cause(instance, view.network, proof)
@@ -301,7 +314,8 @@ def _graph_cut_cause(instance: FlowSplitting, network: ArcNetwork, proof: ArcMet
 
 
 def _fabric_cut_cause(instance: FlowSplitting, fabric: Fabric, proof: MetricProof) -> Cause:
-    # The proof gives lengths by class. List the (leaf, spine) of each long link that works.
+    # Similar leaves and similar spines form classes, and the proof has a length for each pair of
+    # classes. List the (leaf, spine) of each working link that has a positive length.
     link_class = np.ix_(proof.leaf_class, proof.spine_class)
     min_length = MIN_LENGTH * max(proof.up.max(), proof.down.max())
     uplinks = np.argwhere((proof.up[link_class] > min_length) & (fabric.up_total > 0))
@@ -323,7 +337,7 @@ def _fabric_cut_cause(instance: FlowSplitting, fabric: Fabric, proof: MetricProo
 
 
 def _with_degraded_links(
-    instance: FlowSplitting, where: str, message: str, ends: Iterable[End]
+    instance: FlowSplitting, where: str, message: str, ends: Iterable[DirectedEnd]
 ) -> Cause:
     """Return a cause that names the links of `ends` that are down or slower than planned."""
     # A link that is down in both directions is reported once.
@@ -344,41 +358,49 @@ def _rate_field(instance: FlowSplitting) -> str:
     return "topology.spine_groups" if instance.topology.spine_groups else "topology.link_rate"
 
 
-def _degraded_links(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tuple[str, str]]:
+def _degraded_links(
+    instance: FlowSplitting, ends: Iterable[DirectedEnd]
+) -> Iterator[tuple[str, str]]:
     """Yield the instance field and a description of the failed or degraded links at `ends`."""
-    topology = instance.topology
-    labels = Labels(instance)
-    if isinstance(topology, Graph):
-        names = {labels.ends[end] for _, end in ends}
-        for edge in topology.failed_links:
-            if names & {edge.a, edge.b}:
-                down = "down" if edge.links is None else "partly down"
-                yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
-        return
+    if isinstance(instance.topology, Graph):
+        return _failed_graph_links(instance.topology, Labels(instance), ends)
+    return _degraded_fabric_links(instance.view, instance.topology, Labels(instance), ends)
 
-    # `repaired` is the fabric without its failures, and `intact` has neither failures nor
-    # overridden rates. A link is reported if it is slower than in `intact`. It counts as failed if
-    # it is slower than in `repaired`, and otherwise as overridden.
-    fabric = instance.view.fabric
+
+def _failed_graph_links(
+    graph: Graph, labels: Labels, ends: Iterable[DirectedEnd]
+) -> Iterator[tuple[str, str]]:
+    names = {labels.ends[end] for _, end in ends}
+    for edge in graph.failed_links:
+        if names & {edge.a, edge.b}:
+            down = "down" if edge.links is None else "partly down"
+            yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
+
+
+def _degraded_fabric_links(
+    view: View, topology: LeafSpine, labels: Labels, ends: Iterable[DirectedEnd]
+) -> Iterator[tuple[str, str]]:
+    """Find the links that are slower than designed, because they failed or have an override."""
+    fabric = view.fabric
     assert fabric is not None
 
-    # Build them like `fabric`. If each flow is divided equally among the planes (`is_striped`), the
-    # planes are unfolded into one fabric, in which each has leaves of its own.
-    to_fabric = unfold_planes if instance.view.is_striped else compile_fabric
-    repaired = to_fabric(topology.model_copy(update={"failed_links": ()}))
-    intact = to_fabric(topology.model_copy(update={"failed_links": (), "link_overrides": ()}))
+    # Build two variants in the same way as `fabric`, so that their links can be compared.
+    to_fabric = unfold_planes if view.is_striped else compile_fabric
+    without_failures = to_fabric(topology.model_copy(update={"failed_links": ()}))
+    as_designed = to_fabric(topology.model_copy(update={"failed_links": (), "link_overrides": ()}))
 
-    # The totals are rate[leaf, spine]. A failure affects both directions, and only an override can
-    # make them differ, so the uplinks stand for both in `has_failed` and in `intact`.
-    has_failed = fabric.up_total < repaired.up_total
+    # These are [leaf, spine]. Both are the same in either direction, so the uplinks suffice.
+    has_failed = fabric.up_total < without_failures.up_total
+    designed_rate = as_designed.up_total
 
-    for side, leaf in ends:
-        rate = fabric.up_total[leaf] if side == "out" else fabric.down_total[leaf]
+    for direction, leaf in ends:
+        rate = fabric.up_total[leaf] if direction == "out" else fabric.down_total[leaf]
         spines_by_state: dict[tuple[str, str], list[str]] = {}
-        for spine in np.flatnonzero(rate < intact.up_total[leaf]).tolist():
-            state = ("topology.link_overrides", "slower than the others")
+        for spine in np.flatnonzero(rate < designed_rate[leaf]).tolist():
             if has_failed[leaf, spine]:
                 state = ("topology.failed_links", "partly down" if rate[spine] > 0 else "down")
+            else:
+                state = ("topology.link_overrides", "slower than the others")
             spines_by_state.setdefault(state, []).append(labels.spine_above(leaf, spine))
 
         for (field, condition), spines in spines_by_state.items():

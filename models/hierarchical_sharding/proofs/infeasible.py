@@ -3,13 +3,9 @@
 `smallest_memory` proves that the model is too large under any sharding. If only the policy excludes
 the plans that fit, `policy_reasons` relaxes one restriction at a time to find the cause.
 
-A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. Kept
-parameters (`keep`) stay gathered from the forward to the backward pass. Throughout, `smallest` is
-the least memory in bytes of a plan that the policy allows, or `None` if it allows no plan.
-
-`EXPORTED` names the frameworks for which the planner writes configuration files (exports). If
-`view.counts_framework_memory` is set, a plan must fit together with its framework's own buffers.
-Then `view.suggests_only_exports` may restrict the suggested fixes to those frameworks.
+Layers of one shape form a class. A uniform plan shards all layers alike, and a mixed plan gives
+each layer its own sharding. Throughout, `allowed_minimum` is the least memory in bytes of a plan
+that the policy allows, or `None` if it allows no plan.
 """
 
 import dataclasses
@@ -98,8 +94,10 @@ class _Footprint:
     gradients: float
     optimizer: float
     kept: float = 0.0
+    """Parameters that stay gathered from the forward to the backward pass."""
     gather: float = 0.0
     scatter: float = 0.0
+    """The buffers for the all-gather of parameters and for the reduce-scatter of gradients."""
 
     @property
     def state(self) -> float:
@@ -123,6 +121,8 @@ def _zero_stage_footprints(view: View, layer: Layers) -> Iterator[_Footprint]:
     stage_2 = dataclasses.replace(stage_1, gradients=gradients / devices, scatter=scatter)
     yield stage_2
 
+    # Stage 3 either gathers its parameters again for the backward pass, or keeps them until then.
+    # `view.keeps` lists the values of `keep` that the policy allows.
     stage_3 = dataclasses.replace(stage_2, parameters=weights / devices)
     if False in view.keeps:
         yield dataclasses.replace(stage_3, gather=2 * view.parameter_bytes * layer.unit)
@@ -163,11 +163,12 @@ def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
         "reserve": view.reserve,
     }
 
-    # A gather buffer or kept parameters mean that the parameters are sharded. With float32
-    # gradients, FSDP2 then stores no 16-bit weight shard and may need less than these terms, so a
-    # lower bound must subtract that saving. The footprints have no secondary parameter copy.
-    if terms["gather_buffer"] or terms["kept"]:
-        terms["saved_by_FSDP2"] = -fsdp2_saving(view, terms | {"secondary": 0.0})
+    # With float32 gradients, FSDP2 stores no 16-bit shard of the parameters. It may therefore need
+    # less than these terms, and a lower bound must subtract that saving.
+    shards_parameters = terms["gather_buffer"] or terms["kept"]
+    if shards_parameters:
+        without_secondary_copy = terms | {"secondary": 0.0}
+        terms["saved_by_FSDP2"] = -fsdp2_saving(view, without_secondary_copy)
     return MemoryBreakdown(terms)
 
 
@@ -206,25 +207,27 @@ RELAXATIONS: dict[str, dict[str, Any]] = {
 """For each restriction, the change to the view that removes it."""
 
 
-def excludes_all(view: View, smallest: float | None) -> bool:
-    """Return whether plans of at least `smallest` bytes do not fit."""
-    if smallest is None:
+def excludes_all(view: View, allowed_minimum: float | None) -> bool:
+    """Return whether plans of at least `allowed_minimum` bytes do not fit."""
+    if allowed_minimum is None:
         return True
-    return view.memory is not None and smallest > view.memory * (1 + TIE)
+    return view.memory is not None and allowed_minimum > view.memory * (1 + TIE)
 
 
-def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
+def policy_reasons(view: View, allowed_minimum: float | None) -> tuple[Reason, ...]:
     """Return the restrictions that exclude every plan that fits, with a suggested fix."""
     # The best diagnosis is a single change with which a plan fits.
-    single_causes = (*_precision_reasons(view), *_single_relaxations(view, smallest))
+    single_causes = (*_precision_reasons(view), *_single_relaxations(view, allowed_minimum))
     if single_causes:
         return single_causes
 
-    # No framework with an export fits either, so the memory limit is the cause.
-    if view.suggests_only_exports and smallest is not None and view.memory is not None:
+    # If the fixes are limited to the frameworks that the planner can export to, and none of those
+    # fits either, then the memory limit is the cause.
+    if view.suggests_only_exports and allowed_minimum is not None and view.memory is not None:
         message = (
-            f"with the framework's own buffers, the smallest plan takes {smallest / _GIB:.6g} GiB "
-            f"per device, and the limit is {view.memory / _GIB:.6g} GiB"
+            "with the framework's own buffers, the smallest plan takes "
+            f"{allowed_minimum / _GIB:.6g} GiB per device, and the limit is "
+            f"{view.memory / _GIB:.6g} GiB"
         )
         reason = Reason(
             code="memory-too-small",
@@ -236,8 +239,7 @@ def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
 
     # Otherwise all restrictions are named together.
     restrictions = [field for field, change in RELAXATIONS.items() if _is_restricted(view, change)]
-    first = restrictions[0] if restrictions else "policy"
-    return (_reason(" and ".join(restrictions), first, view, smallest, None),)
+    return (_policy_reason(view, restrictions, allowed_minimum),)
 
 
 def _quantised(view: View) -> list[str]:
@@ -255,13 +257,14 @@ def precision_changes(view: View) -> Iterator[dict[str, int]]:
     if not quantised:
         return
 
-    # ZeRO++ quantises only 16-bit weights and gradients. `presets_of` enforces that only if
-    # `view.counts_framework_memory` is set, so only then can other byte widths help.
+    # ZeRO++ quantises only 16-bit weights and gradients.
     widths = {}
     if "gradients" in quantised and view.gradient_bytes != 2:
         widths["model.gradient_bytes"] = 2
     if {"forward", "backward"} & set(quantised) and view.parameter_bytes != 2:
         widths["model.parameter_bytes"] = 2
+
+    # That rule applies only if plans are modelled with their framework's own buffers and formats.
     if widths and view.counts_framework_memory:
         yield widths
     yield {f"precision.{name}": 16 for name in quantised}
@@ -274,24 +277,22 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
 
     asked = " and ".join(f"`precision.{name}: {view.bits(name)[0]}`" for name in _quantised(view))
     for change in precision_changes(view):
-        values: dict[str, Any] = {path.partition(".")[2]: value for path, value in change.items()}
         settings = " and ".join(f"`{path}: {value}`" for path, value in change.items())
-        turns_quantisation_off = values.keys() <= set(COLLECTIVES)
+
+        # A path is a section and a field, such as `precision.forward` or `model.gradient_bytes`.
+        fields: dict[str, Any] = {path.partition(".")[2]: value for path, value in change.items()}
+        turns_quantisation_off = fields.keys() <= set(COLLECTIVES)
         if turns_quantisation_off:
-            relaxed = dataclasses.replace(view, precision=view.precision.model_copy(update=values))
+            relaxed = dataclasses.replace(view, precision=view.precision.model_copy(update=fields))
             message = f"no plan that fits can be run with {asked}. Set {settings}"
         else:
-            relaxed = dataclasses.replace(view, **values)
+            relaxed = dataclasses.replace(view, **fields)
             message = (
                 f"only ZeRO++ has {asked}, and it quantises only 16-bit values. Set {settings}"
             )
 
-        # The least memory is known only if the plans of the relaxed view can be enumerated.
-        if why_not_verifiable(relaxed) is not None:
+        if not _can_enumerate_plans(relaxed) or excludes_all(relaxed, min_allowed_memory(relaxed)):
             continue
-        if excludes_all(relaxed, min_allowed_memory(relaxed)):
-            continue
-
         yield Reason(
             code="precision-excludes",
             constraint=next(iter(change)),
@@ -300,18 +301,18 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
         )
 
 
-def _single_relaxations(view: View, smallest: float | None) -> Iterator[Reason]:
+def _single_relaxations(view: View, allowed_minimum: float | None) -> Iterator[Reason]:
     """Yield each restriction whose removal alone lets a plan fit."""
     relaxations = dict(RELAXATIONS)
     if view.suggests_only_exports:
-        # Suggest the frameworks with an export, since `any` would merely ignore their buffers.
+        # Suggest the frameworks that can be exported to: `any` would merely ignore their buffers.
         relaxations["policy.frameworks"] = {"frameworks": tuple(EXPORTED)}
 
     for field, change in relaxations.items():
         if not _is_restricted(view, change):
             continue
         relaxed = dataclasses.replace(view, **change)
-        if why_not_verifiable(relaxed) is not None:
+        if not _can_enumerate_plans(relaxed):
             continue
         # The least memory of mixed plans leaves out the buffers of frameworks, so it would mislead.
         if relaxed.counts_framework_memory and "mixed" in change:
@@ -319,7 +320,12 @@ def _single_relaxations(view: View, smallest: float | None) -> Iterator[Reason]:
 
         relaxed_minimum = min_allowed_memory(relaxed)
         if not excludes_all(relaxed, relaxed_minimum):
-            yield _reason(field, field, view, smallest, relaxed_minimum)
+            yield _policy_reason(view, [field], allowed_minimum, relaxed_minimum)
+
+
+def _can_enumerate_plans(view: View) -> bool:
+    """Return whether the plans of a view can be enumerated, which `min_allowed_memory` needs."""
+    return why_not_verifiable(view) is None
 
 
 def _is_restricted(view: View, change: dict[str, Any]) -> bool:
@@ -327,37 +333,52 @@ def _is_restricted(view: View, change: dict[str, Any]) -> bool:
     return any(getattr(view, name) != value for name, value in change.items())
 
 
-def _reason(
-    restrictions: str, field: str, view: View, smallest: float | None, relaxed_minimum: float | None
+def _policy_reason(
+    view: View,
+    restrictions: Sequence[str],
+    allowed_minimum: float | None,
+    relaxed_minimum: float | None = None,
 ) -> Reason:
-    """Return the reason that `restrictions`, one or more field names, exclude all plans that fit.
+    """Return the reason that the fields `restrictions` together exclude all plans that fit.
 
-    `field` is the first of these names. `relaxed_minimum` is the least memory without that
-    restriction, or `None` if unknown.
+    `relaxed_minimum` is the least memory without these restrictions, if it is known.
     """
-    message = f"{restrictions} allows no plan"
-    if smallest is not None and view.memory is not None:
+    all_fields = " and ".join(restrictions)
+    first_field = restrictions[0] if restrictions else "policy"
+
+    message = f"{all_fields} allows no plan"
+    if allowed_minimum is not None and view.memory is not None:
         message += (
             f" that fits {view.memory / _GIB:.6g} GiB per device; the smallest takes "
-            f"{smallest / _GIB:.6g} GiB"
+            f"{allowed_minimum / _GIB:.6g} GiB"
         )
         if view.counts_framework_memory:
             message += " with the framework's own buffers"
 
     if relaxed_minimum is not None:
-        others = ", ".join(EXPORTED) if view.suggests_only_exports else "any"
-        relaxed = "without that limit"
-        if field == "policy.frameworks":
-            relaxed = f"with `{field}: [{others}]`"
-        message += f"; {relaxed} there are plans from {relaxed_minimum / _GIB:.6g} GiB"
+        fix = _relaxation_text(view, first_field)
+        message += f"; {fix} there are plans from {relaxed_minimum / _GIB:.6g} GiB"
 
-    # The view has the field's present value under the same name, except for `keep`.
-    attribute = "keeps" if field == "policy.keep" else field.split(".")[-1]
-    setting = getattr(view, attribute, None)
-    listed = setting if isinstance(setting, tuple) else (setting,)
     return Reason(
         code="policy-excludes",
-        constraint=field,
-        where=", ".join(str(value).lower() for value in listed),
-        message=f"{message}. Relax {restrictions}",
+        constraint=first_field,
+        where=_present_value_text(view, first_field),
+        message=f"{message}. Relax {all_fields}",
     )
+
+
+def _relaxation_text(view: View, field: str) -> str:
+    """Return the words for relaxing a field, as they stand in a message."""
+    if field != "policy.frameworks":
+        return "without that limit"
+    frameworks = ", ".join(EXPORTED) if view.suggests_only_exports else "any"
+    return f"with `{field}: [{frameworks}]`"
+
+
+def _present_value_text(view: View, field: str) -> str:
+    """Return the present value of a field such as `policy.mixed`, as a comma-separated list."""
+    # The view has each field under the last part of its path, except for `keep`.
+    attribute = "keeps" if field == "policy.keep" else field.split(".")[-1]
+    setting = getattr(view, attribute, None)
+    values = setting if isinstance(setting, tuple) else (setting,)
+    return ", ".join(str(value).lower() for value in values)
