@@ -304,8 +304,8 @@ def _wait_per_iteration(
     # DeepSpeed runs these collectives between the passes.
     share = _FULLY_EXPOSED if layout.framework == "deepspeed" else exposed_share
 
-    # An interleaved stage runs a chunk of layers on one micro-batch per stage in a row, and all
-    # these passes give cover. Two are counted, so that costs do not depend on the number of stages.
+    # An interleaved pipeline of p stages runs each chunk on p micro-batches in a row, and all these
+    # passes give cover. Only two are counted, the least p, so that the costs do not depend on p.
     covering_passes = 1 + only_if(layout.interleave > 1, 1)
     gather_cover = covering_passes * passes.forward_cover
     gather_wait = groups.exposed(state.transfers.first_forward, gather_cover, share)

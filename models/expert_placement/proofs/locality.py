@@ -178,7 +178,7 @@ def window_bound(counts: FloatArray, level: Level, window: Window) -> float:
     return eigenvalue_bound(matrix, level)
 
 
-def _multiplier_matrix(multipliers: FloatArray, order: int) -> FloatArray:
+def _multiplier_matrix(multipliers: np.ndarray, order: int) -> FloatArray:
     """Return a symmetric matrix that may be added to C, and may tighten the eigenvalue bound.
 
     `multipliers` is its diagonal alone, or its whole upper triangle by rows. The bound stays valid:

@@ -73,7 +73,7 @@ class _Positions(NamedTuple):
 
 
 class _CriticalPath(NamedTuple):
-    """The result of `_critical_path`: T >= `round_trips` R + `periods` q."""
+    """The numbers of round trips and of periods in the bound of `_critical_path`."""
 
     round_trips: FloatArray
     periods: FloatArray
@@ -284,14 +284,14 @@ def _first_chunks(costs: BestCaseCosts, layer_counts: IntArray, chunks: IntArray
     """Return a bound on the time of the first chunks of some stages, which delay later stages.
 
     Let the loads of these stages add up to P. The first chunk of a stage has at least 1 / v of its
-    layers, so with equal layers the first chunks take at least P / v. They can take less because:
+    layers, so with equal layers the first chunks take at least P / v. Three corrections apply:
 
-    1. Their layers may be of a lighter kind. They still take `share` P / v, where `share` is the
+    1. Their layers may be of a lighter kind, but they take at least `share` P / v. The share is the
        work of the lightest kind relative to the heaviest.
-    2. They also take P / v - `deficit`, where `deficit` is the time that the whole model saves by
-       not having only the heaviest kind.
-    3. The model's first chunk may hold only the embedding. That saves the work of one more layer,
-       `empty_chunk`.
+    2. They also take at least P / v - `deficit`. The deficit is the time that the whole model saves
+       by not having only the heaviest kind.
+    3. The model's first chunk may hold only the embedding. Both limits are therefore lowered by the
+       work of one layer, `empty_chunk`.
 
     For example, a model with two layers of 3 ms and six of 4 ms has a share of 3/4, a deficit of
     2 ms and an empty chunk of 4 ms.

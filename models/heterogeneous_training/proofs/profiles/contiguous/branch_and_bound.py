@@ -45,7 +45,7 @@ MAX_STEPS = 2e10
 _STEPS_PER_EFFORT_UNIT = 200
 """An `Effort` counts in a coarser unit, which is about a microsecond."""
 _BOUND_STEPS_PER_STAGE = 50
-"""The cost of bounding a suffix, for each of its stages and once more for the stages before it."""
+"""Bounding a suffix of k stages counts as k + 1 times this many steps."""
 _BATCH_SIZE = 2_048
 """The number of suffixes that are bounded or simulated at once."""
 _MAX_STORED_STAGES = 20_000_000
