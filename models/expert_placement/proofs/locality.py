@@ -1,8 +1,8 @@
 """Graph-partitioning lower bounds on the tokens that travel between GPUs or nodes.
 
-A placement partitions the n = P s expert slots of each layer into P *parts*, which are GPUs or
-nodes. A token *stays* if its experts in two consecutive layers are in the same part. An upper bound
-on the tokens that stay gives a lower bound on the traffic.
+A placement partitions the n expert slots of each layer into P *parts* (GPUs or nodes) of s slots. A
+token *stays* if its experts in two consecutive layers are in the same part. An upper bound on the
+tokens that stay gives a lower bound on the traffic.
 
 Take a *window* of m consecutive layers. Let Y [m n, m n] be the unknown 0/1 matrix of the pairs of
 slots that are in the same part, and C the symmetric matrix of the tokens between slots. The tokens

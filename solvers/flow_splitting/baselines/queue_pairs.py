@@ -41,7 +41,7 @@ USUAL_WORK = 600_000
 EXTENDED_WORK = 3 * USUAL_WORK
 """Work that one count may take in order to reach `FEW_SAMPLES`."""
 FEW_SAMPLES = 20
-"""Draws that are worth `EXTENDED_WORK` if `USUAL_WORK` pays for fewer."""
+"""If `USUAL_WORK` pays for fewer draws than this, more work is spent."""
 MAX_WORK = 25_000_000
 """Work for all counts together; larger counts are then left out."""
 MAX_ERROR = 0.01
