@@ -216,7 +216,8 @@ def _compile_view(instance: GradientCompression) -> View:
         choices.append({choice: column for column, choice in enumerate(row_of_choice)})
 
     def table(field: str) -> FloatArray:
-        return np.append(rows.columns[field], np.inf)[row_of_cell]
+        values: FloatArray = np.append(rows.columns[field], np.inf)[row_of_cell]
+        return values
 
     size = table("size")
     time = table("encode_time")

@@ -243,7 +243,7 @@ def shortage(view: View) -> Reason:
     for resource, subject, demand in demands:
         if demand > capacity[resource] * SLACK:
             needed, available = (
-                readable(amount, SIZE) if resource in (MEMORY, HOST) else f"{amount:.4g}"
+                readable(float(amount), SIZE) if resource in (MEMORY, HOST) else f"{amount:.4g}"
                 for amount in (demand, capacity[resource])
             )
             field = LIMITS[resource]

@@ -20,7 +20,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         ends = {name: bool(rng.random() < 0.25) for name in ("starts_inside", "ends_inside")}
         robots.append({"name": f"r{index}", "start": f"{rng.integers(3)} s", "path": path, **ends})
 
-    exclusive_lane_or_hall = ({}, {"following": True}, {"robots": 2})
+    exclusive_lane_or_hall: tuple[dict[str, Any], ...] = ({}, {"following": True}, {"robots": 2})
     return {
         "problem": "passing_order",
         "schema_version": 1,

@@ -106,7 +106,7 @@ class Project:
         # The breaks are ignored if no mode of an activity fits. An activity without a usable mode
         # then always has a demand above a capacity, which is what its certificate will claim.
         has_fitting_mode = self.most(fits)
-        return np.where(has_fitting_mode[self.owner], fits, within_capacity)
+        return np.asarray(np.where(has_fitting_mode[self.owner], fits, within_capacity))
 
     def _relaxed_view(self, instance: Fields, fields: tuple[str, ...]) -> View:
         """Return the view with the least duration and demands of each activity's usable modes."""
