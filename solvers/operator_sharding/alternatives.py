@@ -83,7 +83,9 @@ class Alternatives:
         other_splits = {}
         for index in indices:
             domain = self._costs.variables[index].domain
-            unordered: list[list[str]] = self._memo.once(id(domain), list, map(layouts.symbols, domain))
+            unordered: list[list[str]] = self._memo.once(
+                id(domain), list, map(layouts.symbols, domain)
+            )
             other_signatures[index] = self._other_values(index, domain)
             other_splits[index] = self._other_values(index, unordered)
 

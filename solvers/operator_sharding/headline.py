@@ -5,6 +5,7 @@ from collections import Counter
 
 from planner.models.base.readable import counted
 from planner.models.operator_sharding.evaluate import read_plan
+from planner.models.operator_sharding.frameworks import MEGATRON
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
 from planner.models.operator_sharding.step import Sharding
@@ -58,7 +59,7 @@ def headline(
             dimensions_by_strategy.setdefault(words, []).append(f"`{dimension.name}`")
             sizes.append(dimension.size)
 
-    baselines = _baselines(set(dimensions_by_strategy), has_pins=bool(view.pins))
+    baselines = _baselines(instance, set(dimensions_by_strategy))
     is_small = len(view.nodes) <= MAX_OPERATORS and len(view.sizes) <= MAX_DIMENSIONS
     return Headline(
         decision=_decision(dimensions_by_strategy, sizes),
@@ -79,13 +80,18 @@ def _decision(dimensions_by_strategy: dict[str, list[str]], sizes: list[int]) ->
     return f"On the {' x '.join(map(str, sizes))} mesh, use {joined(uses)}"
 
 
-def _baselines(strategies: set[str], *, has_pins: bool) -> list[Baseline]:
+def _baselines(instance: OperatorSharding, strategies: set[str]) -> list[Baseline]:
     """Return data parallelism and FSDP, except for the one that the plan itself uses throughout."""
     if not strategies:
         return []  # There is only one device.
 
-    # The baselines respect pins, and are then no longer pure.
-    template = "{} with the same pins" if has_pins else "pure {}"
+    # The baselines respect pins and Megatron-LM's layout, and are then no longer pure.
+    template = "pure {}"
+    if instance.view.pins:
+        template = "{} with the same pins"
+    elif any(name in MEGATRON for name in instance.policy.frameworks):
+        template = "{} under the same policy"
+
     baselines = []
     if not strategies <= {_NAMES[DATA_PARALLEL], _NAMES[ZERO]}:
         baselines.append(Baseline(name=template.format("data parallelism"), method="data_parallel"))

@@ -129,3 +129,8 @@ def test_a_partial_sum_that_nothing_makes(shipped):
     assert (result.verified, [each.code for each in result.why]) == (True, ["pins-unreachable"])
     allowed = shipped("two_matrices", "pin={z: P}", "policy.to_partial=true")
     assert pl.solve(allowed).status == "optimal"
+
+
+def test_baselines_that_keep_a_megatron_policy_are_not_called_pure(shipped):
+    instance = shipped("llama3_8b", "model.layers=1", "policy.frameworks=[megatron_sequence]")
+    assert pl.solve(instance).performance.baseline.description.endswith("under the same policy")
