@@ -115,6 +115,8 @@ def _settings(view: View) -> Iterator[Setting]:
         offered = instance.protocols.reservation_routes or offered
     routes = "a shortest route and detours" if offered == "auto" else counted(offered, "route")
     yield Setting(f"{routes} per demand", ("protocols.routes",))
+    if is_timetable and instance.protocols.distillation and "pareto" in instance.protocols.schemes:
+        yield Setting("distillation where it helps", ("protocols.distillation",))
     if instance.protocols.fidelity != "decohered":
         yield Setting("fidelity targets without decoherence", ("protocols.fidelity",))
 

@@ -120,6 +120,8 @@ def _assumptions(fields: Fields, view: View) -> Iterator[str]:
     if fields.balances:
         if view.profile.trace is not None:
             yield f"{counted(fields.workload.batch_tokens, 'token')} per step"
+        if fields.workload.tokens_per_pass:
+            yield "max/mean load is that of a whole step, and the time that of one pass"
         yield "experts are placed for their load, not for the network traffic"
         return
 

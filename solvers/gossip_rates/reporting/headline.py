@@ -51,7 +51,7 @@ MAX_EDGES = 20_000
 _TIME = "consensus_time"
 _ROUNDS = "rounds_to_1e-6"
 
-_ROUND_LENGTH = "The search does not try to shorten the rounds by leaving out links."
+_ROUND_LENGTH = "With fewer links, the workers might agree sooner; that was not tried."
 _AGREEMENT = "the workers agree {difference} than with {baseline}"
 _COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
 """The objectives that are compared instead of the time to agree."""

@@ -77,7 +77,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         _flash_attention_remark(instance, outcome),
     ]
     if not (baselines or is_too_large):
-        remarks.append(NO_BASELINE)
+        remarks.append(_no_baseline_remark(instance, plan))
 
     return Headline(
         decision=_decision(instance, plan),
@@ -120,6 +120,17 @@ def figures(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) ->
     short_decision = trainer_settings(instance.view.training, plan) or degrees
     tokens = outcome.metrics.get("tokens_per_second")
     return throughput(short_decision, outcome, tokens, outcome.metrics["gpus"], "peak_memory")
+
+
+def _no_baseline_remark(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
+    """Return why the table has no baseline, and that pools which stay idle gained nothing."""
+    used_pools = {host.cluster for stage in plan.stages for host in stage.hosts}
+    has_idle_pool = any(pool.nodes and pool.name not in used_pools for pool in instance.clusters)
+    if len(used_pools) > 1 or not has_idle_pool:
+        return NO_BASELINE
+
+    (name,) = used_pools
+    return f"There is no gain over using `{name}` alone: no faster plan with other pools was found."
 
 
 def _weak_bound_remark(plan: PipelinePlan, outcome: Outcome) -> str:
