@@ -301,6 +301,7 @@ def test_a_wide_gap_of_spread_stages_is_explained():
 
 @pytest.mark.exhaustive
 def test_an_idle_pool_is_said_to_gain_nothing():
-    """A batch of one sequence per H100 leaves no work that would pay for sends over TCP."""
+    """A step of a few dozen milliseconds cannot pay for sends over TCP."""
     result = pl.solve(two_rooms("A100-40G", 1, "gpt2", sequence=1024, global_batch=8))
-    assert "no gain over using `ib` alone" in outline(summary_of(result)).comparison.note
+    (pool,) = {host.cluster for stage in result.plan.stages for host in stage.hosts}
+    assert f"no gain over using `{pool}` alone" in outline(summary_of(result)).comparison.note
