@@ -1,14 +1,12 @@
 """Driver of multiplicative reweighting: anytime gossip rates with a dual bound on large graphs.
 
 It starts from uniform rates, and runs the steps of `reweighting` until the target gap, the step
-limit or the deadline is reached. These steps maximise a "merit", which is the objective or is
-inversely proportional to it. They also propose certificates (proofs): dual solutions from which a
-bound is recomputed. Evaluating a plan and verifying a certificate are costly, so both happen at
-growing intervals.
+limit or the deadline is reached. The steps propose rates, and certificates (proofs): dual solutions
+from which a bound is recomputed. Evaluating a plan and verifying a certificate are costly, so both
+happen at growing intervals.
 
-The weights of a synchronous mixing matrix are derived from the rates that maximise the algebraic
-connectivity ("fastest mixing"). The method is named after the dual of that problem, maximum
-variance unfolding.
+The method is named after maximum variance unfolding, the dual of maximising the algebraic
+connectivity lambda_2 ("fastest mixing").
 """
 
 from dataclasses import replace
@@ -55,6 +53,10 @@ WARM_UP_SHARE = 0.35
 """Share of the remaining time that a warm-up may take."""
 EVALUATION_INTERVAL = 8
 """Minimum number of steps between two evaluations of a plan."""
+EARLY_STEPS = 3 * EVALUATION_INTERVAL
+"""Steps during which a costly certificate is not verified, to save time."""
+MIN_FREE_SHARE = 1e-6
+"""Share of each budget that the minimum rates must leave free."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -66,7 +68,7 @@ def refuses(instance: GossipRates) -> str | None:
         return "choosing edges is for `select_edges`"
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
-    if view.min_rate.any() and (RateAllocator(view).free_share < 1e-6).any():
+    if view.min_rate.any() and (RateAllocator(view).free_share < MIN_FREE_SHARE).any():
         return "minimum rates use up a budget and leave nothing for other edges; use `newton`"
     return None
 
@@ -110,10 +112,30 @@ def _weights(view: NetworkView, run: Run, gap: float) -> Answer:
     return replace(mixing, plan=RatesPlan(rate=best), certificate=proof)
 
 
+def _max_steps(state: Reweighting) -> int:
+    """Return the step limit, which is lower for many edges and for costly steps."""
+    mixing_steps = int(np.clip(MAX_WORK / state.view.edges, MIN_STEPS, MAX_STEPS))
+    return mixing_steps // state.step_cost
+
+
+def _has_costly_proof(state: Reweighting) -> bool:
+    """Return whether the certificate involves resistances, and takes a step's time to verify."""
+    return not isinstance(state, MixingReweighting)
+
+
+def _seconds_to_continue(
+    state: Reweighting, step_seconds: float, evaluation_seconds: float
+) -> float:
+    """Return the time for one more step, two evaluations, and two verifications if costly."""
+    costly_verifications = 2 if _has_costly_proof(state) else 0
+    return (1 + costly_verifications) * step_seconds + 2 * evaluation_seconds
+
+
 class _ReweightingRun:
     """One run of the method, with its best rates and its best verified certificate.
 
-    The steps see only the usable edges. `rate`, `calls` and `proof` cover all edges of `view`.
+    `view`, `rate`, `calls` and `proof` cover all edges. The steps work on a `usable_view`, which
+    omits the edges that the instance forbids.
     """
 
     def __init__(self, view: NetworkView, run: Run, gap: float) -> None:
@@ -151,61 +173,59 @@ class _ReweightingRun:
         stopped_by = self.deadline.ended_by
         return replace(self._answer(), stopped_by=stopped_by, deterministic=stopped_by is None)
 
-    def _can_invert(self, view: NetworkView) -> bool:
+    def _can_invert(self, usable_view: NetworkView) -> bool:
         """Return whether memory and time suffice to invert the Laplacian three times.
 
         That is once for a step, once for its certificate, and once for the final verification.
         """
-        if is_unfactorisable(view.nodes, view.ends):
+        if is_unfactorisable(usable_view.nodes, usable_view.ends):
             return False
-        return not self.deadline.lacks(3 * trace_seconds(view))
+        return not self.deadline.lacks(3 * trace_seconds(usable_view))
 
-    def _solve_total_resistance(self, view: NetworkView) -> None:
-        if self._can_invert(view):
-            self._iterate(ResistanceReweighting(view))
-        elif self.deadline.ended_by is None:
-            # Time was not the obstacle, so the graph is too large to factorise, and the uniform
-            # rates stay. The tangent of the total resistance at these rates still gives a bound if
-            # it can be computed, which `bound_of` does without factors on a highly symmetric graph.
+    def _solve_total_resistance(self, usable_view: NetworkView) -> None:
+        if self._can_invert(usable_view):
+            self._iterate(ResistanceReweighting(usable_view))
+            return
+
+        # The uniform rates stay. If time is left, try for a bound from the objective's tangent at
+        # these rates, which on a highly symmetric graph needs no inversion.
+        has_time_left = self.deadline.ended_by is None
+        if has_time_left:
             reference = self.rate[self.view.usable]
             self._update_proof(ReferenceCertificate(value=0.0, reference=reference))
 
-    def _solve_messages(self, view: NetworkView) -> None:
+    def _solve_messages(self, usable_view: NetworkView) -> None:
         """Solve `gradient_rate` or `fewest_messages`, which need the resistance of every edge."""
-        if has_heavy_fill(view.nodes, view.ends):
-            # The Laplacian's factors are far from sparse, so few inversions are affordable, if any.
-            # Fastest mixing needs none, so it runs first, only for its embedding of the nodes. That
-            # embedding bounds lambda_2. For these objectives, `_update_proof` combines it with
-            # Foster's theorem, sum_e rate_e R_e = n - 1, which bounds the largest resistance R_e
-            # from below. The result is a first, weaker bound.
-            mixing = MixingReweighting(view)
-            warm_up = self.deadline.part(WARM_UP_SHARE)
-            while mixing.steps < MIN_STEPS and not warm_up.is_late():
-                mixing.step()
-            self._update_proof(mixing.proof)
-            self._report()
+        # If the Laplacian's factors are far from sparse, few inversions are affordable, if any.
+        if has_heavy_fill(usable_view.nodes, usable_view.ends):
+            self._bound_without_inversion(usable_view)
 
-        if self._can_invert(view):
-            state = MessagesReweighting(view)
+        if self._can_invert(usable_view):
+            state = MessagesReweighting(usable_view)
             warm_up = self.deadline.part(WARM_UP_SHARE)
             while state.steps < WARM_UP_STEPS and not warm_up.is_late():
                 state.approximate_step()
             self._iterate(state)
 
-    def _iterate(self, state: Reweighting) -> None:
-        """Run the steps, evaluating plan and certificate at growing intervals.
+    def _bound_without_inversion(self, usable_view: NetworkView) -> None:
+        """Prove a first, weaker bound on sqrt(lambda_2 / R), with R the largest edge resistance.
 
-        The loop ends at the step limit, at the target gap, or as soon as the time left would not
-        suffice for one more step and for the evaluations and verifications after it.
+        The certificate of fastest mixing limits lambda_2. That suffices, since every plan has
+        R >= (nodes - 1) / (sum of rates) by Foster's theorem.
         """
-        mixing_steps = int(np.clip(MAX_WORK / state.view.edges, MIN_STEPS, MAX_STEPS))
-        max_steps = mixing_steps // state.step_cost
-        # Verifying a certificate of resistances costs as much as a step.
-        has_costly_proof = not isinstance(state, MixingReweighting)
+        mixing = MixingReweighting(usable_view)
+        warm_up = self.deadline.part(WARM_UP_SHARE)
+        while mixing.steps < MIN_STEPS and not warm_up.is_late():
+            mixing.step()
+        self._update_proof(mixing.proof)
+        self._report()
+
+    def _iterate(self, state: Reweighting) -> None:
+        """Run steps until the step limit, the target gap or the deadline, and keep the best."""
         evaluation_seconds = self._update_plan(state)
         next_evaluation = EVALUATION_INTERVAL
 
-        for step in range(1, max_steps + 1):
+        for step in range(1, _max_steps(state) + 1):
             step_start = self.run.elapsed()
             try:
                 state.step()
@@ -213,25 +233,21 @@ class _ReweightingRun:
                 self.notes += (f"The search ended early: {error}.",)
                 break
 
-            # Going on needs time for another step and two evaluations. A costly certificate adds
-            # the time of two more steps, as it is verified both below and with the final answer.
             step_seconds = self.run.elapsed() - step_start
-            steps_needed = 3 if has_costly_proof else 1
-            seconds_needed = steps_needed * step_seconds + 2 * evaluation_seconds
+            seconds_needed = _seconds_to_continue(state, step_seconds, evaluation_seconds)
             if self.deadline.lacks(seconds_needed):
                 break
 
             if step == next_evaluation:
                 evaluation_seconds = self._update_plan(state)
                 next_evaluation = step + max(EVALUATION_INTERVAL, step // 4)
-                # To save time, a costly certificate is verified only from the fourth evaluation on.
-                is_early = step <= 3 * EVALUATION_INTERVAL
-                if not has_costly_proof or not is_early:
+                if not _has_costly_proof(state) or step > EARLY_STEPS:
                     self._update_proof(state.proof)
                 self._report()
 
-            # An evaluation may just have used up time, so test again, with one evaluation fewer.
-            if state.gap <= self.gap or self.deadline.lacks(seconds_needed - evaluation_seconds):
+            # From here on, only the second of the two evaluations remains to be paid for.
+            seconds_needed -= evaluation_seconds
+            if state.gap <= self.gap or self.deadline.lacks(seconds_needed):
                 break
 
         self._update_plan(state)
@@ -241,7 +257,8 @@ class _ReweightingRun:
         """Evaluate recent rates and adopt the best so far; return the seconds that this took."""
         start = self.run.elapsed()
         state.update_best()
-        if state.merit > 0:
+        has_plan = state.merit > 0
+        if has_plan:
             self.rate = self._on_all_edges(state.best_rate)
             if self.view.clock is not None:
                 self.calls = self._on_all_edges(state.best_calls)
@@ -249,7 +266,7 @@ class _ReweightingRun:
         return self.run.elapsed() - start
 
     def _objective_of_merit(self, merit: float) -> float:
-        """Return the objective of a merit; the messages are the total cost over the merit."""
+        """Convert the merit, which the steps maximise, to the instance's objective."""
         if self.view.objective == "total_resistance":
             return 1.0 / merit
         if self.view.objective == "fewest_messages" and self.view.total is not None:

@@ -2,17 +2,12 @@
 
 The problems are convex, so some optimum is constant on the orbits of the graph's automorphism group
 (Boyd, Diaconis, Parrilo and Xiao 2009). The method finds classes of equivalent edges, and solves a
-small program in the class rates u, which `orbit_cones` states. That program fixes the objective at
-1, and minimises the total cost tau that this needs. The rates are then scaled to the real budget.
+small program in the class rates u. That program fixes the objective at 1, and minimises the total
+cost tau that this needs. The rates are then scaled to the real budget.
 
-With lambda_2 the algebraic connectivity and R the largest effective resistance of an edge,
-`fastest_mixing` maximises lambda_2, and `gradient_rate` maximises sqrt(lambda_2 / R).
-`fewest_messages` minimises the total cost divided by that root, the "messages".
-
-The multipliers are expanded to a certificate (proof) for the full graph: a dual solution whose
-bound is verified, and is thus valid even if the classes are not true orbits. Large graphs and the
-total resistance are supported only with two classes, by the one-dimensional search of
-`two_classes`.
+The dual solution is expanded to a certificate (proof) for the full graph. Its bound is verified,
+and is thus valid even if the classes are not true orbits. Large graphs and the total resistance are
+supported only with two classes, by the one-dimensional search of `two_classes`.
 """
 
 import math
@@ -68,6 +63,8 @@ PATIENCE = 4
 """Steps without a better bound after which the run stops, once below `STALL_GAP`."""
 D_OPTIMAL_STEPS = 30
 """Multiplicative updates that give the starting point."""
+D_OPTIMAL_COST, UNIFORM_COST = 0.45, 0.05
+"""The costs of the two parts of the starting rates."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -130,9 +127,10 @@ def _solve_two_classes(instance: GossipRates, run: Run) -> Answer:
     bound = bound_of(view, proof)
 
     # The classes are heuristic, and a share near zero makes the bound of the total resistance
-    # inaccurate. If a gap remains, the unreduced method can close it.
+    # inaccurate. The unreduced method `newton` can close the gap that this leaves.
     is_total_resistance = view.objective == "total_resistance"
-    if is_total_resistance and not deadline.ended_by and not newton.refuses(instance):
+    may_use_newton = is_total_resistance and not deadline.ended_by and not newton.refuses(instance)
+    if may_use_newton:
         objective = objective_of(view, rate)
         if bound is None or objective is None or objective > bound * (1 + run.budget.gap):
             return newton.solve(instance, run)
@@ -153,7 +151,7 @@ def _solve_reduced(view: NetworkView, run: Run) -> Answer:
     accuracy = max(ACCURACY, 0.1 * run.budget.gap)
 
     def on_iterate(z: FloatArray, mu: float) -> bool:
-        """Update the incumbent from the iterate z, and return whether to stop."""
+        """Update the incumbent from the iterate z at the barrier weight mu; return if done."""
         tau = float(z[-1])
         duality_gap = mu * model.program.barrier_degree / tau
         is_stopping = run.stopping() is not None
@@ -184,53 +182,69 @@ class _ReducedModel:
 
 
 def _reduced_model(view: NetworkView, classes: EdgeClasses) -> _ReducedModel:
-    """Return the reduced program, with a strictly feasible start.
-
-    Its variables are the class rates, possibly a level s, and lastly tau. `fastest_mixing` requires
-    lambda_2 >= 1. The other objectives require R <= s <= lambda_2, that is, lambda_2 / R >= 1. The
-    start has twice the smallest multiple of `_starting_rates` that satisfies this.
-    """
+    """Return the reduced program of the view's objective, with a strictly feasible start."""
     rate = _starting_rates(classes)
     matrix = dense_laplacian(view.nodes, view.ends, classes.per_edge(rate))
-    connectivity = float(np.linalg.eigvalsh(matrix)[1])
+    lambda_2 = float(np.linalg.eigvalsh(matrix)[1])
 
-    # A `ClassLmi` requires L + (constant + slope @ extras) P >= 0, where P = I - 11^T / n and the
-    # extras are (tau) or (s, tau). The two cases below are thus L - P >= 0 and L - s P >= 0.
-    cones: list[Cone]
     if view.objective == "fastest_mixing":
-        tau = 2 / connectivity
-        start = np.append(rate * tau, tau)
-        eigenvalue = ClassLmi(classes, slope=np.zeros(1), constant=-1.0)
-        resistance = None
-        cones = [eigenvalue]
-    else:
-        # `gradient_rate` is the total cost divided by the messages, so both share one program.
-        # Scaling the rates by tau turns R into R / tau, and lambda_2 into tau lambda_2. With this
-        # tau, they become s / 2 and 2 s for s = `level`, so both constraints hold strictly.
-        potentials = classes.potentials(classes.inverse(rate))
-        max_resistance = float(classes.resistances(potentials).max())
-        tau = 2 * np.sqrt(max_resistance / connectivity)
-        level = np.sqrt(max_resistance * connectivity)
-        start = np.append(rate * tau, [level, tau])
-        eigenvalue = ClassLmi(classes, slope=np.array([-1.0, 0.0]))
-        resistance = ClassResistances(classes)
-        cones = [eigenvalue, resistance]
+        return _mixing_model(classes, rate, lambda_2)
+    return _messages_model(classes, rate, lambda_2)
 
-    # The rates are non-negative, and their cost is at most tau.
+
+def _mixing_model(classes: EdgeClasses, rate: FloatArray, lambda_2: float) -> _ReducedModel:
+    """Return the program in (u, tau) that requires the algebraic connectivity lambda_2 >= 1.
+
+    It starts from a multiple of `rate`, whose connectivity is the given `lambda_2`.
+    """
+    eigenvalue = ClassLmi(classes, slope=np.zeros(1), constant=-1.0)  # lambda_2 - 1 >= 0
+
+    # The scaled rates have lambda_2 = 2. They cost scale / 2, so tau = scale is feasible.
+    scale = 2 / lambda_2
+    start = np.append(rate * scale, scale)
+    return _ReducedModel(classes, _min_cost_program(classes, [eigenvalue], start), eigenvalue, None)
+
+
+def _messages_model(classes: EdgeClasses, rate: FloatArray, lambda_2: float) -> _ReducedModel:
+    """Return the program in (u, level, tau) that requires R <= level <= lambda_2.
+
+    R is the largest effective resistance of an edge, so this says sqrt(lambda_2 / R) >= 1. The
+    program serves `gradient_rate`, which maximises that root, and `fewest_messages`, which
+    minimises the total cost divided by it. It starts as `_mixing_model` does.
+    """
+    potentials = classes.potentials(classes.inverse(rate))
+    max_resistance = float(classes.resistances(potentials).max())
+
+    # Scaling the rates divides R and multiplies lambda_2, here to level / 2 and 2 level.
+    scale = 2 * np.sqrt(max_resistance / lambda_2)
+    level = np.sqrt(max_resistance * lambda_2)
+    start = np.append(rate * scale, [level, scale])
+
+    # `slope` has the coefficients of (level, tau).
+    eigenvalue = ClassLmi(classes, slope=np.array([-1.0, 0.0]))  # lambda_2 - level >= 0
+    resistance = ClassResistances(classes)  # R <= level
+    program = _min_cost_program(classes, [eigenvalue, resistance], start)
+    return _ReducedModel(classes, program, eigenvalue, resistance)
+
+
+def _min_cost_program(classes: EdgeClasses, cones: list[Cone], start: FloatArray) -> ConicProgram:
+    """Return: minimise tau subject to `cones`, u >= 0 and cost @ u <= tau.
+
+    The variables begin with the class rates u, and end with tau.
+    """
     count = classes.count
     variable_count = len(start)
-    cones.append(
-        VariableBounds(
-            np.arange(count), sign=1.0, limit=np.zeros(count), variable_count=variable_count
-        )
+    non_negative = VariableBounds(
+        np.arange(count), sign=1.0, limit=np.zeros(count), variable_count=variable_count
     )
-    budget_row = np.zeros((1, variable_count))  # tau - cost @ u > 0
+
+    budget_row = np.zeros((1, variable_count))
     budget_row[0, :count] = -classes.cost
     budget_row[0, -1] = 1.0
-    cones.append(LinearRows(budget_row, np.zeros(1)))
+    budget = LinearRows(budget_row, np.zeros(1))
 
-    program = ConicProgram(np.append(np.zeros(variable_count - 1), 1.0), tuple(cones), start)
-    return _ReducedModel(classes, program, eigenvalue, resistance)
+    objective = np.append(np.zeros(variable_count - 1), 1.0)
+    return ConicProgram(objective, (*cones, non_negative, budget), start)
 
 
 def _starting_rates(classes: EdgeClasses) -> FloatArray:
@@ -249,8 +263,8 @@ def _starting_rates(classes: EdgeClasses) -> FloatArray:
         rate = rate * classes.resistances(potentials) / edge_cost
         rate = rate / float(classes.cost @ rate)
 
-    # Both `rate` and `uniform` cost 1, so this blend of 9 to 1 costs 1/2.
-    mixed: FloatArray = 0.45 * rate + 0.05 * uniform
+    # Both `rate` and `uniform` cost 1.
+    mixed: FloatArray = D_OPTIMAL_COST * rate + UNIFORM_COST * uniform
     return mixed
 
 
@@ -261,6 +275,7 @@ class _BestClassRates:
         self.model = model
         self.view = model.classes.view
         self.sign = newton.minimising_sign(self.view)
+        """1 if the objective is minimised, and -1 if it is maximised."""
         self.rate: FloatArray | None = None
         self.objective: float | None = None
         self.proof: Proof | None = None
@@ -295,8 +310,8 @@ class _BestClassRates:
         if not isinstance(self.proof, MessagesCertificate):
             return
 
-        # A bound on `gradient_rate` involves the dual of the budget, which this certificate does
-        # not store. `fewest_messages` needs none and has the same optimum, so polish for that.
+        # Both objectives with resistances have the same optimal rates, so polishing the
+        # certificate for `fewest_messages` also serves `gradient_rate`.
         messages_view = replace(self.view, objective="fewest_messages")
         proof = with_bound(messages_view, self.proof)
         if proof is not None:
@@ -330,10 +345,15 @@ class _BestClassRates:
     def _messages_certificate(self, z: FloatArray) -> MessagesCertificate | None:
         """Return the certificate of an objective with resistances; `None` if it is degenerate.
 
-        The multiplier theta of each class's resistance is spread evenly over its edges. An edge's
-        stretch is its squared length among the `points`, and its sensitivity is the fall of the
-        theta-weighted resistance per unit of its rate. The bound on the messages is inversely
-        proportional to max_e (stretch / beta + beta sensitivity) / cost, which beta minimises.
+        Its parts come from the dual solution:
+
+        1. The dual matrix of lambda_2 gives a point for each node. An edge's *stretch* is the
+           squared distance between its ends, relative to the spread of all points.
+        2. The duals of the resistances give a weight theta to each edge. An edge's *sensitivity* is
+           the fall of the weighted mean resistance per unit of its rate.
+        3. For any beta > 0, the total cost over sqrt(lambda_2 / R) is then at least
+
+               2 mean resistance / max over edges of ((stretch / beta + beta sensitivity) / cost).
         """
         view, classes, cone = self.view, self.model.classes, self.model.resistance
         assert cone is not None, "fewest messages limits resistances"
@@ -344,11 +364,15 @@ class _BestClassRates:
         terms = unscaled_terms(view, points, theta, rate)
         if terms is None:
             return None
+
+        # The best beta minimises the maximum of step 3.
         beta = minimax_scale(terms.stretch / view.cost, terms.sensitivity / view.cost)
         return MessagesCertificate(value=0.0, points=points, theta=theta, reference=rate, beta=beta)
 
     def _embedding_certificate(self) -> EmbeddingCertificate:
         """Return the certificate of lambda_2: a factor of the dual matrix, with a row per node."""
         points = gram_factor(self.model.eigenvalue.dual)[:, :MAX_RANK]
+
+        # The dual of the budget is the largest squared length of an edge per unit of its cost.
         dual = float((squared_lengths(points, self.view.ends) / self.view.cost).max())
         return EmbeddingCertificate(value=0.0, points=points, total_price=dual)

@@ -4,18 +4,11 @@ If the edges form two symmetric classes, as in a rectangular torus, all edges of
 rate. The only decision is then the share s of the total budget that class 0 gets. The search
 represents this split by its log-odds, log(s / (1 - s)).
 
-It maximises a "merit" that is concave in s: the algebraic connectivity lambda_2, or
+The search maximises a "merit" that is concave in s: the algebraic connectivity lambda_2, or
 sqrt(lambda_2 / R) with R the largest effective resistance of an edge. Computing these on a large
-graph is costly, so the search keeps a cheap surrogate that never underestimates the merit:
-
-- Each Fiedler eigenspace X found so far, scaled to norm 1, gives lambda_2 <= tr(X^T L X) for the
-  Laplacian L of any split. This bound is linear in s: a cutting plane (Kelley 1960).
-- A unit current across an edge sets up node potentials, whose difference is the resistance. R is
-  computed within the span of the potentials found so far (a Galerkin projection), which can only
-  underestimate it.
-
-The search alternates between making the surrogate exact at the current split, and maximising it by
-bisection, until the split stops moving. The total resistance is smooth, and needs no surrogate.
+graph is costly, so it keeps a cheap `_Surrogate` that never underestimates the merit. It alternates
+between making the surrogate exact at the current split and maximising it, until the split stops
+moving. The total resistance is smooth, and is minimised directly by the secant method.
 """
 
 import functools
@@ -69,6 +62,8 @@ MAX_LOG_ODDS = 17.0
 BLOCK_WIDTHS = (6, 24, 96)
 """Numbers of vectors that are tried until they span more than the Fiedler eigenspace."""
 INVERSE_ITERATIONS = 12
+ROUGH_TOLERANCE = 1e-4
+"""Accuracy of the eigenvector that gives the shift of the inverse iteration."""
 
 TOWARDS_CLASS_0 = (1, -1)
 """The derivative of the two classes' shares by s."""
@@ -89,42 +84,60 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
     ends = np.frombuffer(ends_bytes, dtype=np.int64).reshape(-1, 2)
     cost = np.frombuffer(cost_bytes)
 
-    # Classify by end degrees and cost first. The real part of an edge's key encodes its two degrees
-    # and the imaginary part is its cost, so `np.unique` numbers the distinct combinations.
-    end_degrees = np.sort(np.bincount(ends.ravel())[ends], axis=1)
-    degree_pair_key = end_degrees @ [nodes, 1]
-    _, label = np.unique(degree_pair_key + 1j * cost, return_inverse=True)
+    label = _label_by_degrees_and_cost(nodes, ends, cost)
     if label.max() > 1 or components(nodes, ends).max() > 0:
         return None
-
-    # The resistances need sparse factors of the Laplacian. If these fill in heavily, the
-    # resistances are affordable only on a symmetric graph, where one edge stands for its whole
-    # orbit. `orbits` is `None` if the graph is too large for the search for symmetries, or has too
-    # many orbits.
-    if is_unfactorisable(nodes, ends):
-        return None
-    if has_heavy_fill(nodes, ends) and orbits(nodes, ends, 1 / cost) is None:
+    if not _can_afford_resistances(nodes, ends, cost):
         return None
 
-    # If all edges are alike so far, split them into those of low and of high resistance. Either
-    # way, there must now be two classes, each with a single resistance.
+    # If all edges are alike so far, split them into those of low and of high resistance.
     log_resistance = np.log(resistances(nodes, ends, np.ones(len(ends))))
     if label.max() == 0 and np.ptp(log_resistance) > EQUALITY_TOLERANCE:
         midpoint = (log_resistance.min() + log_resistance.max()) / 2
         label = (log_resistance > midpoint).astype(np.int64)
+
+    # There must now be two classes, each with a single resistance.
     if not label.any():
         return None
     if max(np.ptp(log_resistance[label == k]) for k in (0, 1)) > EQUALITY_TOLERANCE:
         return None
+    return label if _potentials_agree(nodes, ends, cost, label) else None
 
-    # All bridges have the same resistance, wherever they are. The node potentials of a unit current
-    # across an edge tell them apart, so compare these for a sample of each class.
+
+def _label_by_degrees_and_cost(nodes: int, ends: IntArray, cost: FloatArray) -> IntArray:
+    """Label the edges from 0, so that those with equal end degrees and cost share a label."""
+    low_degree, high_degree = np.sort(np.bincount(ends.ravel())[ends], axis=1).T
+    degree_pair = low_degree * nodes + high_degree
+
+    # A complex number holds both keys, so that `np.unique` numbers their combinations.
+    _, label = np.unique(degree_pair + 1j * cost, return_inverse=True)
+    return label
+
+
+def _can_afford_resistances(nodes: int, ends: IntArray, cost: FloatArray) -> bool:
+    """Return whether the resistances can be computed from sparse factors of the Laplacian."""
+    if is_unfactorisable(nodes, ends):
+        return False
+    if not has_heavy_fill(nodes, ends):
+        return True
+
+    # Heavy fill is affordable only if the graph is known to have few orbits of symmetric edges,
+    # since one edge then stands for its whole orbit.
+    return orbits(nodes, ends, 1 / cost) is not None
+
+
+def _potentials_agree(nodes: int, ends: IntArray, cost: FloatArray, label: IntArray) -> bool:
+    """Return whether unit currents across sampled edges of a class give potentials of equal norm.
+
+    This tells bridges apart, which have the same resistance wherever they are.
+    """
     rng = np.random.default_rng(0)
     sample = np.concatenate([rng.choice(np.flatnonzero(label == k), SAMPLE) for k in (0, 1)])
+
     solve = laplacian_solver(nodes, ends, 1 / cost)
     potential = solve(incidence(nodes, ends[sample]).toarray())  # Shape (n, 2 * SAMPLE).
     log_norm = np.log(np.linalg.norm(potential, axis=0)).reshape(2, SAMPLE)
-    return label if np.ptp(log_norm, axis=1).max() < POTENTIAL_TOLERANCE else None
+    return bool(np.ptp(log_norm, axis=1).max() < POTENTIAL_TOLERANCE)
 
 
 def best_share(view: NetworkView, label: IntArray, deadline: Part) -> tuple[FloatArray, Proof]:
@@ -143,16 +156,7 @@ def best_share(view: NetworkView, label: IntArray, deadline: Part) -> tuple[Floa
         surrogate.refine(log_odds)
         visited.append((surrogate.evaluate(log_odds).merit, log_odds))
 
-        # Maximise the surrogate within the trust region, by bisection on the sign of its slope.
-        low = max(log_odds - TRUST_RADIUS, -MAX_LOG_ODDS)
-        high = min(log_odds + TRUST_RADIUS, MAX_LOG_ODDS)
-        while high - low > BISECTION_TOLERANCE:
-            middle = (low + high) / 2
-            if surrogate.evaluate(middle).slope > 0:
-                low = middle
-            else:
-                high = middle
-
+        low, high = _bracket_maximum(surrogate, log_odds)
         if abs(low - log_odds) < CONVERGENCE_TOLERANCE:
             return surrogate.rate(low), surrogate.proof(low, high)
         log_odds = low
@@ -162,6 +166,19 @@ def best_share(view: NetworkView, label: IntArray, deadline: Part) -> tuple[Floa
     # The surrogate is exact only where it was refined, so return the best such point.
     _, log_odds = max(visited)
     return surrogate.rate(log_odds), surrogate.proof(log_odds, log_odds)
+
+
+def _bracket_maximum(surrogate: "_Surrogate", log_odds: float) -> tuple[float, float]:
+    """Return two close log-odds around the surrogate's maximum within the trust region."""
+    low = max(log_odds - TRUST_RADIUS, -MAX_LOG_ODDS)
+    high = min(log_odds + TRUST_RADIUS, MAX_LOG_ODDS)
+    while high - low > BISECTION_TOLERANCE:
+        middle = (low + high) / 2
+        if surrogate.evaluate(middle).slope > 0:
+            low = middle
+        else:
+            high = middle
+    return low, high
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,17 +200,17 @@ def _shares(log_odds: float) -> FloatArray:
 
 
 class _Surrogate:
-    """An upper bound on the merit, from the eigenspaces and potentials computed so far.
+    """An upper bound on the merit: it overestimates lambda_2, and underestimates R.
 
-    The Laplacian at a split is s L_0 + (1 - s) L_1, where L_k gives class k the whole budget. Each
-    edge of that class then has the rate 1 / class_cost[k], so L_k = B_k^T B_k / class_cost[k].
+    The Laplacian at a split is L = s L_0 + (1 - s) L_1, where L_k gives class k the whole budget.
+    Each edge of that class then has the rate 1 / class_cost[k].
     """
 
     def __init__(self, view: NetworkView, label: IntArray) -> None:
         self.view = view
         self.label = label
         self.class_cost = np.bincount(label, view.cost)
-        # B_k of each class k, with a row for each of its edges and a column for each node.
+        # The incidence matrix of each class, shape (its edges, n).
         self._class_incidence = [incidence(view.nodes, view.ends[label == k]).T for k in (0, 1)]
 
         # A unit current across one edge of each class, shape (n, 2).
@@ -215,28 +232,48 @@ class _Surrogate:
         rate = self.rate(log_odds)
         matrix = laplacian(view.nodes, view.ends, rate).tocsc()
 
-        # Add a cutting plane if the known planes all overestimate lambda_2 at this split. One
-        # factorisation tests whether lambda_2 lies below `threshold`, without computing it.
+        if not self._eigenspaces or self._overestimates_lambda_2(matrix, log_odds):
+            self._add_cut(matrix, rate)
+        if view.objective != "fastest_mixing":
+            self._add_potentials(rate)
+
+    def _overestimates_lambda_2(self, matrix: Any, log_odds: float) -> bool:
+        """Return whether all cutting planes lie above lambda_2 of `matrix`, the split's L."""
         lowest_cut = float((self._cuts @ _shares(log_odds)).min(initial=np.inf))
         threshold = lowest_cut * (1 - CONVERGENCE_TOLERANCE)
-        if not self._eigenspaces or _is_above_lambda_2(_shifted_factors(matrix, threshold)):
-            _, rough_vectors = lowest_vectors(view.nodes, view.ends, rate, count=1, tolerance=1e-4)
-            eigenspace = _eigenspace(matrix, rough_vectors[:, 0])
-            cut = self._project(eigenspace).trace(axis1=1, axis2=2)
-            self._eigenspaces.append(eigenspace)
-            self._cuts = np.vstack([self._cuts, cut])
+        return _is_above_lambda_2(_shifted_factors(matrix, threshold))
 
-        # Extend the orthonormal basis by the exact potentials at this split. The SVD drops
-        # directions that the basis already spans. `evaluate` then works with matrices of the
-        # basis's size.
-        if view.objective != "fastest_mixing":
-            potentials = laplacian_solver(view.nodes, view.ends, rate)(self._currents)
-            normalised = potentials / np.linalg.norm(potentials, axis=0)
-            extended = np.hstack([self._potential_basis, normalised])
-            basis, singular_values, _ = np.linalg.svd(extended, full_matrices=False)
-            self._potential_basis = basis[:, singular_values > EQUALITY_TOLERANCE]
-            self._projected_laplacians = self._project(self._potential_basis)
-            self._projected_currents = self._potential_basis.T @ self._currents
+    def _add_cut(self, matrix: Any, rate: FloatArray) -> None:
+        """Add the cutting plane (Kelley 1960) that is exact at `rate`, whose Laplacian is `matrix`.
+
+        Let X be a basis of the eigenspace of lambda_2, scaled to norm 1. Then
+        lambda_2 <= tr(X^T L X) holds at every split, and the right side is linear in s.
+        """
+        view = self.view
+        _, rough_vectors = lowest_vectors(
+            view.nodes, view.ends, rate, count=1, tolerance=ROUGH_TOLERANCE
+        )
+        eigenspace = _eigenspace(matrix, rough_vectors[:, 0])
+        cut = self._project(eigenspace).trace(axis1=1, axis2=2)
+        self._eigenspaces.append(eigenspace)
+        self._cuts = np.vstack([self._cuts, cut])
+
+    def _add_potentials(self, rate: FloatArray) -> None:
+        """Extend the basis of node potentials by those that the unit currents set up at `rate`.
+
+        The surrogate computes resistances within the span of this basis (a Galerkin projection).
+        That can only underestimate them, and is exact at each rate that has been added.
+        """
+        potentials = laplacian_solver(self.view.nodes, self.view.ends, rate)(self._currents)
+        normalised = potentials / np.linalg.norm(potentials, axis=0)
+
+        # The SVD keeps the basis orthonormal, and drops directions that it already spans.
+        extended = np.hstack([self._potential_basis, normalised])
+        basis, singular_values, _ = np.linalg.svd(extended, full_matrices=False)
+        self._potential_basis = basis[:, singular_values > EQUALITY_TOLERANCE]
+
+        self._projected_laplacians = self._project(self._potential_basis)
+        self._projected_currents = self._potential_basis.T @ self._currents
 
     def _project(self, columns: FloatArray) -> FloatArray:
         """Return X^T L_k X of both classes for the r columns X, shape (2, r, r)."""
@@ -249,58 +286,53 @@ class _Surrogate:
         share = _shares(log_odds)
         space = int((self._cuts @ share).argmin())
         connectivity = float(self._cuts[space] @ share)
-        slope = float(self._cuts[space] @ TOWARDS_CLASS_0) / connectivity
+        log_connectivity_rise = float(self._cuts[space] @ TOWARDS_CLASS_0) / connectivity
         if self.view.objective == "fastest_mixing":
-            return _SurrogateValue(space, 0, connectivity, slope)
+            return _SurrogateValue(space, 0, connectivity, log_connectivity_rise)
 
-        # Solve for the potentials p_k of the unit current across an edge of class k, within the r
-        # basis vectors. That edge's resistance is the current's energy p_k^T L p_k, which is
-        # s energy[k, 0] + (1 - s) energy[k, 1] with energy[k, c] = p_k^T L_c p_k.
-        projected = self._projected_laplacians
-        matrix = np.tensordot(share, projected, 1)  # s L_0 + (1 - s) L_1 in the basis, (r, r).
-        potential = np.linalg.solve(matrix, self._projected_currents)  # Shape (r, 2).
-        energy = np.einsum("ak,cab,bk->kc", potential, projected, potential)
-
-        # R is the larger of the two resistances. Its derivative by the share of class c is
-        # -energy[k, c], so that of -log R by s is (energy[k, 0] - energy[k, 1]) / R. The log-merit
-        # is (log lambda_2 - log R) / 2, so this term is added to the slope, and the sum is halved.
+        energy = self._energies(share)
         edge_class = int((energy @ share).argmax())
         resistance = float(energy[edge_class] @ share)
-        slope += float(energy[edge_class] @ TOWARDS_CLASS_0) / resistance
-        return _SurrogateValue(space, edge_class, math.sqrt(connectivity / resistance), slope / 2)
+        log_resistance_fall = float(energy[edge_class] @ TOWARDS_CLASS_0) / resistance
+
+        # The logarithm of the merit is (log lambda_2 - log R) / 2.
+        slope = (log_connectivity_rise + log_resistance_fall) / 2
+        return _SurrogateValue(space, edge_class, math.sqrt(connectivity / resistance), slope)
+
+    def _energies(self, share: FloatArray) -> FloatArray:
+        """Return energy[k, c] = p^T L_c p, for the potentials p of the unit current of class k.
+
+        1. An edge of class k has the resistance p^T L p = s energy[k, 0] + (1 - s) energy[k, 1].
+        2. That resistance falls by energy[k, c] per unit of budget that class c gains.
+        """
+        projected = self._projected_laplacians  # Shape (2, r, r), for r basis vectors.
+        matrix = np.tensordot(share, projected, 1)  # s L_0 + (1 - s) L_1.
+        potential = np.linalg.solve(matrix, self._projected_currents)  # Shape (r, 2).
+        return np.asarray(np.einsum("ak,cab,bk->kc", potential, projected, potential))
 
     def proof(self, low: float, high: float) -> Proof:
-        """Return a dual solution for the full graph, from two splits that bracket the optimum.
+        """Return a certificate for the full graph, from two log-odds that bracket the optimum.
 
-        `low` and `high` are log-odds. The merit may have a kink between them, where the lowest
-        eigenspace or the class of largest resistance changes. The two sides are therefore mixed,
-        with weights that cancel their slopes: moving budget to either class then gains nothing.
+        The merit may have a kink between them, so the certificate mixes both sides.
         """
         left, right = self.evaluate(low), self.evaluate(high)
+        left_weight, right_weight = _cancelling_weights(left.slope, right.slope)
 
-        # Solve left_weight * left.slope + right_weight * right.slope = 0. If the slope does not
-        # change its sign, the right side alone is used.
-        left_weight = 0.0
-        if left.slope > 0 > right.slope:
-            left_weight = right.slope / (right.slope - left.slope)
-        right_weight = 1 - left_weight
-
-        # The bound is linear in the squared distances between the points, hence the square roots.
+        # The points X bound lambda_2 by tr(X^T L X). That is quadratic in X, hence the roots.
         left_points = math.sqrt(left_weight) * self._eigenspaces[left.space]
         right_points = math.sqrt(right_weight) * self._eigenspaces[right.space]
         points = np.hstack([left_points, right_points])
         if self.view.objective == "fastest_mixing":
             return EmbeddingCertificate(value=0.0, points=points)
 
-        # The certificate replaces R by a mean of the edges' resistances, with the weights theta.
-        # Each side gives its weight to its class of largest resistance, whose edges share it
-        # equally.
+        # R is at least the mean of the edges' resistances under any weights theta. Each side
+        # divides its weight equally among the edges of its class of largest resistance.
         classes = [left.edge_class, right.edge_class]
         class_weight = np.bincount(classes, [left_weight, right_weight], minlength=2)
         theta = class_weight / np.bincount(self.label)
 
-        # The bound uses the AM-GM inequality lambda_2 + beta^2 R >= 2 beta sqrt(lambda_2 R), which
-        # is tight if beta is the merit, sqrt(lambda_2 / R).
+        # `beta` joins both parts by lambda_2 + beta^2 R >= 2 beta sqrt(lambda_2 R). This is an
+        # equality if beta is the merit.
         return MessagesCertificate(
             value=0.0,
             points=points,
@@ -309,6 +341,17 @@ class _Surrogate:
             beta=left.merit,
             inverse="selected",
         )
+
+
+def _cancelling_weights(left_slope: float, right_slope: float) -> tuple[float, float]:
+    """Return weights that sum to 1 and mix two slopes to zero, so that no other split gains.
+
+    The slopes 3 and -1 get 1/4 and 3/4. Without a change of sign, the right one gets all weight.
+    """
+    left_weight = 0.0
+    if left_slope > 0 > right_slope:
+        left_weight = right_slope / (right_slope - left_slope)
+    return left_weight, 1 - left_weight
 
 
 def _shifted_factors(matrix: Any, shift: float) -> Any:
@@ -329,41 +372,55 @@ def _is_above_lambda_2(factors: Any) -> bool:
 def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
     """Return a basis of a Laplacian's Fiedler eigenspace, shape (n, r), of Frobenius norm 1.
 
-    Only the full eigenspace is invariant under the graph's symmetries. It is found by block inverse
-    iteration with a shift just below lambda_2. `start` is an approximate unit eigenvector.
+    All of the eigenspace is needed, since only that is invariant under the graph's symmetries.
+    `start` is an approximate unit eigenvector.
     """
-    rayleigh_quotient = float(start @ (matrix @ start))
-    factors = _shifted_factors(matrix, rayleigh_quotient * (1 - EQUALITY_TOLERANCE))
-    if _is_above_lambda_2(factors):
-        # `start` was too rough to give a shift below lambda_2, so compute lambda_2 accurately.
-        eigenpair = bracket_fiedler(matrix, start)
-        if eigenpair is None:
-            raise ArithmeticError("the second eigenvalue cannot be enclosed")
-        lambda_2, _ = eigenpair
-        factors = _shifted_factors(matrix, lambda_2 * (1 - EQUALITY_TOLERANCE))
+    factors = _factors_just_below_lambda_2(matrix, start)
 
     nodes = len(start)
     rng = np.random.default_rng(0)
     for width in BLOCK_WIDTHS:
         block = rng.standard_normal((nodes, min(width, nodes - 1)))
-        space = block[:, :0]  # No vectors yet, shape (n, 0).
-        for _ in range(INVERSE_ITERATIONS):
-            block = factors.solve(block)
-            block, _ = np.linalg.qr(block - block.mean(axis=0))
-
-            # Keep the Ritz vectors that share the lowest Ritz value, until their span is stable.
-            values, rotation = np.linalg.eigh(block.T @ (matrix @ block))
-            is_lowest = values < values[0] + EQUALITY_TOLERANCE * abs(values[0])
-            previous = space
-            space = block @ rotation[:, is_lowest]
-            outside_previous = space - previous @ (previous.T @ space)
-            if np.linalg.norm(outside_previous) < CONVERGENCE_TOLERANCE:
-                break
+        space = _inverse_iteration(matrix, factors, block)
 
         # If the eigenspace fills the block, it may have further dimensions.
         if space.shape[1] < width:
             return np.asarray(space / np.linalg.norm(space))
     raise ArithmeticError("the second eigenspace cannot be separated from the next")
+
+
+def _factors_just_below_lambda_2(matrix: Any, start: FloatArray) -> Any:
+    """Return the factors of matrix - shift I, for a shift just below lambda_2."""
+    rayleigh_quotient = float(start @ (matrix @ start))
+    factors = _shifted_factors(matrix, rayleigh_quotient * (1 - EQUALITY_TOLERANCE))
+    if not _is_above_lambda_2(factors):
+        return factors
+
+    # The eigenvector `start` was too rough, so compute lambda_2 accurately.
+    eigenpair = bracket_fiedler(matrix, start)
+    if eigenpair is None:
+        raise ArithmeticError("the second eigenvalue cannot be enclosed")
+    lambda_2, _ = eigenpair
+    return _shifted_factors(matrix, lambda_2 * (1 - EQUALITY_TOLERANCE))
+
+
+def _inverse_iteration(matrix: Any, factors: Any, block: FloatArray) -> FloatArray:
+    """Return orthonormal eigenvectors of lambda_2, by inverse iteration on a block of vectors."""
+    space = block[:, :0]  # No vectors yet, shape (n, 0).
+    for _ in range(INVERSE_ITERATIONS):
+        block = factors.solve(block)
+        block, _ = np.linalg.qr(block - block.mean(axis=0))
+
+        # Keep the Ritz vectors that share the lowest Ritz value.
+        values, rotation = np.linalg.eigh(block.T @ (matrix @ block))
+        is_lowest = values < values[0] + EQUALITY_TOLERANCE * abs(values[0])
+        previous = space
+        space = block @ rotation[:, is_lowest]
+
+        outside_previous = space - previous @ (previous.T @ space)
+        if np.linalg.norm(outside_previous) < CONVERGENCE_TOLERANCE:
+            break
+    return space
 
 
 def _min_total_resistance(
