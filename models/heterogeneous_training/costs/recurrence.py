@@ -8,11 +8,8 @@ and its input has arrived:
     end of a pass = max(end of the stage's previous pass, arrival of its input) + its duration.
 
 The model is divided into *chunks*, and with p stages chunk c is on stage c mod p. Plain 1F1B has
-one chunk per stage, and interleaved 1F1B has several. With C chunks in all, a micro-batch takes 2 C
-*steps*: the forward passes of chunks 0 to C - 1, then their backward passes in reverse.
-
-A transfer occupies the link between two stages for its *busy* time, and arrives after a further
-*delay*. A link carries one transfer at a time in each direction.
+one chunk per stage, and interleaved 1F1B has several. A transfer occupies the link between two
+stages for its *busy* time, and arrives after a further *delay*.
 """
 
 import functools
@@ -83,7 +80,8 @@ def finish_times(
     chunks, plans = forward.shape
     order = pass_order(depths, chunks // stages, batches)
 
-    # Shape (steps, plans). No transfer follows the last forward or the last backward step.
+    # The tables have a row for each forward pass, and then for each backward pass in reverse. No
+    # transfer follows the last pass of either direction.
     no_transfer = np.zeros((1, plans))
     tables = [
         np.vstack([forward, backward[::-1]]),
@@ -103,14 +101,22 @@ def finish_times(
 
 
 @functools.lru_cache(maxsize=16)
-def pass_order(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
+def pass_order(depths: tuple[int, ...], interleave: int, batches: int) -> list[int]:
     """Return the step of every pass, in a topological order of the schedule.
 
-    Here `chunks` is the number per stage. Each step occurs `batches` times, once per micro-batch.
+    The *steps* of a micro-batch are its forward passes through all chunks, and then its backward
+    passes in reverse. With 2 stages and `interleave` = 2 chunks on each, they are:
+
+        step    0 1 2 3   4 5 6 7
+        chunk   0 1 2 3   3 2 1 0
+        stage   0 1 0 1   1 0 1 0
+
+    Each step occurs `batches` times in the result, once per micro-batch.
     """
     stages = len(depths)
-    passes_per_direction = batches * chunks  # On one stage.
-    steps = 2 * stages * chunks
+    chunks = stages * interleave
+    steps = 2 * chunks
+    passes_per_direction = batches * interleave  # On one stage.
     waiting = [batches] + [0] * steps  # The micro-batches that are ready for each step.
     forwards_done = [0] * stages
     backwards_done = [0] * stages
@@ -129,13 +135,12 @@ def pass_order(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
                     first_step = stage
                 else:
                     done = backwards_done
-                    first_step = steps // 2 + stages - 1 - stage
+                    first_step = chunks + stages - 1 - stage
 
-                # A stage moves on to its next chunk after every `stages` micro-batches, and begins
-                # again after its last chunk. Its chunks lie `stages` steps apart. So with 4 stages
-                # and 2 chunks, stage 1 makes the forward steps 1, 1, 1, 1, 5, 5, 5, 5, 1, ...
-                # The stage's current chunk is number `done[stage] // stages % chunks`.
-                step = first_step + done[stage] // stages % chunks * stages
+                # A stage runs a group of `stages` micro-batches through one chunk, and then moves
+                # on cyclically. In the table above, stage 1 makes the steps 1, 1, 3, 3, 1, ...
+                groups_done = done[stage] // stages
+                step = first_step + (groups_done % interleave) * stages
                 if not waiting[step]:
                     break
 
@@ -182,16 +187,7 @@ def simulate_passes(
     # Each stage sends on two links: number `stage` forwards, and `stages + stage` backwards.
     link_of = stage_of[:chunks] + [stages + stage for stage in stage_of[chunks:]]
 
-    # Two transfers on one link are at least one pass of their stage apart. So a transfer can find
-    # its link still busy only if some transfer there takes longer than some pass that sends on it.
-    # Only such links have a queue; the others need no `maximum`, which saves work below.
-    queued_links = set()
-    for step in range(steps):
-        for other_step in range(step % stages, steps, stages):
-            if link_of[step] == link_of[other_step] and may_outlast(busy[step], work[other_step]):
-                queued_links.add(link_of[step])
-    is_queued = [link in queued_links for link in link_of]
-    is_queued[chunks - 1] = is_queued[-1] = False  # These two steps send nothing.
+    is_queued = _queued_steps(work, busy, link_of, stages, may_outlast)
     transfer_time = [busy[step] + delay[step] for step in range(steps)]
 
     # The arrival times of the inputs of each step. A last queue discards finished micro-batches.
@@ -215,6 +211,32 @@ def simulate_passes(
     return clock
 
 
+def _queued_steps(
+    work: list[Any],
+    busy: list[Any],
+    link_of: list[int],
+    stages: int,
+    may_outlast: Callable[[Any, Any], Any],
+) -> list[bool]:
+    """Return for each step whether its transfer may have to wait for an earlier one on its link.
+
+    Two transfers on one link are at least one pass of their stage apart. So a link needs a queue
+    only if one of its transfers may outlast one of the passes that send on it.
+    """
+    steps = len(work)
+    queued_links = set()
+    for step in range(steps):
+        # The steps that share a link are a multiple of `stages` apart.
+        for other_step in range(step % stages, steps, stages):
+            if link_of[step] == link_of[other_step] and may_outlast(busy[step], work[other_step]):
+                queued_links.add(link_of[step])
+
+    is_queued = [link in queued_links for link in link_of]
+    last_forward = steps // 2 - 1
+    is_queued[last_forward] = is_queued[-1] = False  # These two steps send nothing.
+    return is_queued
+
+
 def _simulate_blocking(
     forward: FloatArray,
     backward: FloatArray,
@@ -224,22 +246,15 @@ def _simulate_blocking(
 ) -> FloatArray:
     """Return `finish_times` for plain 1F1B in which both neighbours wait for every transfer.
 
-    The schedule proceeds in turns. In turn k, stage s makes forward pass k, exchanges with stage
-    s + 1, and makes backward pass k - (number of later stages), as far as these passes exist. An
-    exchange needs both stages, so it ends at
+    The schedule proceeds in *turns*, in each of which a stage makes a forward pass, exchanges data
+    with the next stage, and makes a backward pass. `exchange` has the seconds of these exchanges,
+    and is infinite where stages are not connected. Each turn is computed for all stages at once:
 
-        E[s] = max(E[s - 1] + forward[s], clock[s + 1]) + exchange[s],
-
-    where `clock` is the end of each stage's previous turn, and E[-1] = clock[0]. Subtracting the
-    prefix sums P = cumsum(forward + exchange) from both sides gives
-
-        E[s] - P[s] = max(E[s - 1] - P[s - 1], clock[s + 1] + exchange[s] - P[s]).
-
-    This is a running maximum, which numpy vectorises:
-
-        E[s] = P[s] + max(clock[0], max over j <= s of (clock[j + 1] + exchange[j] - P[j])).
-
-    `exchange` has the seconds of each boundary, and is infinite where stages are not connected.
+    1. Let clock[s] be the end of the previous turn of stage s. Its exchange needs both stages, and
+       so ends at E[s] = max(E[s - 1] + forward[s], clock[s + 1]) + exchange[s]. E[-1] is clock[0].
+    2. Subtract the prefix sums P = cumsum(forward + exchange) from both sides:
+       E[s] - P[s] = max(E[s - 1] - P[s - 1], clock[s + 1] + exchange[s] - P[s]).
+    3. So E - P is the running maximum of the last term, starting from clock[0].
     """
     stages = len(forward)
     is_disconnected = ~np.isfinite(exchange).all(axis=0)
@@ -250,41 +265,41 @@ def _simulate_blocking(
     later_stages = np.arange(stages)[::-1, None]  # How many follow each stage, shape (stages, 1).
     clock, finish = np.zeros((2, *forward.shape))
 
+    last_steady_turn = batches - 2  # In each later turn, one stage finishes.
     turn = 0
     while turn < batches + stages - 1:
         if turn % _TURNS_PER_TICK == 0:
             tick()
 
-        # The durations of a turn change only while the pipeline fills or drains. The masks set the
-        # time of a pass or an exchange that does not take place to 0. An exchange takes place if
-        # the stage has an activation to send or a gradient to receive.
-        if turn < stages or turn >= batches:
+        # Turn k has forward pass k and backward pass k - `later_stages`, if these exist; what does
+        # not exist takes no time. This changes only while the pipeline fills or drains.
+        is_filling_or_draining = turn < stages or turn >= batches
+        if is_filling_or_draining:
             has_forward = turn < batches
             has_backward = (later_stages <= turn) & (turn < later_stages + batches)
-            exchange_time = exchange * (has_backward | has_forward)
+            has_exchange = has_backward | has_forward
+            exchange_time = exchange * has_exchange
             backward_time = backward * has_backward
             prefix_sums = (forward * has_forward + exchange_time).cumsum(axis=0)
-            offsets = exchange_time - prefix_sums
+            exchange_less_prefix = exchange_time - prefix_sums
 
-        # The last formula of the docstring; `offsets` is exchange - P.
-        candidates = clock.take(next_stage, axis=0) + offsets
-        candidates[0] = np.maximum(candidates[0], clock[0])
-        exchange_end = np.maximum.accumulate(candidates, axis=0) + prefix_sums
+        # Step 3 of the docstring gives E, the `exchange_end`.
+        last_term = clock.take(next_stage, axis=0) + exchange_less_prefix
+        last_term[0] = np.maximum(last_term[0], clock[0])
+        exchange_end = np.maximum.accumulate(last_term, axis=0) + prefix_sums
         previous_clock = clock
         clock = exchange_end + backward_time
 
-        # Once a turn advances all clocks equally, so does every turn until the pipeline drains.
-        # The simulation then skips to the end of turn `batches - 2`, the last in which no stage
-        # finishes.
-        if stages <= turn < batches - 2 and turn % _TURNS_PER_CHECK == 0:
+        # Once a turn advances all clocks equally, so do all steady turns, which can be skipped.
+        if stages <= turn < last_steady_turn and turn % _TURNS_PER_CHECK == 0:
             period = clock - previous_clock
             if (np.abs(period - period[0]) <= _SAME_PERIOD * period[0]).all():
-                clock += (batches - 2 - turn) * period
-                turn = batches - 2
+                clock += (last_steady_turn - turn) * period
+                turn = last_steady_turn
 
-        # From turn `batches - 1` on, one stage per turn makes its last pass, the last stage first.
-        if turn >= batches - 1:
-            finished_stage = stages - 1 - (turn - batches + 1)
+        # The stages finish from the last to the first.
+        if turn > last_steady_turn:
+            finished_stage = stages - (turn - last_steady_turn)
             finish[finished_stage] = clock[finished_stage]
             if finished_stage < stages - 1:
                 # The stage after it had to wait until this turn to send its last gradient.

@@ -6,11 +6,9 @@ A *state* is one placement of a stage: its GPUs, and the clusters that the pipel
 The *kind* of a state is its TP degree and its set of clusters, which determine the costs of its
 layers. `StageCostTables` keeps prefix sums of these costs over the layers. From them it computes
 the time and memory of many *candidates* at once: stages that have a state and a range of layers.
-With interleaving, the layers of a stage are divided into *chunks*.
 
 If the instance has `sailor_fits`, the bandwidth curves of the Sailor simulator, then that
-simulator's formulas replace the rings and sends. In a *striped* placement, all stages have the same
-mix of clusters.
+simulator's formulas replace the rings and sends.
 """
 
 import math
@@ -21,6 +19,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
+from planner.models.heterogeneous_training.costs.layers import LayerCosts
 from planner.models.heterogeneous_training.costs.network import Sharing, exposed_sync
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.capacity import (
@@ -163,33 +162,44 @@ class PlacementGraph:
 
     def _add(self, state: PlacementState) -> int | None:
         """Add a state and return its number; `None` if its replicas share no fabric."""
-        tensor, parts, _ = state.place
-
-        if self.view.sailor_fits:
-            ring_costs = [(0.0, 0.0)]
-        else:
-            # In a striped placement, the rings of all stages cross the same links.
-            rings = self.view.network.rings(state.place, Sharing(trunks=state.stripes or 1))
-            ring_costs = [(ring.latency, ring.per_byte) for ring in rings]
+        ring_costs = self._ring_costs(state)
         if not ring_costs:
             return None
 
-        # Later stages can use the rest of this stage's clusters and, unless striped, unused ones.
-        cluster_gpus = self.rules.gpus
-        free_gpus = [0] * len(cluster_gpus)
-        if not state.stripes:
-            for cluster in self.rules.unused(state.entered):
-                free_gpus[cluster] = cluster_gpus[cluster]
-        for cluster, first_gpu, replicas in parts:
-            free_gpus[cluster] = cluster_gpus[cluster] - first_gpu - replicas * tensor
-
-        clusters = frozenset(part.cluster for part in parts)
-        kind = self.kinds.setdefault((tensor, clusters), len(self.kinds))
+        free_gpus = self._free_gpus_after(state)
+        clusters = frozenset(part.cluster for part in state.place.parts)
+        kind = self.kinds.setdefault((state.place.tensor, clusters), len(self.kinds))
 
         # Without a hierarchical ring, the flat one is stored twice.
         self._pending.append((kind, [ring_costs[0], ring_costs[-1]], free_gpus))
         self.states.append(state)
         return len(self.states) - 1
+
+    def _ring_costs(self, state: PlacementState) -> list[tuple[float, float]]:
+        """Return the latency and the seconds per byte of each gradient ring, the flat one first."""
+        if self.view.sailor_fits:
+            return [(0.0, 0.0)]
+
+        # In a placement with `stripes`, all stages have the same mix of clusters, so their rings
+        # cross the same links.
+        rings = self.view.network.rings(state.place, Sharing(trunks=state.stripes or 1))
+        return [(ring.latency, ring.per_byte) for ring in rings]
+
+    def _free_gpus_after(self, state: PlacementState) -> list[int]:
+        """Return the GPUs of each cluster that later stages may take."""
+        cluster_gpus = self.rules.gpus
+        free_gpus = [0] * len(cluster_gpus)
+
+        may_enter_clusters = not state.stripes
+        if may_enter_clusters:
+            for cluster in self.rules.unused(state.entered):
+                free_gpus[cluster] = cluster_gpus[cluster]
+
+        # The rest of this stage's own clusters is free.
+        tensor, parts, _ = state.place
+        for cluster, first_gpu, replicas in parts:
+            free_gpus[cluster] = cluster_gpus[cluster] - first_gpu - replicas * tensor
+        return free_gpus
 
     def _flush_pending(self) -> None:
         """Append the states that were added since the last call to the arrays."""
@@ -216,19 +226,19 @@ class Candidates(NamedTuple):
     """An index into the configuration's `recomputes`."""
     forward: FloatArray
     work: FloatArray
-    """The forward pass, and both passes, of one micro-batch through all chunks."""
+    """The forward pass, and both passes, of one micro-batch through all its layers."""
     lead_forward: FloatArray
     lead: FloatArray
-    """The same for the first chunk alone, which later stages wait for."""
+    """The same for its first chunk alone, which later stages wait for. Interleaving divides a stage
+    into several chunks of layers; otherwise it is one chunk."""
     sync: FloatArray
     update: FloatArray
     """The gradient synchronisation and the optimizer step after the last pass."""
 
 
 _FORWARD, _BACKWARD, _WINDOW, _WORK, _UPDATE, _PARAMETERS, _ACTIVATIONS, _LOGITS, _OUTPUT = range(9)
-"""The `quantity` axis. It has the arrays of `LayerCosts` in their order, but with `_WORK`, the sum
-of both passes, in place of the collectives. `_WINDOW` is the backward pass without recomputation,
-which gradient synchronisation can overlap with."""
+"""The quantities that are tabulated for each layer. The first five are times: `_WINDOW` is the
+backward pass without recomputation, `_WORK` is both passes, and `_UPDATE` the optimizer step."""
 _TIME_COUNT = _UPDATE + 1
 _QUANTITY_COUNT = _OUTPUT + 1
 
@@ -258,13 +268,12 @@ class StageCostTables:
         self.batches = self.view.batches(config.data, config.micro_batch)
         self.max_extra_warmup = self.view.search.extra_warmup if config.interleave == 1 else 0
 
-        # Prefix sums as `[quantity, recompute, kind, layers before]`, with each layer on the worst
-        # cluster of its kind. `_OUTPUT` is not summed: it has the value of the preceding layer.
         self._sums = np.zeros((_QUANTITY_COUNT, len(config.recomputes), 0, self.view.layers + 1))
-        self._free_memory = np.zeros((len(config.recomputes), 0))  # [recompute, kind]
-
-        # For the kinds in which no cluster is the worst on all layers, each cluster's own sums.
+        """The `_prefix_sums` of all kinds, as `[quantity, recompute, kind, layers before]`."""
+        self._free_memory = np.zeros((len(config.recomputes), 0))
+        """The bytes for parameters and activations, as `[recompute, kind]`."""
         self._sums_by_cluster: dict[int, FloatArray] = {}
+        """Each cluster's own prefix sums, for the kinds whose worst cluster varies by layer."""
 
     def candidates(
         self, stage: int, state: IntArray, start: IntArray, end: IntArray, extra_warmup: IntArray
@@ -277,38 +286,29 @@ class StageCostTables:
         self._add_new_kinds()
         view = self.view
         config = self.config
-        chunks = config.interleave
-
         kind = self.placements.kind[state]
 
-        # The *lead* is the stage's first and largest chunk: 1 / `chunks` of the layers, rounded up.
-        # Each chunk in flight counts with the activations of the lead.
-        lead_end = start - (start - end) // chunks  # This is start + ceil(layers / chunks).
+        # The first chunk is the largest, with an equal share of the layers, rounded up.
+        lead_layers = -((start - end) // config.interleave)
+        lead_end = start + lead_layers
 
-        # Merging the axes `kind` and `layers before` lets one index select a prefix sum. Parameters
-        # and logits do not depend on the recomputation, so they are read at its index 0.
-        sums = self._sums.reshape(_QUANTITY_COUNT, len(config.recomputes), -1)
-        at_start, at_lead_end, at_end = kind * (view.layers + 1) + np.array([start, lead_end, end])
-        parameters = sums[_PARAMETERS, 0][at_end] - sums[_PARAMETERS, 0][at_start]
-        logits = sums[_LOGITS, 0][at_end] - sums[_LOGITS, 0][at_start]
-        activations = sums[_ACTIVATIONS][:, at_lead_end] - sums[_ACTIVATIONS][:, at_start]
-
-        # A stage cannot hold more chunks than an iteration has, but Sailor's model ignores that.
-        in_flight = usual_depth(stage, config.stages, chunks) + extra_warmup
-        if not view.sailor_fits:
-            in_flight = np.minimum(in_flight, self.batches * chunks)
-
-        # `fits` is `[recompute, proposal]`, and `argmax` finds the first recomputation that fits.
+        # Each chunk in flight counts with the activations of the first one.
+        parameters, logits, activations = self._memory_terms(kind, start, lead_end, end)
+        in_flight = self._chunks_in_flight(stage, extra_warmup)
         resident = parameters * view.state_bytes(config.data, config.sharded) + logits
         fits = resident + in_flight * activations <= self._free_memory[:, kind]
+
+        # `fits` is `[recompute, proposal]`. Keep the proposals that fit under some recomputation.
         fitting = np.flatnonzero(fits.any(axis=0))
-        recompute = fits.argmax(axis=0)[fitting]
+        recompute = fits.argmax(axis=0)[fitting]  # The first that fits is the fastest.
         state, kind, start, lead_end, end = (
             x[fitting] for x in (state, kind, start, lead_end, end)
         )
 
         times = self.seconds(recompute, kind, start, end)
-        lead_times = times if chunks == 1 else self.seconds(recompute, kind, start, lead_end)
+        lead_times = times
+        if config.interleave != 1:
+            lead_times = self.seconds(recompute, kind, start, lead_end)
 
         if view.sailor_fits:
             sync = self._sailor_sync(state, start, end)
@@ -331,6 +331,33 @@ class StageCostTables:
             sync=sync,
             update=update,
         )
+
+    def _memory_terms(
+        self, kind: IntArray, start: IntArray, lead_end: IntArray, end: IntArray
+    ) -> tuple[FloatArray, FloatArray, FloatArray]:
+        """Return the parameters and logits of stages, and the activations of their first chunks.
+
+        Only the activations depend on the recomputation; they are `[recompute, proposal]`.
+        """
+        # Merging the axes `kind` and `layers before` lets one index select a prefix sum.
+        sums = self._sums.reshape(_QUANTITY_COUNT, len(self.config.recomputes), -1)
+        first_of_kind = kind * (self.view.layers + 1)
+        at_start, at_lead_end, at_end = first_of_kind + np.array([start, lead_end, end])
+
+        parameters = sums[_PARAMETERS, 0][at_end] - sums[_PARAMETERS, 0][at_start]
+        logits = sums[_LOGITS, 0][at_end] - sums[_LOGITS, 0][at_start]
+        activations = sums[_ACTIVATIONS][:, at_lead_end] - sums[_ACTIVATIONS][:, at_start]
+        return parameters, logits, activations
+
+    def _chunks_in_flight(self, stage: int, extra_warmup: IntArray) -> IntArray:
+        """Return the number of forward passes whose activations a stage holds at once."""
+        chunks = self.config.interleave
+        in_flight: IntArray = usual_depth(stage, self.config.stages, chunks) + extra_warmup
+        if self.view.sailor_fits:
+            return in_flight
+
+        # Unlike Sailor's model, ours holds no more passes than an iteration has.
+        return np.minimum(in_flight, self.batches * chunks)
 
     def seconds(
         self, recompute: IntArray, kind: IntArray, start: IntArray, end: IntArray
@@ -407,32 +434,52 @@ class StageCostTables:
                 continue
 
             memory_limit = min(view.memory_limit(cluster, tensor) for cluster in clusters)
-            by_recompute = []
-            for choice, mode in enumerate(config.recomputes):
-                # The leading fields of `LayerCosts` are the arrays of the `quantity` axis.
-                costs = [view.layer_costs(x, tensor, config.micro_batch, mode) for x in clusters]
-                by_recompute.append([layers[:_QUANTITY_COUNT] for layers in costs])
-                free_memory[choice, index] = memory_limit - max(x.workspace for x in costs)
+            costs = [
+                [view.layer_costs(x, tensor, config.micro_batch, mode) for x in clusters]
+                for mode in config.recomputes
+            ]
+            for recompute, cluster_costs in enumerate(costs):
+                workspace = max(x.workspace for x in cluster_costs)
+                free_memory[recompute, index] = memory_limit - workspace
 
-            # `by_cluster` is `[cluster, quantity, recompute, layer]`.
-            by_cluster = np.array(by_recompute).transpose(1, 2, 0, 3)
-            by_cluster[:, _WORK] = by_cluster[:, _FORWARD] + by_cluster[:, _BACKWARD]
+            by_cluster = _layer_table(costs)
             worst = by_cluster.max(axis=0)
-
-            sums[:, :, index, 1:] = worst.cumsum(axis=2)
-            sums[_OUTPUT, :, index, 1:] = worst[_OUTPUT]
+            sums[:, :, index] = _prefix_sums(worst)
             if config.stages == 1:  # A single stage holds a tied embedding only once.
-                sums[_PARAMETERS, :, index, -1] -= costs[0].tied
+                sums[_PARAMETERS, :, index, -1] -= costs[-1][0].tied
 
-            # The sum of the worst values overstates a range's time if the worst cluster changes
-            # from layer to layer. Such a kind also keeps each cluster's own prefix sums, which
-            # start at 0.
-            if len(clusters) > 1:
-                is_worst_on_all_layers = (by_cluster == worst).all(axis=3)
-                has_worst_cluster = is_worst_on_all_layers.any(axis=0)  # [quantity, recompute]
-                if not has_worst_cluster.all():
-                    cluster_sums = np.insert(by_cluster.cumsum(axis=3), 0, 0, axis=3)
-                    self._sums_by_cluster[known_count + index] = cluster_sums
+            # Summing the worst of each layer overstates a range if the worst cluster varies.
+            if len(clusters) > 1 and _worst_cluster_varies(by_cluster, worst):
+                from_zero = np.insert(by_cluster.cumsum(axis=3), 0, values=0, axis=3)
+                self._sums_by_cluster[known_count + index] = from_zero
 
         self._sums = np.concatenate([self._sums, sums], axis=2)
         self._free_memory = np.hstack([self._free_memory, free_memory])
+
+
+def _layer_table(costs: list[list[LayerCosts]]) -> FloatArray:
+    """Return `costs[recompute][cluster]` as an array `[cluster, quantity, recompute, layer]`."""
+    # `LayerCosts` begins with the quantities in their order, except that it lacks `_WORK`. The
+    # field in that place is overwritten.
+    arrays = [[fields[:_QUANTITY_COUNT] for fields in cluster_costs] for cluster_costs in costs]
+    table = np.array(arrays).transpose(1, 2, 0, 3)
+    table[:, _WORK] = table[:, _FORWARD] + table[:, _BACKWARD]
+    return table
+
+
+def _prefix_sums(by_layer: FloatArray) -> FloatArray:
+    """Return the sums `[quantity, recompute, layers before]`: layers of [2, 3] give [0, 2, 5].
+
+    `_OUTPUT` is not summed, since a stage sends only its last layer's. It would give [0, 2, 3].
+    """
+    quantities, recomputes, layers = by_layer.shape
+    sums = np.zeros((quantities, recomputes, layers + 1))
+    sums[:, :, 1:] = by_layer.cumsum(axis=2)
+    sums[_OUTPUT, :, 1:] = by_layer[_OUTPUT]
+    return sums
+
+
+def _worst_cluster_varies(by_cluster: FloatArray, worst: FloatArray) -> bool:
+    """Return whether, for some quantity and recomputation, no cluster is worst on all layers."""
+    is_worst_on_all_layers = (by_cluster == worst).all(axis=3)  # [cluster, quantity, recompute]
+    return not is_worst_on_all_layers.any(axis=0).all()

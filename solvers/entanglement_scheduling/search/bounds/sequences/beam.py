@@ -1,23 +1,14 @@
 """Beam search for a periodic schedule, slot by slot, guided by a Lagrangian bound.
 
-An alternative is one protocol of one demand, and its shape says when it holds qubits of which pool.
-An admitted demand must start one alternative once in each of its windows, which last one period.
-The Lagrangian relaxation (see `relaxation`) has a multiplier for each window: a demand pays the
-multipliers of all its windows, and a start earns that of its window back. The reduced value of an
-alternative is its value less these payments, and a demand's surplus is its best reduced value.
-
-In each slot of the hyperperiod, the search
+An *alternative* is one protocol of one demand. An admitted demand must start one alternative once
+in each of its *windows*, which last one period. In each slot of the hyperperiod, the search
 
 1. extends every partial schedule by each set of alternatives that can start together (`_extend`);
 2. rejects the demands whose windows close without a start, and moves on one slot (`_advance`);
-3. keeps the partial schedules with the highest bounds. A bound is the schedule's value plus the
-   most that later starts can earn, which is a longest path in each collision automaton.
+3. keeps the partial schedules with the highest bounds on their final value.
 
-A *collision automaton* watches one group of pools, and merges shapes that behave alike into K
-*kinds*. Its state is a *collision vector*, whose bit d K + b is set if kind b may not start d slots
-from now. Starting a kind ORs `forbids[kind]` into it, and each slot shifts it right by K bits.
-
-Sets of alternatives are bit masks, in which bit a stands for alternative a.
+`UsageStates` tracks the busy qubits, and so which alternatives can start. `BeamSearch` defines the
+bound. Sets of alternatives are bit masks, in which bit a stands for alternative a.
 """
 
 from dataclasses import dataclass, field
@@ -26,7 +17,10 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
+from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.proofs.automaton import (
+    Flags,
     bits_of,
     segments,
     set_bits,
@@ -47,18 +41,69 @@ ALL_ALTERNATIVES = -1
 """The mask in which every bit is set."""
 
 
+class _UsageLayout:
+    """Packs the busy qubits of each pool in each of the coming `slots` into one integer.
+
+    1. Each slot has a counter per pool, and the current slot is in the lowest bits. An addition
+       thus starts a protocol, and a right shift by `slot_bits` advances time.
+    2. A counter has the bits for the largest capacity, and a top bit that signals an excess.
+    3. Adding `bias` sets the top bit of exactly those counters that exceed their pool's capacity.
+       The mask `top_bits` then tests all pools in all slots at once.
+
+    With 3-bit counters, a pool of 2 qubits has the bias 1. A use of 2 becomes 0b011, and a use of 3
+    becomes 0b100.
+    """
+
+    def __init__(self, pools: list[int], capacity: list[int], slots: int) -> None:
+        counter_bits = max(capacity).bit_length() + 1
+        self.slot_bits = counter_bits * len(pools)
+        self._position = {pool: counter_bits * index for index, pool in enumerate(pools)}
+        """Where each pool's counter begins within the bits of a slot."""
+
+        is_lowest_bit = np.arange(self.slot_bits) == 0
+        self._lowest_bit_of_every_slot = bits_of(np.tile(is_lowest_bit, slots))
+
+        top_bit = 1 << (counter_bits - 1)
+        top_bits_of_slot = sum(top_bit << self._position[pool] for pool in pools)
+        bias_of_slot = sum(
+            (top_bit - 1 - qubits) << self._position[pool]
+            for pool, qubits in zip(pools, capacity, strict=True)
+        )
+
+        self.top_bits = self._repeated(top_bits_of_slot, slots)
+        self.bias = self._repeated(bias_of_slot, slots)
+
+    def usage_of(self, shape: Shape) -> int:
+        """Return the usage of a protocol that starts now; its shape says when it holds qubits."""
+        usage = 0
+        for pool, begin, end in segments(shape):
+            one_qubit = 1 << self._position[pool]
+            usage += self._repeated(one_qubit, end - begin) << (self.slot_bits * begin)
+        return usage
+
+    def _repeated(self, counters: int, slots: int) -> int:
+        """Copy the counters of one slot to several: two 3-bit slots of 0b100 give 0b100_100."""
+        first_slots = (1 << (self.slot_bits * slots)) - 1
+        return counters * (self._lowest_bit_of_every_slot & first_slots)
+
+
 @dataclass(slots=True, eq=False)
 class UsageState:
-    """The qubit usage of the running protocols from the current slot on, with cached successors."""
+    """The qubit usage of the running protocols from the current slot on, with cached successors.
+
+    For the bound, the pools are also watched in groups, each by a *collision automaton* that merges
+    protocols into K *kinds*. Its state is a *collision vector*, with K bits for each coming slot.
+    They say which kinds may not start in that slot.
+    """
 
     usage: int
-    """The busy qubits of each pool in each coming slot, packed as `UsageStates` describes."""
+    """The busy qubits, packed by `_UsageLayout`."""
     vectors: tuple[int, ...]
-    """Per group of pools, the collision vector of its automaton."""
+    """The collision vector of each automaton."""
     fitting: int
     """Alternatives that can start now without overfilling a pool."""
     path_indices: tuple[int, ...] = ()
-    """Per group, the index of this state in `LongestPaths.to_go`, relative to the current slot."""
+    """Per automaton, where its table of longest paths has this state; see `_path_indices`."""
     later: "UsageState | None" = None
     """The cached result of `UsageStates.tick`."""
     started: dict[int, "UsageState"] = field(default_factory=dict)
@@ -66,51 +111,25 @@ class UsageState:
 
 
 class UsageStates:
-    """The lazily built transition graph of usage states.
-
-    Usage is packed into one integer, with a counter for each slot and pool. The current slot is in
-    the lowest bits, so a right shift advances time, and an addition starts a protocol. Adding a
-    bias sets the top bit of exactly those counters that exceed their pool's capacity, so one mask
-    tests all pools in all slots. With 3-bit counters, a pool of 2 qubits has the bias 1: a use of
-    2 becomes 0b011, and a use of 3 becomes 0b100.
-    """
+    """The lazily built transition graph of usage states."""
 
     def __init__(self, relaxation: LagrangianRelaxation) -> None:
         windows = relaxation.windows
         self._automata = [paths.automaton for paths in relaxation.paths]
+
         pools = np.unique(windows.table.pools).tolist()
-        capacity = windows.view.capacity[pools].tolist()
-
-        # A counter has the bits for the largest capacity, and a top bit that signals an excess.
-        # `shift` is the position of each pool's counter within the bits of one slot.
-        counter_bits: int = max(capacity).bit_length() + 1
-        top_bit = 1 << (counter_bits - 1)
-        shift = {pool: counter_bits * index for index, pool in enumerate(pools)}
-        self._slot_bits = counter_bits * len(pools)
-
-        # `_every_slot` has the lowest bit of each slot set. Multiplying it by the counters of one
-        # slot copies them to all slots: with 3 bits per slot, 0b001_001 * 0b100 = 0b100_100.
         longest_shape = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
-        is_lowest_bit = np.arange(self._slot_bits) == 0
-        self._every_slot = bits_of(np.tile(is_lowest_bit, longest_shape))
-        self._top_bits = self._every_slot * sum(top_bit << shift[pool] for pool in pools)
-        self._bias = self._every_slot * sum(
-            (top_bit - 1 - qubits) << shift[pool]
-            for pool, qubits in zip(pools, capacity, strict=True)
-        )
+        self._layout = _UsageLayout(pools, windows.view.capacity[pools].tolist(), longest_shape)
 
         # For each distinct shape: its packed usage, and the alternatives that have it.
-        self._shape_usage = [
-            sum(self._during(begin, end) << shift[pool] for pool, begin, end in segments(shape))
-            for shape in windows.shapes
-        ]
+        self._shape_usage = [self._layout.usage_of(shape) for shape in windows.shapes]
         self._shape_alternatives = [
             bits_of(windows.shape == shape) for shape in range(len(windows.shapes))
         ]
 
         # A state takes a fixed overhead, plus a share that grows with the length of its usage.
         self._cache: dict[int, UsageState] = {}
-        estimated_state_bytes = 1000 + self._top_bits.bit_length() // 4
+        estimated_state_bytes = 1000 + self._layout.top_bits.bit_length() // 4
         self._cache_limit = CACHE_BYTES // estimated_state_bytes
 
     def empty(self) -> UsageState:
@@ -133,12 +152,12 @@ class UsageStates:
 
     def tick(self, state: UsageState) -> UsageState:
         """Return the state one slot later."""
-        # In each slot, a collision vector has one bit per kind of shape.
+        # A collision vector loses the K bits of the current slot; `forbids` has K entries.
         vectors = tuple(
             vector >> len(automaton.forbids)
             for vector, automaton in zip(state.vectors, self._automata, strict=True)
         )
-        state.later = self._intern(state.usage >> self._slot_bits, vectors)
+        state.later = self._intern(state.usage >> self._layout.slot_bits, vectors)
         return state.later
 
     def _intern(self, usage: int, vectors: tuple[int, ...]) -> UsageState:
@@ -153,33 +172,30 @@ class UsageStates:
                 old.started = {}
             self._cache.clear()
 
-        # An automaton has states only for the slots in which something may start, so skip to the
-        # next such slot. `to_go` is indexed by slot * states + state.
-        path_indices = []
-        for vector, automaton in zip(vectors, self._automata, strict=True):
-            next_vector, skipped = skip_blocked_slots(vector, len(automaton.forbids))
-            path_indices.append(skipped * len(automaton.states) + automaton.states[next_vector])
-
-        state = UsageState(
-            usage, vectors, self._fitting(usage, ALL_ALTERNATIVES), tuple(path_indices)
-        )
+        path_indices = self._path_indices(vectors)
+        state = UsageState(usage, vectors, self._fitting(usage, ALL_ALTERNATIVES), path_indices)
         self._cache[usage] = state
         return state
 
+    def _path_indices(self, vectors: tuple[int, ...]) -> tuple[int, ...]:
+        """Return each vector's index in a flattened table [slots from now, automaton state]."""
+        indices = []
+        for vector, automaton in zip(vectors, self._automata, strict=True):
+            # An automaton has states only for the slots in which something may start.
+            next_vector, slots_from_now = skip_blocked_slots(vector, len(automaton.forbids))
+            indices.append(slots_from_now * len(automaton.states) + automaton.states[next_vector])
+        return tuple(indices)
+
     def _fitting(self, usage: int, among: int) -> int:
         """Return the alternatives that can start now, testing only the shapes of those `among`."""
-        biased = usage + self._bias
+        biased = usage + self._layout.bias
+        top_bits = self._layout.top_bits
         shapes = zip(self._shape_usage, self._shape_alternatives, strict=True)
         return sum(
             alternatives
             for added, alternatives in shapes
-            if alternatives & among and not (biased + added) & self._top_bits
+            if alternatives & among and not (biased + added) & top_bits
         )
-
-    def _during(self, begin: int, end: int) -> int:
-        """Return the packed usage of one qubit of the first pool in the slots [begin, end)."""
-        first_slots = (1 << (self._slot_bits * (end - begin))) - 1
-        return (self._every_slot & first_slots) << (self._slot_bits * begin)
 
 
 BeamEntry = tuple[float, UsageState, int, int, int, int, Any]
@@ -187,8 +203,7 @@ BeamEntry = tuple[float, UsageState, int, int, int, int, Any]
 
 It is a plain tuple, because the innermost loop creates them.
 
-- value: the sum of the demands' surpluses at first. Each start adds the multipliers that it earns,
-  so a demand that has started in all its windows contributes its full value;
+- value: what its demands are worth so far, as `BeamSearch` describes;
 - state: the qubit usage of the protocols that it has started;
 - admitted: the alternatives that have started in all their windows so far;
 - due: the alternatives that have yet to start in their present window;
@@ -201,25 +216,16 @@ It is a plain tuple, because the innermost loop creates them.
 class BeamSearch:
     """A beam search with the multipliers of one branch-and-bound node, ignoring jitter limits.
 
-    There are A alternatives and H slots.
+    The Lagrangian relaxation has a multiplier for each window. A partial schedule is valued thus:
 
-    Attributes
-    ----------
-    initial_value
-        The value of the empty schedule, which is the sum of the demands' surpluses.
-    surplus, reduced_value
-        Per alternative, the surplus of its demand, and its own reduced value.
-    gain, earned
-        (A, H): what a start in a slot earns, and what the starts in all earlier windows have.
-    required, certain, possible
-        The alternatives of demands that must be admitted; those among them that are their demand's
-        only one; and the alternatives that have a start in each of their windows.
-    siblings
-        Per alternative, all alternatives of its demand.
-    allowed, opens, closes
-        Per slot, the alternatives that may start in it, whose window begins with it, and for which
-        it is the last start of a window.
+    1. An alternative pays the multipliers of all its windows in advance, which leaves its
+       `reduced_value`. A demand that has not started counts with the best of these, its `surplus`.
+    2. Each start gets the multiplier of its window back, as its `gain`. A demand that has started
+       in all its windows therefore counts with its full value.
+    3. The bound adds the most that later starts can gain: a longest path in each automaton.
 
+    For example, an alternative of value 10 whose two windows have the multipliers 3 and 4 counts 3
+    before its first start, then 6, and finally 10.
     """
 
     def __init__(
@@ -239,46 +245,40 @@ class BeamSearch:
         period = windows.view.period[demand]
         allowed = windows.allowed(node.fixings)
         required = windows.required(node.fixings)
-        offset_in_window = np.arange(allowed.shape[1]) % period[:, None]  # (A, H)
+
+        # Arrays have the shape (alternatives, slots).
+        offset_in_window = np.arange(allowed.shape[1]) % period[:, None]
         is_first_slot = offset_in_window == 0
         is_last_start = offset_in_window == windows.slack[:, None]
-
-        # A start earns its window's multiplier from every group of pools that it uses.
-        self.gain = np.zeros(allowed.shape)
-        groups = zip(self.paths, node.multipliers, relaxation.uses_group, strict=True)
-        for paths, multipliers, uses_group in groups:
-            paths.solve(multipliers, allowed)  # Fills `to_go` for this node.
-            self.gain += np.where(uses_group[:, None], multipliers[windows.window], 0.0)
-
-        # The gain is the same in all slots of a window, so a running sum over their first slots
-        # counts each window once. It includes the present window, which is then subtracted.
-        gain_once_per_window = np.where(is_first_slot, self.gain, 0.0)
-        self.earned = np.cumsum(gain_once_per_window, axis=1) - self.gain
+        self.gain = _start_gains(relaxation, node, allowed)
+        self.earlier_gains = _gains_of_earlier_windows(self.gain, is_first_slot)
 
         # An optional demand can be rejected, so its surplus is at least zero.
         reduced_value, best_reduced = relaxation.surplus(node.multipliers, allowed)
         surplus = np.where(required, best_reduced, np.maximum(best_reduced, 0.0))
         self.initial_value = float(surplus.sum())
+
+        # These lists have an entry for each alternative.
         self.surplus = surplus[demand].tolist()
         self.reduced_value = reduced_value.tolist()
+        self.signature = _signatures(relaxation, required, rng)
+        self.siblings = [bits_of(demand == j) for j in demand]
+        """All alternatives of the same demand."""
 
         is_only_alternative = np.bincount(demand)[demand] == 1
         self.required = bits_of(required[demand])
+        """The alternatives of the demands that must be admitted."""
         self.certain = self.required & bits_of(is_only_alternative)
+        """The alternatives that every schedule must run."""
         self.possible = bits_of(np.isfinite(reduced_value))
-        self.siblings = [bits_of(demand == j) for j in demand]
-        self.allowed = [bits_of(flags) for flags in allowed.T]
-        # `_blocked` may look at slot H, just after the hyperperiod, in which no window opens.
-        self.opens = [bits_of(flags) for flags in is_first_slot.T] + [0]
-        self.closes = [bits_of(flags) for flags in is_last_start.T]
+        """The alternatives that have a start in each of their windows."""
 
-        # Equivalent demands share a signature; otherwise symmetric schedules would fill the beam.
-        # Each distinct column of `traits`, (traits, A), is one class, and gets a random number. A
-        # schedule's signature is the sum of these numbers over its starts, whatever their order.
-        kinds = [paths.kind for paths in self.paths]
-        traits = np.stack([period, windows.table.value, required[demand], *kinds])
-        _, job_class = np.unique(traits, axis=1, return_inverse=True)
-        self.signature = rng.integers(1 << 40, size=len(demand))[job_class.ravel()].tolist()
+        self.allowed = [bits_of(flags) for flags in allowed.T]
+        """Per slot, the alternatives that may start in it."""
+        self.opens = [bits_of(flags) for flags in is_first_slot.T] + [0]
+        """Per slot, those whose window begins with it; none in the slot after the hyperperiod."""
+        self.closes = [bits_of(flags) for flags in is_last_start.T]
+        """Per slot, those for which it is the last chance to start in their window."""
 
     def search(self, width: int, goal: float, run: Run) -> Starts | None:
         """Return the best schedule that a beam of `width` finds, if its value reaches `goal`."""
@@ -338,11 +338,12 @@ class BeamSearch:
                         return []
                     blocked[after] = self._blocked(after, slot)
 
-                # Prune the start if another alternative that must run loses its present window
-                # while it is still due there, or loses any later window.
+                # Prune the start if it leaves no start to another alternative that must run. A
+                # blocked present window matters only to those that are still due in it.
                 blocked_now, blocked_later = blocked[after]
+                shut_out = (blocked_now & due) | blocked_later
                 must_run = (admitted | self.certain) & ~bit
-                if must_run & ((blocked_now & due) | blocked_later):
+                if must_run & shut_out:
                     continue
 
                 increase = gain[alternative]
@@ -351,15 +352,15 @@ class BeamSearch:
                     increase += self.reduced_value[alternative]
                     increase -= self.surplus[alternative]
 
-                # No alternative of this demand is due any more. `bit - 1` is the mask of all lower
-                # alternatives; marking the ready ones as skipped generates each set only once.
+                # Skipping the ready alternatives below this one generates each set only once.
+                ready_below = ready & (bit - 1)
                 beam.append(
                     (
                         value + increase,
                         after,
                         admitted | bit,
                         due & ~self.siblings[alternative],
-                        skipped | (ready & (bit - 1)),
+                        skipped | ready_below,
                         signature + self.signature[alternative],
                         (alternative, slot, history),
                     )
@@ -395,6 +396,7 @@ class BeamSearch:
         Of those with the same signature and the same states of the automata, only the best is kept.
         """
         allowed, closes = self.allowed[slot], self.closes[slot]
+        # Each automaton's table of longest paths, from the next slot on.
         to_go = [paths.to_go[(slot + 1) * paths.states :] for paths in self.paths]
         future_gain: dict[tuple[int, ...], float] = {}
         best: dict[object, tuple[float, BeamEntry]] = {}
@@ -409,19 +411,17 @@ class BeamSearch:
                     if due & self.siblings[alternative]:
                         continue
 
-                    # A required demand makes the schedule infeasible. Any other takes back its
-                    # part of the value: its reduced value and earnings if it has started, and
-                    # otherwise the surplus with which it was counted in `initial_value`.
-                    if self.required & bit:
+                    # Take back what the demand has counted for so far.
+                    if self.required & bit:  # The schedule is infeasible.
                         value -= np.inf
                     elif admitted & bit:
-                        earned = self.earned.item(alternative, slot)
-                        value -= self.reduced_value[alternative] + earned
+                        earlier_gains = self.earlier_gains.item(alternative, slot)
+                        value -= self.reduced_value[alternative] + earlier_gains
                     else:
                         value -= self.surplus[alternative]
                     admitted &= ~bit
 
-            # Later starts earn at most the sum of the longest paths from the automata's states.
+            # Later starts gain at most the sum of the longest paths from the automata's states.
             later = state.later or self.states.tick(state)
             path_indices = later.path_indices
             if path_indices not in future_gain:
@@ -436,6 +436,47 @@ class BeamSearch:
                 skipped = state.fitting & allowed
                 best[key] = bound, (value, later, admitted, due, skipped, signature, history)
         return list(best.values())
+
+
+def _start_gains(relaxation: LagrangianRelaxation, node: DualNode, allowed: Flags) -> FloatArray:
+    """Return gain[alternative, slot], and fill the tables of longest paths for the node.
+
+    A start gains its window's multiplier from every group of pools that it uses.
+    """
+    gain = np.zeros(allowed.shape)
+    groups = zip(relaxation.paths, node.multipliers, relaxation.uses_group, strict=True)
+    for paths, multipliers, uses_group in groups:
+        paths.solve(multipliers, allowed)
+        gain += np.where(uses_group[:, None], multipliers[relaxation.windows.window], 0.0)
+    return gain
+
+
+def _gains_of_earlier_windows(gain: FloatArray, is_first_slot: Flags) -> FloatArray:
+    """Return the total gain of one start in each earlier window, by [alternative, slot].
+
+    With windows of two slots, the gains [3, 3, 4, 4, 5, 5] give [0, 0, 3, 3, 7, 7].
+    """
+    once_per_window = np.where(is_first_slot, gain, 0.0)
+    return np.asarray(np.cumsum(once_per_window, axis=1) - gain)
+
+
+def _signatures(
+    relaxation: LagrangianRelaxation, required: Flags, rng: np.random.Generator
+) -> list[int]:
+    """Return a random number for each alternative, the same one for equivalent alternatives.
+
+    A schedule's signature is the sum of these numbers over its starts. Symmetric schedules thus
+    share a signature, and do not fill the beam.
+    """
+    windows = relaxation.windows
+    demand = windows.table.demand
+    kinds = [paths.kind for paths in relaxation.paths]
+
+    # Alternatives are equivalent if their columns of `traits` are equal.
+    traits = np.stack([windows.view.period[demand], windows.table.value, required[demand], *kinds])
+    _, job_class = np.unique(traits, axis=1, return_inverse=True)
+    signatures: list[int] = rng.integers(1 << 40, size=len(demand))[job_class.ravel()].tolist()
+    return signatures
 
 
 def _with_new_windows(beam: list[BeamEntry], opens: int) -> list[BeamEntry]:
