@@ -10,9 +10,7 @@ Each `_add_*` function fills its own part of one `Expansion`:
 - `uses`: the inputs that had an effect, so that the loader can warn of the others;
 - `notes`: sentences on what was approximated.
 
-`given` holds the fields that the user wrote, which take precedence. A `Pool` is a set of identical
-nodes, `Tiers` are its links inside and between NVLink domains, and a calibration is the set of
-efficiency constants of its GPU under one framework.
+`given` holds the fields that the user wrote, which take precedence.
 """
 
 from collections.abc import Iterator, Mapping
@@ -35,6 +33,7 @@ from planner.models.descriptions.expansion import (
     quantity,
     switches_of,
 )
+from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN, Job
 from planner.models.descriptions.shipped import completed, lacks_bf16, validation_notes
 from planner.models.descriptions.tables import table
@@ -64,17 +63,10 @@ def expand(
         fix = "Use `planner train`, or replace it by `policy.frameworks: [fsdp2]`."
         raise ExpansionError("job.framework", "this problem does not price Trainer's FSDP2", fix)
 
-    # The hardware. The model of flat rings, which is the default, prices oversubscribed switches
-    # one by one, and `by_phase` then leaves the network at its full rate. For the other algorithms,
-    # `tiers_of` accounts for these switches by reducing that rate.
-    uses_flat_rings = given_at(given, "training.collectives") in (None, "flat_ring")
+    # The hardware; `tiers` are its links inside and between NVLink domains.
     tiers = None
     if cluster is not None:
-        tiers = tiers_of(cluster, by_phase=uses_flat_rings)
-        _add_machine(expansion, tiers, job_or_default, given)
-        expansion.sources["limits.memory"] = common_path(cluster, "gpu.memory")
-        if uses_flat_rings:
-            _add_switches(expansion, cluster, tiers)
+        tiers = _add_cluster(expansion, cluster, job_or_default, given)
 
     # The training state, and the frameworks that may shard it.
     if model is not None or job is not None:
@@ -82,28 +74,64 @@ def expand(
     if model is not None and job is not None:
         _add_policy(expansion, job, given)
 
-    # The optimizer step. Estimating it takes both the GPU and the model.
+    # A pool is a set of identical nodes. Without a `cluster`, `topology` may name one.
     pool = tiers.pool if tiers is not None else _named_pool(job_or_default, given)
-    _add_overlap(expansion, pool if model else None, job, given)
+    expansion.uses.add("job.overlap_gradients")
+    if job is not None and not _overrides_overlap(given):
+        _add_overlap(expansion, pool, model, job, given)
+
+    # Estimating the optimizer step takes both the GPU and the model.
     if pool is None or model is None or _has_explicit_step(given):
         expansion.notes += _unestimated_notes(model, job_or_default, given)
-        return expansion
-
-    if tiers is None:
-        # The user named a machine under `topology`. That form accepts any batch, by padding it.
-        _add_memory(expansion, pool, job_or_default)
-        expansion.notes.append(
-            f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
-        )
-        job_or_default = job_or_default.model_copy(update={"pad": True})
-    _add_batch(expansion, pool, model, job_or_default, given)
-
-    # Flat rings on a described `cluster` also get two refinements: separate rings inside and
-    # between shard groups, as in HSDP, and the gradient buckets of the lowest ZeRO stages.
-    if tiers is not None and uses_flat_rings:
-        expansion.fields["training"]["hybrid_rings"] = True
-        _add_buckets(expansion, tiers, model, job_or_default)
+    elif tiers is None:
+        _add_step_on_named_machine(expansion, pool, model, job_or_default, given)
+    else:
+        _add_step_on_cluster(expansion, tiers, model, job_or_default, given)
     return expansion
+
+
+def _uses_flat_rings(given: Mapping[str, Any]) -> bool:
+    """Return whether collectives run as flat rings, which is the default."""
+    return given_at(given, "training.collectives") in (None, "flat_ring")
+
+
+def _add_cluster(
+    expansion: Expansion, cluster: Cluster, job: Job, given: Mapping[str, Any]
+) -> Tiers:
+    """Add the hardware of a cluster, and return its tiers."""
+    # Flat rings price oversubscribed switches one by one. Other algorithms cannot, so for them
+    # `tiers_of` reduces the rate of the whole network instead.
+    prices_switches = _uses_flat_rings(given)
+    tiers = tiers_of(cluster, by_phase=prices_switches)
+
+    _add_machine(expansion, tiers, job, given)
+    expansion.sources["limits.memory"] = common_path(cluster, "gpu.memory")
+    if prices_switches:
+        _add_switches(expansion, cluster, tiers)
+    return tiers
+
+
+def _add_step_on_cluster(
+    expansion: Expansion, tiers: Tiers, model: Transformer, job: Job, given: Mapping[str, Any]
+) -> None:
+    """Add the estimated step on a described `cluster`."""
+    _add_batch(expansion, tiers.pool, model, job, given)
+
+    if _uses_flat_rings(given):
+        # There are separate rings inside and between shard groups, as in HSDP.
+        expansion.fields["training"]["hybrid_rings"] = True
+        _add_buckets(expansion, tiers, model, job)
+
+
+def _add_step_on_named_machine(
+    expansion: Expansion, pool: Pool, model: Transformer, job: Job, given: Mapping[str, Any]
+) -> None:
+    """Add the estimated step on a machine that `topology` names; it pads any batch to fit."""
+    _add_memory(expansion, pool, job)
+    expansion.notes.append(
+        f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
+    )
+    _add_batch(expansion, pool, model, job.model_copy(update={"pad": True}), given)
 
 
 def _unestimated_notes(model: Transformer | None, job: Job, given: Mapping[str, Any]) -> list[str]:
@@ -152,46 +180,62 @@ def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Non
         expansion.uses.add("job.framework")
 
 
-def _add_overlap(
-    expansion: Expansion, pool: Pool | None, job: Job | None, given: Mapping[str, Any]
-) -> None:
-    """Overlap collectives with compute as the frameworks do, unless the user has turned it off.
-
-    `pool` is `None` unless both the GPUs and the model are known.
-    """
-    expansion.uses.add("job.overlap_gradients")
+def _overrides_overlap(given: Mapping[str, Any]) -> bool:
+    """Return whether the user's `training.overlap` replaces the default overlap."""
     overlap = given_at(given, "training.overlap")
+    if overlap is None:
+        return False
 
-    # The default is `overlap: all`, with a calibrated share `exposed` of the overlapped time that
-    # still lengthens the step. Writing `all` is the same as omitting it, except in files of schema
-    # version 1, where any written value turns these defaults off.
-    is_default = overlap is None or (overlap == "all" and given.get("schema_version") != 1)
-    if job is None or not is_default:
+    # Since schema version 2, writing `all` only restates the default.
+    return bool(overlap != "all" or given.get("schema_version") == 1)
+
+
+def _add_overlap(
+    expansion: Expansion,
+    pool: Pool | None,
+    model: Transformer | None,
+    job: Job,
+    given: Mapping[str, Any],
+) -> None:
+    """Overlap all collectives with compute where possible, or else only prefetch, on request."""
+    requests_overlap = job.overlap_gradients
+
+    # Full overlap is calibrated, and needs both the GPU and the model.
+    if pool is None or model is None:
+        if requests_overlap:
+            _add_prefetch(expansion)
         return
 
-    # `overlap: all` needs the GPU's calibration, and the search of mixed plans (a sharding per
-    # layer) does not support it. Where it is not available, a job that explicitly asks for overlap
-    # gets the weaker `prefetch`, and any other job gets none.
-    if pool is not None and given_at(given, "policy.mixed") is not True:
-        if _overlaps(job):
-            calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
-            expansion.fields["training"] |= {
-                "overlap": "all",
-                "exposed": calibration.sharding_exposed,
-            }
-    elif job.overlap_gradients:
-        expansion.fields["training"]["overlap"] = "prefetch"
-        expansion.notes.append(
-            "`job.overlap_gradients` overlaps the collectives of each micro-batch with its "
-            "compute. Those at the end of the step (`sync`, `update`) still count in full."
-        )
-    elif pool is not None:
-        expansion.notes.append("With `policy.mixed`, no collective overlaps with compute.")
+    # The search of mixed plans, with a sharding per layer, does not support full overlap.
+    if given_at(given, "policy.mixed") is True:
+        if requests_overlap:
+            _add_prefetch(expansion)
+        else:
+            expansion.notes.append("With `policy.mixed`, no collective overlaps with compute.")
+        return
+
+    if not _forbids_overlap(job):
+        # `exposed` is the share of the overlapped time that still lengthens the step.
+        exposed = _framework_calibration(pool, job).sharding_exposed
+        expansion.fields["training"] |= {"overlap": "all", "exposed": exposed}
 
 
-def _overlaps(job: Job) -> bool:
-    """Return whether the job overlaps communication, which it does unless the user says not."""
-    return job.overlap_gradients or "overlap_gradients" not in job.model_fields_set
+def _add_prefetch(expansion: Expansion) -> None:
+    expansion.fields["training"]["overlap"] = "prefetch"
+    expansion.notes.append(
+        "`job.overlap_gradients` overlaps the collectives of each micro-batch with its "
+        "compute. Those at the end of the step (`sync`, `update`) still count in full."
+    )
+
+
+def _forbids_overlap(job: Job) -> bool:
+    """Return whether the user has written `overlap_gradients: false`, rather than omitted it."""
+    return not job.overlap_gradients and "overlap_gradients" in job.model_fields_set
+
+
+def _framework_calibration(pool: Pool, job: Job) -> Calibration:
+    """Return the efficiency constants of the pool's GPU under the job's framework."""
+    return completed(pool.calibration, pool.gpu, job.effective_framework)
 
 
 def _add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Job) -> None:
@@ -205,7 +249,7 @@ def _add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Jo
         return
 
     # For each such stage from 0: the share of overlapped time that still lengthens the step.
-    constants = constants_of(completed(pool.calibration, pool.gpu, framework))
+    constants = constants_of(_framework_calibration(pool, job))
     exposed = [constants.gradients_exposed, constants.optimizer_exposed]
     if framework == "deepspeed":
         # At stages 0 and 1, DeepSpeed reduces after the backward pass, so nothing is hidden.
@@ -214,13 +258,12 @@ def _add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Jo
     # Without overlap, the gradients are sent in one call. With it, the buckets that are sent during
     # the backward pass add a call each.
     count = 1.0
-    if _overlaps(job):
+    if not _forbids_overlap(job):
         gradient_bytes = job.gradient_bytes * model.parameters
         count += bucket_count(constants, framework, gradient_bytes, pool.gpus)
     buckets = {"count": count, "exposed": exposed}
 
-    # On Slingshot, the latency in `topology` is raised to fit the ring steps of FSDP. Buckets pay
-    # only the NIC's own latency.
+    # Where FSDP's ring steps are slower than the NIC's latency, buckets still pay only the latter.
     if tiers.network and tiers.network.nic.fsdp_latency_factor > 1:
         buckets["latency"] = quantity(tiers.network.nic.one_way_latency, DURATION)
     expansion.fields["training"]["buckets"] = buckets
@@ -239,14 +282,7 @@ def _has_explicit_step(given: Mapping[str, Any]) -> bool:
 def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:
     """Add the levels of the cluster with their achieved bandwidths, and the memory limit."""
     pool = tiers.pool
-
-    # The efficiencies come from the pool's default calibration, `pool.fit`, or from that of the
-    # job's framework if the job has a sequence length. A GPU with `validation_notes` has few
-    # published runs (Frontier's), and the latency of its ring steps is fitted together with the
-    # default calibration. So it keeps that one unless the job names a framework.
-    calibration = pool.fit
-    if job.sequence and (job.framework or not validation_notes(pool.gpu)):
-        calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
+    calibration = _link_calibration(pool, job)
 
     levels: list[dict[str, Any]] = [
         {
@@ -274,15 +310,31 @@ def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[st
     expansion.notes += tiers.notes
 
 
+def _link_calibration(pool: Pool, job: Job) -> Calibration:
+    """Return the calibration that gives the efficiencies of the links."""
+    default_calibration = pool.fit
+    if not job.sequence:  # No framework's step is estimated without a sequence length.
+        return default_calibration
+    if job.framework:
+        return _framework_calibration(pool, job)
+
+    # For a GPU with few published runs (Frontier's), the latency of the ring steps is fitted
+    # together with the default calibration, so the two are kept together.
+    has_few_runs = bool(validation_notes(pool.gpu))
+    return default_calibration if has_few_runs else _framework_calibration(pool, job)
+
+
 def _network_level(tiers: Tiers, network: Network, network_efficiency: float) -> dict[str, Any]:
     """Return the outermost level of `topology`, whose NICs connect the NVLink domains."""
     nic = network.nic.under_nccl()
     efficiency = nic.model_dump(mode="json")["efficiency"]
     latency = nic.one_way_latency
+
     # Measured curves include the losses of the software, but a single number does not.
-    if isinstance(efficiency, float):
+    is_single_number = isinstance(efficiency, float)
+    if is_single_number:
         efficiency *= network_efficiency
-        latency *= nic.fsdp_latency_factor
+        latency *= nic.fsdp_latency_factor  # The time of a ring step of FSDP.
 
     return {
         "name": tiers.outer_name,
@@ -318,13 +370,12 @@ def _add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
     """Limit the memory to the job's share of a GPU, and to what the allocator can provide."""
     limit = pool.gpu.memory * job.memory_share
 
-    # The allocator reserves more than the tensors need, which may lower the limit further. That
-    # does not apply if the user has raised the share above its default, and so has chosen a smaller
-    # safety margin. For a tiny GPU, `allocatable` is negative and is ignored.
-    if job.sequence and job.memory_share <= Job().memory_share:
-        calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
-        allocatable = allocatable_bytes(pool.gpu.memory, calibration)
-        if allocatable > 0:
+    # The allocator reserves more than the tensors need, which may lower the limit further. A user
+    # who has raised the share has chosen a smaller safety margin instead.
+    has_raised_share = job.memory_share > Job().memory_share
+    if job.sequence and not has_raised_share:
+        allocatable = allocatable_bytes(pool.gpu.memory, _framework_calibration(pool, job))
+        if allocatable > 0:  # It is negative for a tiny GPU.
             limit = min(limit, allocatable)
 
     expansion.fields["limits"] = {"memory": quantity(limit, SIZE)}

@@ -9,17 +9,11 @@ between two nested cuts.
 The search has three levels:
 
 1. `_bisect` varies a cutoff on the time of a stage.
-2. `_CutProgram.plan_below` looks for a plan below that cutoff, from the last cut to the first. At
-   each cut it keeps the Pareto front of the devices and replicas that the later layers need.
-   Replicas matter since they increase the micro-batches in flight, and so the memory, upstream.
+2. `_CutProgram.plan_below` looks for a plan below that cutoff, from the last cut to the first.
 3. `_CutProgram._fastest_variants` chooses the variants of a stage within memory. This is a
    multiple-choice knapsack, solved by Pareto fronts (Nemhauser and Ullmann 1969).
 
-The *work* of a layer is its least time multiplied by the devices that share it. The work bound is
-the total work divided by all devices.
-
-A *label* is a partial plan for the layers after a cut. A *quick* search keeps only a few labels per
-cut, and so may miss a plan. An *exact* search keeps the whole Pareto front.
+Several *quick* searches, which may miss plans, come before one *exact* search.
 """
 
 import functools
@@ -55,7 +49,7 @@ TimedVariants = list[tuple[float, Variant]]
 _MAX_FRONT = 2_000
 """A larger Pareto front of the knapsack is thinned, after which the search proves no bound."""
 _MAX_CUTOFF_RATIO = 1_000
-"""Multiple of the work bound from which the cutoff becomes infinite."""
+"""Multiple of the first lower bound from which the cutoff becomes infinite."""
 _CUTOFF_GROWTH = 1.5
 """Factor by which the cutoff rises until there is a plan."""
 _BISECTION_RATIO = 1.01
@@ -67,13 +61,26 @@ _COARSE_BLOCKS = (8, 16, 32)
 
 
 class _Label(NamedTuple):
-    """A partial plan: the stages after a cut, their totals, and the time of the slowest."""
+    """A partial plan: the stages after a cut, their totals, and the time of the slowest.
+
+    The total of replicas matters since it increases the micro-batches in flight, and so the memory,
+    of the stages before the cut.
+    """
 
     devices: int
     replicas: int
     time: float
     stages: tuple[tuple[int, int, Names, Names], ...]
     """The tensor degree, data degree, layers and chosen variants of each stage."""
+
+
+def _undominated(labels: list[_Label]) -> list[_Label]:
+    """Return the Pareto front of devices and replicas, in order of rising devices."""
+    front: list[_Label] = []
+    for label in sorted(labels):
+        if not front or label.replicas < front[-1].replicas:
+            front.append(label)
+    return front
 
 
 class _CutProgram:
@@ -84,14 +91,14 @@ class _CutProgram:
         self.run = run
         self.all_cuts = graph.cuts()
         self.tensors = sorted({tensor for _, tensor in graph.variants})
-        self.is_exact = True
-        """Whether no Pareto front of a knapsack has been thinned so far."""
+        self.has_thinned = False
+        """Whether a knapsack's Pareto front has been thinned, which may have lost a plan."""
 
         self.work = {
             layer.name: min(variant.time * variant.tensor for variant in layer.variants)
             for layer in graph.layers
         }
-        """The least device seconds of each layer, in topological order."""
+        """The *work* of each layer, in topological order: its least time times its devices."""
         self.min_bytes = {
             key: (
                 min(variant.memory for variant in variants.values()),
@@ -120,11 +127,11 @@ class _CutProgram:
         yield self.all_cuts, True
         yield self.all_cuts, False
 
-    def plan_below(self, cutoff: float, cuts: Cuts, *, is_quick: bool) -> _Label | None:
+    def plan_below(self, cutoff: float, cuts: Cuts, *, keeps_all_labels: bool) -> _Label | None:
         """Return a plan whose stages all take less than `cutoff` seconds, or `None`.
 
-        Stages begin and end at `cuts`, which run from the empty set to all layers. A quick search
-        keeps only three labels per cut, so it may miss a plan.
+        Stages begin and end at `cuts`, which run from the empty set to all layers. Each cut keeps
+        all its undominated labels, or else only three, which may miss a plan.
         """
         labels = {cuts[-1]: [_Label(0, 0, 0.0, ())]}
         for start in cuts[-2::-1]:
@@ -140,14 +147,8 @@ class _CutProgram:
                     names = tuple(name for name in self.work if name in end and name not in start)
                     candidates += self._prepend_stage(names, suffixes, max_devices, cutoff)
 
-            # The labels are sorted by devices. One is undominated if it has fewer replicas than all
-            # labels before it.
-            front: list[_Label] = []
-            for label in sorted(candidates):
-                if not front or label.replicas < front[-1].replicas:
-                    front.append(label)
-
-            if is_quick and len(front) > 3:
+            front = _undominated(candidates)
+            if not keeps_all_labels and len(front) > 3:
                 front = [front[0], front[len(front) // 2], front[-1]]
             labels[start] = front
 
@@ -198,7 +199,9 @@ class _CutProgram:
             return 0.0
 
         fixed, activations = zip(*(self.min_bytes[name, tensor] for name in names), strict=True)
-        return float((self.graph.memory_limit - sum(fixed)) / max(sum(activations), 1e-30))
+        free_bytes = self.graph.memory_limit - sum(fixed)
+        bytes_per_batch = max(sum(activations), 1e-30)  # Never 0, which cannot divide.
+        return float(free_bytes / bytes_per_batch)
 
     def _stage_variants(self, names: Names, tensor: int) -> tuple[float, list[TimedVariants]]:
         """Return the seconds of a stage with its fastest variants, and all variants by layer."""
@@ -228,6 +231,8 @@ class _CutProgram:
         """
         sync_per_byte = sync_seconds(self.graph, data)
         _, variants_by_layer = self.stage_variants(names, tensor)
+
+        # An option is a variant as (seconds, bytes, name).
         options_by_layer = [
             [
                 (
@@ -241,9 +246,10 @@ class _CutProgram:
         ]
 
         # No knapsack is needed if the fastest variants of all layers fit together.
-        times, sizes, fastest = zip(*map(min, options_by_layer), strict=True)
+        fastest_options = [min(options) for options in options_by_layer]
+        times, sizes, variant_names = zip(*fastest_options, strict=True)
         if sum(sizes) <= self.graph.memory_limit:
-            return sum(times) / data, fastest
+            return sum(times) / data, variant_names
 
         seconds, chosen = self._knapsack(options_by_layer)
         return seconds / data, chosen
@@ -279,9 +285,11 @@ class _CutProgram:
             if not front:
                 return math.inf, ()
 
+            # Keep every second entry, counted from the last, which is the smallest in bytes.
             while len(front) > _MAX_FRONT:
-                front = front[::-2][::-1]  # Every second entry, including the smallest in bytes.
-                self.is_exact = False
+                first_kept = (len(front) - 1) % 2
+                front = front[first_kept::2]
+                self.has_thinned = True
 
         seconds, _, chosen = front[0]
         return seconds, chosen
@@ -298,39 +306,53 @@ def _plan(label: _Label) -> GraphPlan:
 def _bisect(best: WorkBoundIncumbent, program: _CutProgram, cuts: Cuts, *, is_quick: bool) -> None:
     """Bisect on the time of the slowest stage, and store better plans and bounds in `best`.
 
-    `best.bound` is the proved lower bound, which starts at `best.work_bound`. `best.target` is the
-    time that a plan must beat: that of the best plan, less the gap that the user accepts.
+    `best.bound` is the proved lower bound. It starts at `best.work_bound`, the total work divided
+    by all devices. `best.target` is the time to beat: that of the best plan, less the accepted gap.
     """
     low = best.bound  # No plan has been found below this time.
-    step = 1.0  # The exact search aims at most this factor below the target.
+    max_speedup = 1.0  # The exact search aims at most this factor below the target.
     final_ratio = _BISECTION_RATIO if is_quick else 1
     while best.target > final_ratio * low:
-        high = best.target  # A plan must beat this time to matter.
         if best.solution is None:
-            # There is no upper limit yet, so the cutoff grows from below. A low cutoff is quick to
-            # refute, whereas a high one takes long and gives a poor plan.
-            keeps_growing = 0 < low < _MAX_CUTOFF_RATIO * best.work_bound
-            cutoff = _CUTOFF_GROWTH * low if keeps_growing else math.inf
+            cutoff = _cutoff_without_plan(low, best.work_bound)
+        elif is_quick:
+            cutoff = _bisection_point(low, best.target)
         else:
-            cutoff = (low + high) / 2 if high > _BISECTION_RATIO * low else high
-            if not is_quick:
-                # The quick search leaves little to gain, so the exact one starts at its plan.
-                cutoff = max(cutoff, high / step)
+            # The quick searches leave little to gain, so the exact one stays near their plan.
+            cutoff = max(_bisection_point(low, best.target), best.target / max_speedup)
 
-        # If no plan is found, the cutoff is a lower bound, provided that the search was exhaustive:
-        # it used all cuts and kept all labels. A quick search normally drops labels. But until some
-        # bound above the work bound is proved, it keeps them all, in order to prove a first one.
-        wants_first_bound = best.bound == best.work_bound and program.is_exact
-        is_exhaustive = cuts is program.all_cuts and (not is_quick or wants_first_bound)
-
-        label = program.plan_below(cutoff, cuts, is_quick=not is_exhaustive)
+        is_exhaustive = cuts is program.all_cuts and (not is_quick or _seeks_bound(best, program))
+        label = program.plan_below(cutoff, cuts, keeps_all_labels=is_exhaustive)
         if label is not None:
             best.submit(_plan(label), label.time)
-            step *= _STEP_GROWTH
-        else:
-            low = cutoff
-            if program.is_exact and is_exhaustive:
-                best.bound = cutoff
+            max_speedup *= _STEP_GROWTH
+            continue
+
+        # The failure proves a bound only if the search cannot have missed a plan.
+        low = cutoff
+        if is_exhaustive and not program.has_thinned:
+            best.bound = cutoff
+
+
+def _cutoff_without_plan(low: float, work_bound: float) -> float:
+    """Return the next cutoff while there is no plan, and so no upper limit.
+
+    It grows from below, since a low cutoff is quick to refute, whereas a high one takes long and
+    gives a poor plan.
+    """
+    if 0 < low < _MAX_CUTOFF_RATIO * work_bound:
+        return _CUTOFF_GROWTH * low
+    return math.inf
+
+
+def _bisection_point(low: float, high: float) -> float:
+    """Return the midpoint of two limits, or the upper one once they are close."""
+    return (low + high) / 2 if high > _BISECTION_RATIO * low else high
+
+
+def _seeks_bound(best: WorkBoundIncumbent, program: _CutProgram) -> bool:
+    """Return whether even a quick search keeps all labels, to prove more than the work bound."""
+    return best.bound == best.work_bound and not program.has_thinned
 
 
 def solve(instance: HeterogeneousTraining, run: Run) -> Answer:

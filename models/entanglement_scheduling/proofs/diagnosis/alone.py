@@ -11,9 +11,8 @@ bisects on its targets. It also tries other settings:
 Such a change is called an override, and is written as the argument of `--set`. `in_words` phrases
 the findings.
 
-A generation is an attempt to entangle a link. An instance is fitted if the duration of each
-generation is adapted to its demand's period, so that its protocols differ from period to period.
-Instances are immutable: `_with_fields` and `_with_chosen` return copies with some fields changed.
+An instance is *fitted* if the time that a link spends on generating a pair is adapted to each
+demand's period. Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
 """
 
 from collections.abc import Iterator
@@ -85,6 +84,29 @@ def _is_served(view: View, demand: DemandSpec, instance: Fields, targets: _Targe
 
     `instance` supplies the settings, which may differ from those of `view.instance`.
     """
+    alone = instance._with_fields(workload=_single_demand(view, demand, targets))
+    uses_reservations = instance.mode == "reservations"
+    has_free_period = not alone.limits.periods
+    if not uses_reservations and alone._is_fitted and has_free_period:
+        return _is_served_when_fitted(instance, alone)
+
+    # The loader would refuse a rate whose period exceeds `MAX_PERIOD`.
+    if targets.rate * alone.hardware.slot * MAX_PERIOD < 1:
+        return False
+
+    # The demand, which now has the index 0, is served if it has any candidate.
+    alone_view = compile_view(alone)
+    if uses_reservations:
+        return bool(candidates_of(alone_view, 0))
+    if alone_view.counts_pairs and has_free_period:
+        # A rate of delivered pairs does not fix the period, so a protocol in any period will do.
+        any_protocol = reference_for(alone_view, alone_view.demands[0], alone.protocols)
+        return any_protocol is not None
+    return bool(alone_view.candidates_of(0))
+
+
+def _single_demand(view: View, demand: DemandSpec, targets: _Targets) -> Demands:
+    """Return the workload of just this demand, with other targets."""
     source, target, _ = demand.ends_and_fidelity
     guarantee: dict[str, Any] = {
         "window": demand.request.window,
@@ -97,33 +119,16 @@ def _is_served(view: View, demand: DemandSpec, instance: Fields, targets: _Targe
         min_fidelity=targets.fidelity,
         **guarantee,
     )
-    alone = instance._with_fields(
-        workload=Demands.model_construct(kind="demands", demands=(entry,))
-    )
+    return Demands.model_construct(kind="demands", demands=(entry,))
 
-    # A fitted timetable without given periods chooses its own, so `serves_alone` tries many.
-    if instance.mode != "reservations" and alone._is_fitted and not alone.limits.periods:
-        # The planner may also choose the slot if `fine_slot` has its default value. That default
-        # depends on the workload, so it is derived again for the single demand.
-        fine_slot = instance.hardware.fine_slot
-        if has_free_slot(instance):
-            fine_slot = derived_slot(alone, FINE_RESOLUTION)
-        fitted = alone._with_chosen("hardware", link_success="fitted", fine_slot=fine_slot)
-        return serves_alone(fitted)
 
-    # The loader would refuse a rate whose period exceeds `MAX_PERIOD`.
-    if targets.rate * alone.hardware.slot * MAX_PERIOD < 1:
-        return False
-
-    # The demand, which now has the index 0, is served if it has any candidate.
-    alone_view = compile_view(alone)
-    if instance.mode == "reservations":
-        return bool(candidates_of(alone_view, 0))
-    if alone_view.counts_pairs and not alone.limits.periods:
-        # A rate of delivered pairs does not fix the period, so a protocol in any period will do.
-        # `reference_for` returns such a protocol if there is one.
-        return reference_for(alone_view, alone_view.demands[0], alone.protocols) is not None
-    return bool(alone_view.candidates_of(0))
+def _is_served_when_fitted(instance: Fields, alone: Fields) -> bool:
+    """Return whether a fitted timetable serves the one demand of `alone` in any period."""
+    # `fine_slot` is a shorter slot that the planner may try. Its default depends on the workload.
+    fine_slot = instance.hardware.fine_slot
+    if has_free_slot(instance):
+        fine_slot = derived_slot(alone, FINE_RESOLUTION)
+    return serves_alone(alone._with_chosen("hardware", link_success="fitted", fine_slot=fine_slot))
 
 
 def _without_chosen_periods(view: View, demand: DemandSpec) -> Fields:
@@ -176,55 +181,72 @@ def _variants(view: View, instance: Fields) -> dict[str, Fields]:
     return variants
 
 
-def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[_Targets]:
-    """Return up to two targets at which `instance` serves a demand alone.
+class _TargetSearch:
+    """Bisections for lower targets at which the settings of `instance` serve a demand alone."""
 
-    These are the highest rate at the requested fidelity, and the highest fidelity at the requested
-    rate. If neither exists, both targets are lowered together.
-    """
-    requested = _requested(demand)
+    def __init__(self, view: View, demand: DemandSpec, instance: Fields) -> None:
+        self.view = view
+        self.demand = demand
+        self.instance = instance
+        self.requested = _requested(demand)
 
-    # In a fitted instance, distillation needs a new protocol search for each fidelity that is
-    # tried. To save time, the bisections on the fidelity use swaps alone where they can.
-    swaps_only = instance
-    if instance._is_fitted:
-        swaps_only = instance._with_chosen("protocols", distillation=())
+        # In a fitted instance, distillation needs a new protocol search for each fidelity that is
+        # tried. To save time, the bisections on the fidelity do without it where they can.
+        self.quick_instance = instance
+        if instance._is_fitted:
+            self.quick_instance = instance._with_chosen("protocols", distillation=())
 
-    # Targets hold if the demand is served both at their rate and at a slightly higher one.
-    def holds(variant: Fields, rate: float, fidelity: float) -> bool:
+    def lower_targets(self) -> list[_Targets]:
+        """Return the best targets that lower only the rate or only the fidelity, or else both."""
+        lowered = []
+        rate = self._highest_rate(self.instance, self.requested.fidelity)
+        if rate:
+            lowered.append(_Targets(rate, self.requested.fidelity))
+
+        fidelity = self._highest_fidelity_at_requested_rate()
+        if fidelity:
+            lowered.append(_Targets(self.requested.rate, fidelity))
+        return lowered or self._lower_both()
+
+    def _highest_fidelity_at_requested_rate(self) -> float | None:
+        """Bisect on the quick instance, and then in coarser steps above its result."""
+        rate = self.requested.rate
+        quick_fidelity = self._highest_quick_fidelity(rate)
+        if not quick_fidelity:
+            return None
+
+        holds = partial(self._holds, self.instance, rate)
+        higher = highest_fidelity(holds, self.requested.fidelity, above=quick_fidelity, digits=2)
+        return higher or quick_fidelity
+
+    def _lower_both(self) -> list[_Targets]:
+        """Return the best fidelity at a modest rate, with the best rate at that fidelity."""
+        rate_of_any_entanglement = self._highest_rate(self.quick_instance, SEPARABLE_FIDELITY)
+        if not rate_of_any_entanglement:
+            return []
+
+        fidelity = self._highest_quick_fidelity(SLOW_SHARE * rate_of_any_entanglement)
+        if not fidelity:
+            return []
+
+        rate = self._highest_rate(self.quick_instance, fidelity)
+        return [_Targets(rate, fidelity)] if rate else []
+
+    def _highest_rate(self, instance: Fields, fidelity: float) -> float | None:
+        return highest_rate(
+            self.demand, lambda slower: self._holds(instance, slower.requested_rate, fidelity)
+        )
+
+    def _highest_quick_fidelity(self, rate: float) -> float | None:
+        holds = partial(self._holds, self.quick_instance, rate)
+        return highest_fidelity(holds, self.requested.fidelity)
+
+    def _holds(self, instance: Fields, rate: float, fidelity: float) -> bool:
+        """Return whether the demand is served both at a rate and at a slightly higher one."""
         return all(
-            _is_served(view, demand, variant, _Targets(rate * margin, fidelity))
+            _is_served(self.view, self.demand, instance, _Targets(rate * margin, fidelity))
             for margin in (RATE_MARGIN, 1)
         )
-
-    def highest_rate_at(variant: Fields, fidelity: float) -> float | None:
-        return highest_rate(demand, lambda slower: holds(variant, slower.requested_rate, fidelity))
-
-    lowered = []
-    rate = highest_rate_at(instance, requested.fidelity)
-    if rate:
-        lowered.append(_Targets(rate, requested.fidelity))
-
-    # Bisect without distillation first, and then in coarser steps with it.
-    fidelity = highest_fidelity(partial(holds, swaps_only, requested.rate), requested.fidelity)
-    if fidelity:
-        distilled = highest_fidelity(
-            partial(holds, instance, requested.rate), requested.fidelity, above=fidelity, digits=2
-        )
-        lowered.append(_Targets(requested.rate, distilled or fidelity))
-    if lowered:
-        return lowered
-
-    # Lower both: take the best fidelity at a modest rate, and then the best rate at that fidelity.
-    fastest = highest_rate_at(swaps_only, SEPARABLE_FIDELITY)
-    if not fastest:
-        return []
-    modest_rate = SLOW_SHARE * fastest
-    fidelity = highest_fidelity(partial(holds, swaps_only, modest_rate), requested.fidelity)
-    if not fidelity:
-        return []
-    rate = highest_rate_at(swaps_only, fidelity)
-    return [_Targets(rate, fidelity)] if rate else []
 
 
 def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
@@ -243,28 +265,37 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
     if _is_served(view, demand, instance, requested):
         return [Attainable(requested.rate, requested.fidelity, "")]
 
-    # Each variant of the settings contributes the requested targets if it serves them, or else
-    # lower ones. The first variant has the empty override, and is known not to serve them.
-    results: list[Attainable] = []
-    for override, variant in _variants(view, instance).items():
-        reaches_fidelity = any(result.fidelity == requested.fidelity for result in results)
-        if override and _is_served(view, demand, variant, requested):
-            targets = [requested]
-        elif override == WITH_DEJMPS and reaches_fidelity:
-            continue  # A further bisection would take long, and only raise the suggested rate.
-        else:
-            targets = _lower_targets(view, demand, variant)
-
-        for rate, fidelity in targets:
-            is_dominated = any(old.rate >= rate and old.fidelity >= fidelity for old in results)
-            if not is_dominated:
-                results.append(Attainable(rate, fidelity, override))
+    results = _attainable_in_variants(view, demand, instance)
 
     # Add the first change of timing that meets both targets.
     for override, variant in _timing_overrides(instance):
         if _is_served(view, demand, variant, requested):
             results.append(Attainable(requested.rate, requested.fidelity, override))
             break
+    return results
+
+
+def _attainable_in_variants(view: View, demand: DemandSpec, instance: Fields) -> list[Attainable]:
+    """Return the best targets in each of the `_variants` of an instance that rejects a demand.
+
+    Targets are left out if an earlier variant has at least their rate and fidelity.
+    """
+    requested = _requested(demand)
+    results: list[Attainable] = []
+    for override, variant in _variants(view, instance).items():
+        has_changed_settings = bool(override)
+        is_fidelity_reached = any(result.fidelity == requested.fidelity for result in results)
+        if has_changed_settings and _is_served(view, demand, variant, requested):
+            targets = [requested]
+        elif override == WITH_DEJMPS and is_fidelity_reached:
+            continue  # A further bisection would take long, and only raise the suggested rate.
+        else:
+            targets = _TargetSearch(view, demand, variant).lower_targets()
+
+        for rate, fidelity in targets:
+            is_dominated = any(old.rate >= rate and old.fidelity >= fidelity for old in results)
+            if not is_dominated:
+                results.append(Attainable(rate, fidelity, override))
     return results
 
 
