@@ -138,7 +138,7 @@ def pass_order(depths: tuple[int, ...], interleave: int, batches: int) -> list[i
                     first_step = chunks + stages - 1 - stage
 
                 # A stage runs a group of `stages` micro-batches through one chunk, and then moves
-                # on cyclically. In the table above, stage 1 makes the steps 1, 1, 3, 3, 1, ...
+                # on cyclically. In the table, the forward steps of stage 1 are 1, 1, 3, 3, 1, ...
                 groups_done = done[stage] // stages
                 step = first_step + (groups_done % interleave) * stages
                 if not waiting[step]:

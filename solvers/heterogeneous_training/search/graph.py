@@ -98,7 +98,7 @@ class _CutProgram:
             layer.name: min(variant.time * variant.tensor for variant in layer.variants)
             for layer in graph.layers
         }
-        """The *work* of each layer, in topological order: its least time times its devices."""
+        """The *work* of each layer, in topological order: its least device seconds."""
         self.min_bytes = {
             key: (
                 min(variant.memory for variant in variants.values()),
@@ -200,7 +200,7 @@ class _CutProgram:
 
         fixed, activations = zip(*(self.min_bytes[name, tensor] for name in names), strict=True)
         free_bytes = self.graph.memory_limit - sum(fixed)
-        bytes_per_batch = max(sum(activations), 1e-30)  # Never 0, which cannot divide.
+        bytes_per_batch = max(sum(activations), 1e-30)  # This avoids a division by zero.
         return float(free_bytes / bytes_per_batch)
 
     def _stage_variants(self, names: Names, tensor: int) -> tuple[float, list[TimedVariants]]:

@@ -60,7 +60,7 @@ MAX_LOG_ODDS = 17.0
 """Limit on the log-odds, at which the smaller share is about 4e-8."""
 
 BLOCK_WIDTHS = (6, 24, 96)
-"""Numbers of vectors that are tried until they span more than the Fiedler eigenspace."""
+"""Numbers of vectors that are tried until they span more than the eigenspace of lambda_2."""
 INVERSE_ITERATIONS = 12
 ROUGH_TOLERANCE = 1e-4
 """Accuracy of the eigenvector that gives the shift of the inverse iteration."""
@@ -144,7 +144,7 @@ def best_share(view: NetworkView, label: IntArray, deadline: Part) -> tuple[Floa
     """Return the best rates of a total cost of 1, shape (m,), and a certificate for all rates.
 
     `label` gives the class of each edge. The caller computes the certificate's `value`. Raises
-    `ArithmeticError` if the Fiedler eigenspace cannot be separated from the next.
+    `ArithmeticError` if the eigenspace of lambda_2 cannot be separated from the next.
     """
     surrogate = _Surrogate(view, label)
     log_odds = math.log(surrogate.class_cost[0] / surrogate.class_cost[1])  # Equal rates.
@@ -346,7 +346,7 @@ class _Surrogate:
 def _cancelling_weights(left_slope: float, right_slope: float) -> tuple[float, float]:
     """Return weights that sum to 1 and mix two slopes to zero, so that no other split gains.
 
-    The slopes 3 and -1 get 1/4 and 3/4. Without a change of sign, the right one gets all weight.
+    The slopes 3 and -1 get 1/4 and 3/4. If they enclose no maximum, the weights are 0 and 1.
     """
     left_weight = 0.0
     if left_slope > 0 > right_slope:
@@ -370,7 +370,7 @@ def _is_above_lambda_2(factors: Any) -> bool:
 
 
 def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
-    """Return a basis of a Laplacian's Fiedler eigenspace, shape (n, r), of Frobenius norm 1.
+    """Return a basis of the eigenspace of lambda_2, shape (n, r), of Frobenius norm 1.
 
     All of the eigenspace is needed, since only that is invariant under the graph's symmetries.
     `start` is an approximate unit eigenvector.

@@ -288,8 +288,9 @@ class StageCostTables:
         config = self.config
         kind = self.placements.kind[state]
 
-        # The first chunk is the largest, with an equal share of the layers, rounded up.
-        lead_layers = -((start - end) // config.interleave)
+        # The first chunk, the *lead*, is the largest.
+        layers = end - start
+        lead_layers = -(-layers // config.interleave)  # Rounded up.
         lead_end = start + lead_layers
 
         # Each chunk in flight counts with the activations of the first one.
@@ -353,11 +354,11 @@ class StageCostTables:
         """Return the number of forward passes whose activations a stage holds at once."""
         chunks = self.config.interleave
         in_flight: IntArray = usual_depth(stage, self.config.stages, chunks) + extra_warmup
-        if self.view.sailor_fits:
-            return in_flight
 
-        # Unlike Sailor's model, ours holds no more passes than an iteration has.
-        return np.minimum(in_flight, self.batches * chunks)
+        # A stage cannot hold more passes than an iteration has, but Sailor's model ignores that.
+        if not self.view.sailor_fits:
+            in_flight = np.minimum(in_flight, self.batches * chunks)
+        return in_flight
 
     def seconds(
         self, recompute: IntArray, kind: IntArray, start: IntArray, end: IntArray

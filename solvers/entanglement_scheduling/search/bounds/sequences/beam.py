@@ -42,7 +42,7 @@ ALL_ALTERNATIVES = -1
 
 
 class _UsageLayout:
-    """Packs the busy qubits of each pool in each of the coming `slots` into one integer.
+    """Packs how many qubits of each pool are busy in each of the coming `slots` into one integer.
 
     1. Each slot has a counter per pool, and the current slot is in the lowest bits. An addition
        thus starts a protocol, and a right shift by `slot_bits` advances time.
@@ -142,7 +142,7 @@ class UsageStates:
         for vector, automaton in zip(state.vectors, self._automata, strict=True):
             kind = automaton.kind[shape]
             if kind >= 0:  # Otherwise the automaton ignores this shape.
-                vector |= automaton.forbids[kind]
+                vector |= automaton.forbids[kind]  # The starts that would collide with it.
             vectors.append(vector)
 
         usage = state.usage + self._shape_usage[shape]
@@ -246,7 +246,7 @@ class BeamSearch:
         allowed = windows.allowed(node.fixings)
         required = windows.required(node.fixings)
 
-        # Arrays have the shape (alternatives, slots).
+        # These arrays are indexed by [alternative, slot].
         offset_in_window = np.arange(allowed.shape[1]) % period[:, None]
         is_first_slot = offset_in_window == 0
         is_last_start = offset_in_window == windows.slack[:, None]
