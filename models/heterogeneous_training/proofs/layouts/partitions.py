@@ -8,8 +8,7 @@ holds the layers from its *start* to before its *end*. `partitions_below` has th
 3. A forward pass extends all partial partitions within these limits, one stage at a time.
 
 A stage's *load* is its time per micro-batch, and its *closing* time is its gradient synchronisation
-and optimizer step. Its *fixed* costs are those that it has without any layers. The *round trip* of
-a micro-batch is the sum of all loads. With interleaving, a stage has several *chunks* of layers.
+and optimizer step.
 """
 
 import numpy as np
@@ -41,23 +40,12 @@ def partitions_below(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     layer_count = pipeline.view.layers
     no_partitions = np.zeros((0, pipeline.stages), np.int64)
 
-    # Whatever the partition, the slowest boundary carries its transfers one by one, and the first
-    # stage synchronises its gradients only after that. `fixed` has the costs without layers, as
-    # `[recomputation, cluster, stage, metric]`.
-    slowest_transfer = pipeline.busy[: pipeline.stages - 1].max(initial=0)
-    sending_time = pipeline.batches * pipeline.chunks * slowest_transfer
-    first_stage_sync = pipeline.fixed[:, :, 0, SYNC].min()
-    if sending_time + first_stage_sync > seconds * _ROUNDING:
+    if _sending_bound(pipeline) > seconds * _ROUNDING:
         return no_partitions
 
     latest_ends = _latest_ends(pipeline, seconds)
-
-    # The latest end rises with the start, so a binary search finds the earliest start from which
-    # a stage reaches the earliest start of the next one.
-    earliest_starts = [layer_count]
-    for ends_by_start in latest_ends[::-1]:
-        earliest_starts.insert(0, int(ends_by_start.searchsorted(earliest_starts[0])))
-    if earliest_starts[0] > 0:
+    earliest_starts = _earliest_starts(latest_ends, layer_count)
+    if earliest_starts[0] > 0:  # The stages cannot cover all layers.
         return no_partitions
 
     # Each row of `cuts` is a partial partition: 0, followed by the end of each stage so far.
@@ -80,14 +68,42 @@ def partitions_below(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     return np.diff(cuts, axis=1)
 
 
+def _sending_bound(pipeline: PlacedPipeline) -> float:
+    """Return a lower bound on the iteration time that holds for every partition.
+
+    The slowest boundary carries its transfers one by one, and the first stage synchronises its
+    gradients only after that.
+    """
+    slowest_transfer = pipeline.busy[: pipeline.stages - 1].max(initial=0)
+    sending_time = pipeline.batches * pipeline.chunks * slowest_transfer
+
+    # `fixed` has the costs of a stage without layers, as `[recomputation, cluster, stage, metric]`.
+    first_stage_sync = pipeline.fixed[:, :, 0, SYNC].min()
+    return float(sending_time + first_stage_sync)
+
+
+def _earliest_starts(latest_ends: IntArray, layer_count: int) -> list[int]:
+    """Return for each stage the earliest start from which the remaining layers can be covered.
+
+    The list ends with `layer_count`. For example, if 10 layers go to three stages that hold at most
+    4 each, it is [0, 2, 6, 10].
+    """
+    starts = [layer_count]
+    for end_by_start in latest_ends[::-1]:
+        # A stage must reach the next one's start. Its end rises with its start, so bisection works.
+        next_start = starts[0]
+        starts.insert(0, int(end_by_start.searchsorted(next_start)))
+    return starts
+
+
 def _latest_ends(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     """Return the latest end of each stage within an iteration time, as `[stage, start]`."""
     if pipeline.chunks == 1:
         return IntervalCosts(pipeline).latest_ends(seconds)
 
-    # With interleaving, which layers a stage gets depends on the chunks of all other stages. So
-    # only their number is limited, by the time of the cheapest layers. Both tables are
-    # `[stage, layer count]`, and the load is infinite where the layers do not fit into memory.
+    # With interleaving, a stage has several chunks of layers, and which layers it gets depends on
+    # all other stages. So only their number is limited, by the time of the cheapest layers.
+    # Both tables are `[stage, layer count]`. The load is infinite where the layers do not fit.
     load, closing = pipeline.costs_by_layer_count()
     is_in_time = pipeline.batches * load + closing < seconds * _ROUNDING
     max_layers = is_in_time.sum(axis=1) - 1  # The layer counts start at 0.
@@ -100,65 +116,90 @@ class IntervalCosts:
     """Prefix sums of the time and memory of layers, on each stage of a plain 1F1B pipeline.
 
     The sums are `[recomputation, cluster, stage, layers before]`, where `cluster` runs over the
-    clusters that a stage spans. Costs that do not depend on the layers lack the last axis.
+    clusters that a stage spans. *Fixed* costs do not depend on the layers, and lack the last axis.
     """
 
     def __init__(self, pipeline: PlacedPipeline) -> None:
         self.pipeline = pipeline
 
-        # `part_costs` is `[recomputation, cluster, stage, part, metric]`, and its parts before
-        # `OVERHEAD` are the kinds of layer, such as dense and MoE. `kind_prefix_sums` counts the
-        # layers of each kind before each layer, so the product has the prefix sums of each metric.
-        costs_by_kind = pipeline.part_costs[:, :, :, :OVERHEAD]
-        sums = pipeline.kind_prefix_sums @ costs_by_kind
-        self._work = sums[..., FORWARD] + sums[..., BACKWARD]
-        self._total_time = pipeline.batches * self._work + sums[..., SYNC] + sums[..., UPDATE]
+        sums = _metric_prefix_sums(pipeline)
+        self._load_sums = sums[..., FORWARD] + sums[..., BACKWARD]
+        self._time_sums = pipeline.batches * self._load_sums + sums[..., SYNC] + sums[..., UPDATE]
 
         fixed = pipeline.fixed
         self._fixed_load = fixed[..., FORWARD] + fixed[..., BACKWARD] + pipeline.boundary_wait
         self._fixed_closing = fixed[..., SYNC] + fixed[..., UPDATE]
 
-        # A stage holds the activations of `depths` micro-batches at once.
-        memory = sums[..., RESIDENT] + pipeline.depths[:, None] * sums[..., ACTIVATIONS]
+        # A stage holds the activations of all its micro-batches in flight.
+        in_flight = pipeline.depths[:, None]
+        memory_sums = sums[..., RESIDENT] + in_flight * sums[..., ACTIVATIONS]
         free_memory = pipeline.memory_limit * _ROUNDING - fixed[..., RESIDENT]
-        self._ends_within_memory = _ends_within_budget(memory, free_memory)
+        self._ends_within_memory = _ends_within_budget(memory_sums, free_memory)
 
-        # The round trip of a micro-batch is at least the sum of all fixed loads, plus each layer
-        # on its fastest stage. A stage waits for all of its clusters, so the times of any one of
-        # them give a valid bound. We take the cluster that is slowest for the whole model.
-        stages = np.arange(pipeline.stages)
-        model_work = self._work[0, :, :, -1]  # [cluster, stage], under the first recomputation.
-        slowest_cluster = model_work.argmax(axis=0)
-        work_sums = self._work[:, slowest_cluster, stages]  # [recomputation, stage, layers before]
-        fastest_layer_times = np.diff(work_sums).min(axis=(0, 1))  # [layer]
-        fixed_loads = self._fixed_load[:, slowest_cluster, stages].min(axis=0)  # [stage]
-        self._min_round_trip = fastest_layer_times.sum() + fixed_loads.sum()
+        self._min_round_trip = self._round_trip_bound()
 
     def latest_ends(self, seconds: float) -> IntArray:
         """Return the latest end of each stage within an iteration time, as `[stage, start]`."""
-        pipeline = self.pipeline
         seconds = seconds * _ROUNDING
 
         # A stage must process all micro-batches and close within the time.
-        time_budget = seconds - pipeline.batches * self._fixed_load - self._fixed_closing
-        ends_within_time = _ends_within_budget(self._total_time, time_budget)
+        time_budget = seconds - self.pipeline.batches * self._fixed_load - self._fixed_closing
+        ends_within_time = _ends_within_budget(self._time_sums, time_budget)
         ends = np.minimum(self._ends_within_memory, ends_within_time)
 
-        # The first stage holds at most w = `depths[0]` of the m micro-batches, so micro-batch w + 1
-        # starts only when the first has made its round trip. The last one follows m - w - 1 cycles
-        # of the slowest stage later, and makes a round trip too. Every load is thus limited by
-        #
-        #     2 round trips + (m - w - 1) load + closing of the first stage <= `seconds`.
-        cycles = pipeline.batches - pipeline.depths[0] - 1
-        if cycles > 0:
-            first_stage_closing = self._fixed_closing[:, :, 0].min()
-            passes_end = seconds - first_stage_closing
-            max_load = (passes_end - 2 * self._min_round_trip) / cycles
-            ends = np.minimum(ends, _ends_within_budget(self._work, max_load - self._fixed_load))
+        max_load = self._max_load(seconds)
+        if max_load is not None:
+            ends_within_load = _ends_within_budget(self._load_sums, max_load - self._fixed_load)
+            ends = np.minimum(ends, ends_within_load)
 
         # All clusters of a stage (axis 1) must keep the limits, and the stage may choose the
         # recomputation (axis 0) with which it gets furthest.
         return np.asarray(ends.min(axis=1).max(axis=0))
+
+    def _round_trip_bound(self) -> float:
+        """Return a lower bound on the *round trip* of a micro-batch, which is the sum of all loads.
+
+        It counts each layer on its fastest stage, and the fixed loads of all stages.
+        """
+        # A stage waits for all of its clusters, so the times of any one of them give a valid bound.
+        # Take the cluster that is slowest for the whole model, under the first recomputation.
+        whole_model_load = self._load_sums[0, :, :, -1]  # [cluster, stage]
+        slowest_cluster = whole_model_load.argmax(axis=0)
+        stages = np.arange(self.pipeline.stages)
+
+        load_sums = self._load_sums[:, slowest_cluster, stages]
+        layer_loads = np.diff(load_sums)  # [recomputation, stage, layer]
+        fixed_loads = self._fixed_load[:, slowest_cluster, stages]  # [recomputation, stage]
+        return float(layer_loads.min(axis=(0, 1)).sum() + fixed_loads.min(axis=0).sum())
+
+    def _max_load(self, seconds: float) -> float | None:
+        """Return the highest load that any stage may have; `None` if this argument sets no limit.
+
+        The first stage holds w of the m micro-batches in flight. These steps follow one another:
+
+        1. The first micro-batch makes a round trip. Only then does micro-batch w + 1 start.
+        2. The last micro-batch follows m - w - 1 `cycles` later, each as long as the highest load.
+        3. It makes a round trip too, and the first stage closes.
+
+        For example, take m = 10, w = 4, a round trip of 4 s and a closing time of 1 s. An iteration
+        of 19 s leaves 10 s for 5 cycles, so no load may exceed 2 s.
+        """
+        in_flight = self.pipeline.depths[0]
+        cycles = self.pipeline.batches - in_flight - 1
+        if cycles <= 0:
+            return None
+
+        first_stage_closing = self._fixed_closing[:, :, 0].min()
+        time_for_cycles = seconds - first_stage_closing - 2 * self._min_round_trip
+        return float(time_for_cycles / cycles)
+
+
+def _metric_prefix_sums(pipeline: PlacedPipeline) -> FloatArray:
+    """Return each metric's sum, as `[recomputation, cluster, stage, layers before, metric]`."""
+    # The parts of a model before the index `OVERHEAD` are its kinds of layer, such as dense or MoE.
+    costs_by_kind = pipeline.part_costs[:, :, :, :OVERHEAD]  # [..., kind, metric]
+    counts_by_kind = pipeline.kind_prefix_sums  # [layers before, kind]
+    return counts_by_kind @ costs_by_kind
 
 
 def _ends_within_budget(prefix_sums: FloatArray, budget: FloatArray) -> IntArray:

@@ -1,21 +1,13 @@
 """Lower bounds on the iteration time from total work, pipeline bubble and memory.
 
-They are for per-layer costs, and are valid for every placement. Let T be the iteration time, m the
-number of micro-batches, v the chunks per stage, and a_j the time of stage j per micro-batch.
+They are for per-layer costs, and are valid for every placement:
 
-- Bubble: stage j waits for the first chunks of all earlier stages, forward and backward, so
-  T >= (a_0 + ... + a_(j-1)) / v + m a_j. With equality throughout, a_0 = T/m, and the difference of
-  two consecutive equations gives a_(j+1) = a_j (1 - 1/(m v)). Later stages thus get less time, and
-  the fastest GPUs are best placed first. In these times, the stages must together do the work of
-  all layers, which bounds T.
-- Work: no GPU is busy for longer than T. Give the GPUs of each cluster any weight (a dual
-  variable). Then T is at least the smallest weighted GPU time of m passes through all layers,
-  divided by the total weight of a pipeline's GPUs.
-- Memory: a configuration has no plan if its stages cannot hold as many of the smallest layers as
-  the model has layers.
+- `_bubble_bound`: a stage waits for the stages before it, and so loses a share of the iteration.
+- `_total_work_bound`: no GPU is busy for longer than the iteration.
+- `_WorkBounds.max_layers` and `memory_shortfalls`: the stages must hold all layers in memory.
 
 A *configuration* fixes the parallelism degrees and the number of stages; a *family* leaves that
-number open. A *runner* is a pair of a cluster and a TP degree on which a stage can run.
+number open. Its `data` is the DP degree, so each stage has `data` replicas.
 """
 
 import functools
@@ -29,11 +21,19 @@ from planner.models.base.arrays import FloatArray
 from planner.models.heterogeneous_training.view import Configuration, View
 
 Runners = tuple[tuple[int, int], ...]
-"""Pairs of a cluster and a TP degree."""
+"""A *runner* is a pair of a cluster and a TP degree on which a replica of a stage can run."""
+
+_TINY_SECONDS = 1e-300
+_TINY_SPEED = 1e-300
+_TINY_BYTES = 1e-30
+"""Lower limits on divisors, which avoid a division by zero."""
+_LAYER_COUNT_TOLERANCE = 1e-9
+"""Added before a number of layers is rounded down, so that rounding errors lose no layer."""
 
 
 def runners_of(view: View, config: Configuration) -> Runners:
     """Return each cluster and TP degree on which a replica of a stage can run."""
+    # If a stage may mix clusters, one replica per cluster is enough.
     min_replicas = 1 if view.may_mix else config.data
 
     runners = []
@@ -67,11 +67,94 @@ class _Speeds(NamedTuple):
     """The weighted GPU time of all layers, each on its cheapest runner."""
 
 
-class _WorkBounds:
-    """The bounds of one instance, with caches for the values that do not depend on the DP degree.
+class _Capacities(NamedTuple):
+    """What each cluster offers to a family, at its best over the cluster's runners."""
 
-    The caches are keyed by the family with its DP degree set to 0.
+    top_speed: FloatArray
+    """The relative speed of one replica."""
+    replicas: FloatArray
+    """The number of replicas that the cluster can host."""
+    total_speed: FloatArray
+    """The sum of the relative speeds of all stages that it can host."""
+    pipeline_gpus: FloatArray
+    """The GPUs that it gives each of the `data` pipelines."""
+
+
+def _cluster_capacities(view: View, data: int, runners: Runners, speeds: _Speeds) -> _Capacities:
+    top_speed, replicas, total_speed, pipeline_gpus = np.zeros((4, len(view.clusters)))
+    for (cluster, tensor), speed in zip(runners, speeds.relative_speeds, strict=True):
+        gpus = view.clusters[cluster].gpus
+        if view.may_mix:
+            replica_count = gpus // tensor
+            pipeline_gpus[cluster] = gpus / data
+        else:  # Only whole stages count.
+            replica_count = gpus // tensor // data * data
+            pipeline_gpus[cluster] = gpus // data
+
+        top_speed[cluster] = max(top_speed[cluster], speed)
+        replicas[cluster] = max(replicas[cluster], replica_count)
+        total_speed[cluster] = max(total_speed[cluster], speed * gpus / (tensor * data))
+    return _Capacities(top_speed, replicas, total_speed, pipeline_gpus)
+
+
+def _fastest_stage_speeds(capacities: _Capacities, data: int, stages: int) -> FloatArray:
+    """Return the speeds of `stages` stages that take their replicas from the fastest cluster on.
+
+    A stage runs at the speed of its last replica, which is its slowest. For example, 3 replicas of
+    speed 1 and 3 of speed 0.5 give stages of the speeds 1, 0.5 and 0.5 if `data` is 2.
     """
+    by_speed = np.argsort(-capacities.top_speed)
+    replicas_offered = capacities.replicas[by_speed].cumsum()
+    replicas_needed = np.arange(1, stages + 1) * data
+    cluster_of_last_replica = by_speed[np.searchsorted(replicas_offered, replicas_needed)]
+    return capacities.top_speed[cluster_of_last_replica]
+
+
+def _bubble_bound(
+    speeds: _Speeds, capacities: _Capacities, family: Configuration, batches: int, stages: int
+) -> FloatArray:
+    """Return a lower bound on T / m for 1, 2, ..., `stages` stages.
+
+    T is the iteration time, m the number of micro-batches, v the chunks per stage, and a_j the time
+    of stage j per micro-batch.
+
+    1. Stage j waits for the first chunks of all earlier stages, forward and backward, so
+       T >= (a_0 + ... + a_(j-1)) / v + m a_j.
+    2. With equality throughout, a_0 = T / m, and the difference of two consecutive equations gives
+       a_(j+1) = a_j (1 - 1/(m v)). Stage j thus has the `busy_share` (1 - 1/(m v))^j of T.
+    3. Later stages get less time, so the fastest GPUs are best placed first.
+    4. The `pipeline_speed` is the sum of speed times busy share over the stages. They must together
+       do the work of all layers, so T / m >= `model_time` / `pipeline_speed`.
+
+    For example, two stages of speed 1 with m = 4 and v = 1 have the pipeline speed 1 + 3/4.
+    """
+    busy_share = (1 - 1 / (batches * family.interleave)) ** np.arange(stages)
+    stage_speed = _fastest_stage_speeds(capacities, family.data, stages)
+
+    # A cluster may reach its top speed and its most replicas only with different TP degrees. The
+    # sum can then exceed the total speed of all clusters, which therefore caps it.
+    pipeline_speed = np.minimum((stage_speed * busy_share).cumsum(), capacities.total_speed.sum())
+    return np.asarray(speeds.model_time / pipeline_speed)
+
+
+def _total_work_bound(speeds: _Speeds, capacities: _Capacities) -> float:
+    """Return a lower bound on T / m for any number of stages.
+
+    1. Give the GPUs of each cluster any weight (a dual variable).
+    2. A pipeline needs at least the weighted GPU time m `weighted_time` for its micro-batches.
+    3. No GPU is busy for longer than T, so the pipeline has at most T times its GPUs' total weight.
+    """
+    total_weight = speeds.gpu_weights @ capacities.pipeline_gpus
+    return float(speeds.weighted_time / total_weight)
+
+
+def _without_dp(family: Configuration) -> Configuration:
+    """Return the cache key for values that do not depend on the DP degree."""
+    return family._replace(data=0)
+
+
+class _WorkBounds:
+    """The bounds of one instance, with caches that families of different DP degrees share."""
 
     def __init__(self, view: View) -> None:
         self.view = view
@@ -84,74 +167,47 @@ class _WorkBounds:
             return np.zeros(0)
 
         view = self.view
-        data = family.data
-        batches = view.batches(data, family.micro_batch)
-        speeds = self._cached_speeds(runners, family._replace(data=0))
+        batches = view.batches(family.data, family.micro_batch)
+        speeds = self._cached_speeds(runners, _without_dp(family))
+        capacities = _cluster_capacities(view, family.data, runners, speeds)
 
-        # These have one entry per cluster, each at its best over the cluster's runners. `top_speed`
-        # is the relative speed of one stage, and `replicas` the number of TP groups. `total_speed`
-        # is the sum of the speeds of all stages that the cluster can host, and `pipeline_gpus` is
-        # the GPUs that it gives each of the `data` pipelines.
-        top_speed, replicas, total_speed, pipeline_gpus = np.zeros((4, len(view.clusters)))
-        for (cluster, tensor), speed in zip(runners, speeds.relative_speeds, strict=True):
-            gpus = view.clusters[cluster].gpus
-            if view.may_mix:
-                replica_count = gpus // tensor
-                pipeline_gpus[cluster] = gpus / data
-            else:  # Only whole stages count.
-                replica_count = gpus // tensor // data * data
-                pipeline_gpus[cluster] = gpus // data
+        stages_with_gpus = int(capacities.replicas.sum()) // family.data
+        max_allowed_stages = view.pipelines[-1]
+        max_stages = min(stages_with_gpus, view.layers, max_allowed_stages)
 
-            top_speed[cluster] = max(top_speed[cluster], speed)
-            replicas[cluster] = max(replicas[cluster], replica_count)
-            total_speed[cluster] = max(total_speed[cluster], speed * gpus / (tensor * data))
-
-        max_stages = min(int(replicas.sum()) // data, view.layers, view.pipelines[-1])
-        stage = np.arange(max_stages)
-
-        # Fill the stages from the fastest cluster on, with `data` replicas each. A stage runs at
-        # the speed of its last replica, which is its slowest.
-        by_speed = np.argsort(-top_speed)
-        cumulative_replicas = replicas[by_speed].cumsum()
-        last_cluster = by_speed[np.searchsorted(cumulative_replicas, (stage + 1) * data)]
-        stage_speed = top_speed[last_cluster]
-
-        # With equality in the bubble inequality, stage j is busy for the share (1 - 1/(m v))^j of
-        # the iteration. `pipeline_speed` adds up the speeds of 1, 2, ... stages at these shares. A
-        # cluster's top speed and its most replicas may need different TP degrees, so the sum is
-        # also capped by the total speed of all clusters.
-        busy_share = (1 - 1 / (batches * family.interleave)) ** stage
-        pipeline_speed = np.minimum((stage_speed * busy_share).cumsum(), total_speed.sum())
-        by_bubble = speeds.model_time / pipeline_speed
-
-        by_work = speeds.weighted_time / (speeds.gpu_weights @ pipeline_gpus)
+        by_bubble = _bubble_bound(speeds, capacities, family, batches, max_stages)
+        by_work = _total_work_bound(speeds, capacities)
         return np.asarray(batches * np.maximum(by_bubble, by_work))
 
     def max_layers(self, family: Configuration, runners: Runners, stages: int) -> FloatArray:
         """Return how many of the smallest layers 1, 2, ..., `stages` stages can hold in memory."""
         view = self.view
-        without_data = family._replace(data=0)
-        parameters, activations, free_memory = self._cached_layer_memory(runners, without_data)
+        parameters, activations, free_memory = self._cached_layer_memory(
+            runners, _without_dp(family)
+        )
 
         # The k-th stage from the end holds k micro-batches in flight.
         batches = view.batches(family.data, family.micro_batch)
         in_flight = np.minimum(np.arange(1, stages + 1), batches)
         state = parameters * view.state_bytes(family.data, family.sharded)
-        layer_bytes = state + in_flight * activations
+        layer_bytes = np.maximum(state + in_flight * activations, _TINY_BYTES)
 
-        by_option = np.floor(free_memory / np.maximum(layer_bytes, 1e-30) + 1e-9)
-        stage_layers = by_option.max(axis=0, initial=0)
+        # Each stage takes the runner and the recomputation (axis 0) with which it holds most.
+        layers_by_option = np.floor(free_memory / layer_bytes + _LAYER_COUNT_TOLERANCE)
+        stage_layers = layers_by_option.max(axis=0, initial=0)
         return np.where(stage_layers > 0, stage_layers.cumsum(), 0)  # Every stage needs a layer.
 
     def _speeds(self, runners: Runners, family: Configuration) -> _Speeds:
-        seconds = layer_seconds(self.view, family, runners)
+        seconds = layer_seconds(self.view, family, runners)  # [runner, layer]
         fastest = seconds.min(axis=0)
-        relative_speeds = np.maximum((fastest / np.maximum(seconds, 1e-300)).max(axis=1), 1e-300)
+        speed_by_layer = fastest / np.maximum(seconds, _TINY_SECONDS)
+        relative_speeds = np.maximum(speed_by_layer.max(axis=1), _TINY_SPEED)
 
         # A cluster takes the weight of its most efficient TP degree.
         clusters, tensors = np.array(runners).T
         gpu_weights = np.zeros(len(self.view.clusters))
-        np.maximum.at(gpu_weights, clusters, 1 / (tensors * seconds.sum(axis=1)))
+        model_gpu_seconds = tensors * seconds.sum(axis=1)
+        np.maximum.at(gpu_weights, clusters, 1 / model_gpu_seconds)
         weighted_seconds = (gpu_weights[clusters] * tensors)[:, None] * seconds
 
         return _Speeds(
@@ -173,14 +229,15 @@ class _WorkBounds:
             for recompute in family.recomputes:
                 costs = view.layer_costs(cluster, tensor, family.micro_batch, recompute)
 
-                # A tied embedding counts to both end layers, but one stage would hold it once. With
-                # at most two layers, the smallest layer is one of these.
+                # The first and the last layer each include a tied embedding, which a stage with
+                # both holds only once. In a model without other layers, the smallest includes it.
                 parameters = costs.parameters.min()
                 if view.layers <= 2:
                     parameters -= costs.tied
 
+                min_activations = costs.kept.min()
                 free_memory = view.memory_limit(cluster, tensor) - costs.workspace
-                options.append((parameters, costs.kept.min(), free_memory))
+                options.append((parameters, min_activations, free_memory))
         return np.array(options).T[..., None]
 
 
@@ -198,7 +255,8 @@ def group_of(view: View, family: Configuration) -> Configuration:
     if family.sharded:
         return family._replace(stages=0)
 
-    # The key has the number of micro-batches, negated to tell it from a DP degree.
+    # In the key, the number of micro-batches replaces the DP degree. It is negated so that the key
+    # differs from every real family.
     batches = view.batches(family.data, family.micro_batch)
     return family._replace(data=-batches, stages=0)
 

@@ -1,35 +1,15 @@
 """Critical-path lower bounds on the iteration time of partial pipelines.
 
-Any chain of dependent passes and transfers in the schedule is a lower bound. With m micro-batches,
-take a stage that needs the time a for each and holds w of them in flight. From its first pass to
-its last, it takes at least m a. If m > w, another chain has three sections:
+Any *chain* of dependent passes and transfers in the schedule is a lower bound. For example, a stage
+that needs the time a for each of m micro-batches is busy for m a, after the first has reached it.
 
-1. The first micro-batch makes the round trip R from the stage to the end of the pipeline and back.
-   Only then can the stage start micro-batch w + 1.
-2. The chain advances by m - w - 1 micro-batches to the last one. It can stay on the stage, which
-   takes the time a for each. Or it can follow a micro-batch to a later stage that holds w' in
-   flight, and return with that stage's next backward pass. Such a short round trip C advances
-   q = w - w' + 1 micro-batches, so there are at most N = floor((m - w - 1) / q) of them.
-3. The last micro-batch makes the round trip R.
-
-The length of this chain is
-
-    2 R + N C + (m - w - 1 - N q) a.
-
-For example, with m = 10, w = 4 and trips to the next stage, q is 2 and the length is 2 R + 2 C + a.
-
-A pipeline prefix is summarised by the lengths of a few chains, in an array `prefix` of the shape
-`[path, prefix]`. `append_stage` and `append_boundary` extend prefixes, and `bound` combines them
-with pipeline suffixes. Every bound increases with each length, so the minima of the lengths over
-several prefixes bound all of them.
+The first stages of a pipeline, its *prefix*, are summarised by the lengths of a few chains, in an
+array `prefix` of the shape `[chain, prefix]`. `append_stage` and `append_boundary` extend prefixes,
+and `bound` combines them with the remaining stages, the *suffix*. Every bound increases with each
+length, so the minima of the lengths over several prefixes bound all of them.
 
 There is a class for each of three schedules: 1F1B with overlapping sends, 1F1B with blocking sends,
-and Sailor's closed form. A transfer occupies its link for `busy` seconds, and arrives after a
-further `delay`. A stage's *closing* time is its gradient synchronisation and optimizer step.
-
-A *candidate* is a possible stage: GPUs, given by a numbered *state*, and a range of layers. Its
-`work` is the time a. With interleaving, its layers form several *chunks*, and its `lead` is the
-work of the first chunk, which later stages wait for. Without interleaving, `lead` equals `work`.
+and Sailor's closed form.
 """
 
 from collections.abc import Callable
@@ -46,11 +26,6 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables imp
 )
 from planner.models.heterogeneous_training.simulation import sailor
 
-_RUNS = [(1, 2), (1, 3), (2, 3), (1, 4), (2, 4), (3, 4)]
-"""The round trips C that are tracked: those over runs of 2 to 4 consecutive stages that begin in
-the prefix and end after it. Each pair is the run's stages in the prefix, and its length. For
-example, (1, 3) is the prefix's last stage and the two stages after it."""
-
 ROUND_TRIP, _FORWARD_ONLY, _ONE_TRIP, _TWO_TRIPS, _FIRST_RUN = range(5)
 _BLOCKING = -1
 """The rows of `prefix` under 1F1B; see `OverlappingPaths` and `BlockingPaths`."""
@@ -60,13 +35,50 @@ _LOAD_SUM, _WITH_PEAK, _CLOSING, _LAST_LOAD = range(4)
 _SPAN = 0
 """The row of a suffix's `spans` that ends at its first stage's last pass; see `bound`."""
 
+_SIMULATION_OVERHEAD = 600
+"""The fixed effort of one simulation, as a number of simulated plans."""
+
 
 class Suffixes(NamedTuple):
     """The last stages of many plans as `[stage, plan]`, with the boundary after each."""
 
     stages: Candidates
     busy: FloatArray
+    """The seconds for which a transfer occupies the link."""
     delay: FloatArray
+    """The further seconds until it arrives."""
+
+
+def _count_short_trips(
+    batches: int, in_flight: IntArray, batches_per_trip: IntArray
+) -> tuple[IntArray, IntArray]:
+    """Return the short trips N and the leftover micro-batches L of a *steady-state chain*.
+
+    Take a stage that needs the time a for each of m `batches`, and holds w < m of them `in_flight`.
+    From its first pass to its last, the chain has three sections:
+
+    1. The first micro-batch makes a *full trip* R, to the end of the pipeline and back. Only then
+       can the stage start micro-batch w + 1.
+    2. The chain advances by m - w - 1 micro-batches to the last one. A *short trip* C follows a
+       micro-batch to a later stage that holds w' in flight, and returns with that stage's next
+       backward pass. It advances q = w - w' + 1 `batches_per_trip`. After N such trips, the
+       leftover L < q micro-batches take the time a each.
+    3. The last micro-batch makes a full trip R.
+
+    The length of the chain is 2 R + N C + L a. For example, with m = 10, w = 4 and short trips to
+    the next stage, q is 2. The 5 micro-batches of section 2 then give N = 2 and L = 1.
+    """
+    short_trips, leftover_batches = np.divmod(batches - in_flight - 1, batches_per_trip)
+    return short_trips, leftover_batches
+
+
+_FULL_TRIPS = 2
+"""The full trips of a steady-state chain."""
+
+_RUNS = [(1, 2), (1, 3), (2, 3), (1, 4), (2, 4), (3, 4)]
+"""A *run* is the consecutive stages that a short trip passes. A prefix tracks the runs of 2 to 4
+stages that begin in it and end after it, as pairs (stages in the prefix, length). For example,
+(1, 3) is the prefix's last stage and the two stages after it."""
 
 
 def _distinct_pairs(a: IntArray, b: IntArray) -> tuple[list[tuple[int, int]], IntArray]:
@@ -78,15 +90,17 @@ def _distinct_pairs(a: IntArray, b: IntArray) -> tuple[list[tuple[int, int]], In
 class OverlappingPaths:
     """Bounds and exact times under 1F1B, where transfers overlap with compute.
 
-    The rows of `prefix` are the lengths of these chains, as far as they lie in the prefix:
+    A stage *closes* with its gradient synchronisation and optimizer step. The rows of `prefix` are
+    the lengths of these chains, as far as they lie in the prefix:
 
     - `ROUND_TRIP`: one micro-batch forward and back, and then the closing of the first stage.
     - `_FORWARD_ONLY`: one micro-batch forward.
-    - `_ONE_TRIP`, `_TWO_TRIPS`: the longest chain through all passes of some stage that visits the
-      end of the pipeline once, or twice.
-    - From `_FIRST_RUN` on: the chain with two trips that also cycles through each of `_RUNS`.
+    - `_ONE_TRIP`, `_TWO_TRIPS`: the longest chain from the first to the last pass of some stage
+      that makes one full trip, or two.
+    - From `_FIRST_RUN` on: the steady-state chain whose short trips pass each of `_RUNS`.
 
-    With interleaving, only the first two are used. The others stay at minus infinity.
+    With interleaving, a stage's layers form several *chunks*, and only the first two rows are used.
+    The others stay at minus infinity.
     """
 
     empty_prefix = (0.0, 0.0) + (-np.inf,) * (2 + len(_RUNS))
@@ -98,24 +112,31 @@ class OverlappingPaths:
         self.stage_count = tables.config.stages
         self.chunks = tables.config.interleave
 
-        # The counts of the module's formula for the first stage of each run, as `[last stage of
-        # the prefix, run]`. `in_flight` is w, `cycles` is N, and the leftover is m - w - 1 - N q.
-        # Each stage holds one micro-batch fewer than the one before it, so q is the length of the
-        # run plus any extra warm-up. The deepest warm-up gives the smallest counts.
+        self._run_trips, self._leftover_batches = self._count_run_trips()
+
+    def _count_run_trips(self) -> tuple[IntArray, IntArray]:
+        """Return the trips N + 2 through each run, and its L, as `[last stage of the prefix, run]`.
+
+        The number of trips is 0 where the micro-batches are too few for a steady-state chain.
+        """
         in_prefix, length = np.array(_RUNS).T
         first_stage = np.arange(self.stage_count)[:, None] - in_prefix + 1
-        in_flight = self.stage_count - first_stage + tables.max_extra_warmup
-        steady_batches = self.batches - in_flight - 1
-        cycles, self._leftover_batches = np.divmod(steady_batches, length + tables.max_extra_warmup)
 
-        # The chain passes the stages of a run N + 2 times: on N trips C and two trips R. The count
-        # is 0 where there is no such chain.
-        self._run_trips = np.where(steady_batches >= 0, cycles + 2, 0)
+        # Each stage holds one micro-batch fewer than the one before it, so q is the length of
+        # the run. Extra warm-up raises w and q; assuming the most keeps the chain a lower bound.
+        extra_warmup = self.tables.max_extra_warmup
+        in_flight = self.stage_count - first_stage + extra_warmup
+        short_trips, leftover = _count_short_trips(self.batches, in_flight, length + extra_warmup)
+        return np.where(self.batches > in_flight, short_trips + _FULL_TRIPS, 0), leftover
 
     def append_stage(
         self, stage: int, prefix: FloatArray, candidates: Candidates
     ) -> tuple[FloatArray, FloatArray]:
-        """Append a candidate for `stage` to each prefix; return the bounds and the new prefixes."""
+        """Append a candidate for `stage` to each prefix; return the bounds and the new prefixes.
+
+        A candidate's `work` is the time of both passes of a micro-batch. Its `lead` is the part of
+        that which later stages wait for: that of its first chunk.
+        """
         work = candidates.work
         closing = candidates.sync + candidates.update
 
@@ -127,36 +148,64 @@ class OverlappingPaths:
         extended[_FORWARD_ONLY] = prefix[_FORWARD_ONLY] + candidates.lead_forward
 
         # After all passes of this stage, a chain ends with the first stage's closing or its own.
-        outside_passes = np.maximum(upstream_trip, prefix[_FORWARD_ONLY] + closing)
-        bound = outside_passes + self.batches * work
+        before_and_after = np.maximum(upstream_trip, prefix[_FORWARD_ONLY] + closing)
+        all_passes = before_and_after + self.batches * work
         if self.chunks > 1:
-            return bound, extended
+            return all_passes, extended
 
-        # A chain that follows the first micro-batch to the end of the pipeline and back skips the
-        # stage's other w - 1 warm-up passes. If it follows the last micro-batch too, it also skips
-        # w - 1 backward passes; that needs m > w. Later stages add their part of the trips.
-        depth = np.minimum(self.stage_count - stage + candidates.extra_warmup, self.batches)
-        one_trip = bound - (depth - 1) * candidates.forward
-        two_trips = np.where(depth < self.batches, bound - (depth - 1) * work, -np.inf)
+        # Either an earlier stage's full trips pass through this one, or the trips start here.
+        one_trip, two_trips = self._start_full_trips(stage, candidates, all_passes)
         extended[_ONE_TRIP] = np.maximum(prefix[_ONE_TRIP] + work, one_trip)
         extended[_TWO_TRIPS] = np.maximum(prefix[_TWO_TRIPS] + 2 * work, two_trips)
+        self._extend_runs(stage, prefix, extended, work, before_and_after)
 
+        # The full trips also pass through all layers that are not yet assigned.
+        remaining = self.tables.least_costs.remaining_work[candidates.end]
+        by_trips = np.maximum(extended[_ONE_TRIP] + remaining, extended[_TWO_TRIPS] + 2 * remaining)
+        return np.maximum(all_passes, by_trips), extended
+
+    def _start_full_trips(
+        self, stage: int, candidates: Candidates, all_passes: FloatArray
+    ) -> tuple[FloatArray, FloatArray]:
+        """Return the chains with one and two full trips from `stage`, without the later stages.
+
+        Both leave out passes of the chain through `all_passes` of the stage:
+
+        1. While the first micro-batch is on its trip, the stage runs w - 1 other forward passes.
+        2. While the last one is on its trip, the stage runs w - 1 other backward passes. A chain
+           can make this trip as well only if it begins after the first, that is, if w < m.
+        """
+        in_flight = np.minimum(self.stage_count - stage + candidates.extra_warmup, self.batches)
+        one_trip = all_passes - (in_flight - 1) * candidates.forward
+        two_trips = all_passes - (in_flight - 1) * candidates.work
+        return one_trip, np.where(in_flight < self.batches, two_trips, -np.inf)
+
+    def _extend_runs(
+        self,
+        stage: int,
+        prefix: FloatArray,
+        extended: FloatArray,
+        work: FloatArray,
+        before_and_after: FloatArray,
+    ) -> None:
+        """Add the `work` of `stage` to the chain of each run, and store the result in `extended`.
+
+        For example, the run over the stages 4, 5 and 6 begins in the row of (1, 3) at stage 4, and
+        continues in that of (2, 3) at stage 5. It ends at stage 6. Only its two full trips go
+        further, so its chain then moves to the row `_TWO_TRIPS`.
+        """
         for run, (in_prefix, length) in enumerate(_RUNS):
             row = _FIRST_RUN + run
             trips = self._run_trips[stage, run]
             if in_prefix > 1:  # The run of the previous row continues with this stage.
                 extended[row] = prefix[row - 1] + trips * work
-            elif trips > 0:  # A run begins at this stage.
-                extended[row] = outside_passes + (trips + self._leftover_batches[stage, run]) * work
+            elif trips > 0:  # A run begins at this stage, which also takes the leftover.
+                batches_on_stage = trips + self._leftover_batches[stage, run]
+                extended[row] = before_and_after + batches_on_stage * work
 
             if stage > 0 and in_prefix == length - 1:  # The old prefix's run ends at this stage.
                 completed = prefix[row] + self._run_trips[stage - 1, run] * work
                 extended[_TWO_TRIPS] = np.maximum(extended[_TWO_TRIPS], completed)
-
-        # The trips also pass through all layers that are not yet assigned.
-        remaining = self.tables.least_costs.remaining_work[candidates.end]
-        by_trips = np.maximum(extended[_ONE_TRIP] + remaining, extended[_TWO_TRIPS] + 2 * remaining)
-        return np.maximum(bound, by_trips), extended
 
     def boundary(self, stage: int, edges: Edges, end: IntArray) -> tuple[FloatArray, FloatArray]:
         """Return `busy` and `delay` for sending the output of the layer before `end` on `edges`."""
@@ -167,9 +216,10 @@ class OverlappingPaths:
         self, stage: int, prefix: FloatArray, busy: FloatArray, delay: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
         """Append the boundary after `stage`; return the bounds and the new prefixes."""
-        # How often each row's chain crosses the boundary: twice per round trip, once if forward.
-        crossings_by_path = [2, 1, 2, 4, *(2 * self._run_trips[stage])]
-        extended = prefix + np.outer(crossings_by_path, busy + delay)
+        # Each trip crosses the boundary twice. The rows are `ROUND_TRIP`, `_FORWARD_ONLY`,
+        # `_ONE_TRIP`, `_TWO_TRIPS`, and then the runs.
+        crossings_by_row = [2, 1, 2, 4, *(2 * self._run_trips[stage])]
+        extended = prefix + np.outer(crossings_by_row, busy + delay)
 
         # The link carries all further transfers one after the other.
         return extended[ROUND_TRIP] + (self.batches * self.chunks - 1) * busy, extended
@@ -179,63 +229,67 @@ class OverlappingPaths:
     ) -> tuple[FloatArray, FloatArray]:
         """Return a bound for each suffix after its prefix, and the *spans* of the suffixes.
 
-        The spans are two rows of times from the first pass of a suffix's first stage: until that
-        stage's last pass, and until all stages of the suffix have closed. `later_spans` are those
-        of the suffixes without their first stage.
+        The spans are two rows of times from the first pass of a suffix's first stage, its *head*:
+        until the head's last pass, and until all stages of the suffix have closed. `later_spans`
+        are those of the suffixes without their heads.
         """
-        stages = suffix.stages
+        stages = suffix.stages  # The head has the index 0.
         transfer = suffix.busy + suffix.delay
         later_span, later_until_closed = later_spans
 
-        # Index 0 is the suffix's first stage. Its span covers its own passes. It also covers the
-        # way to the next stage, that stage's span, and the way back.
+        # The head's span covers its own passes. It also covers the way to the next stage, that
+        # stage's span, and the way back.
         via_next_stage = stages.lead[0] + 2 * transfer[0] + later_span
         span = np.maximum(self.batches * stages.work[0], via_next_stage)
 
-        by_prefix_chains = span
+        by_prefix_chains = span  # With interleaving, the prefix has no trips to complete.
         if self.chunks == 1:
-            # The round trip from the first stage of the suffix to each of its stages.
+            # The round trip from the head to each stage of the suffix; the last is the full trip.
             trip = (stages.work + 2 * transfer).cumsum(axis=0) - 2 * transfer
             link_bound = trip[-1] + (self.batches - 1) * suffix.busy[0]
             span = np.max([span, link_bound, self._span_by_trips(stages, trip)], axis=0)
             by_prefix_chains = self._completed_chains(prefix, trip)
 
-        # The last stage to close is either the suffix's first stage or a later one.
+        # The last stage to close is either the head or a later one.
         until_closed = np.maximum(
             span + stages.sync[0] + stages.update[0],
             stages.lead_forward[0] + transfer[0] + later_until_closed,
         )
 
-        # The chains begun in the prefix are one bound. The others follow the suffix's spans, and
-        # either return to the first stage or end with a closing in the suffix.
-        bounds = [by_prefix_chains, prefix[ROUND_TRIP] + span, prefix[_FORWARD_ONLY] + until_closed]
+        closed_by_first_stage = prefix[ROUND_TRIP] + span
+        closed_in_suffix = prefix[_FORWARD_ONLY] + until_closed
+        bounds = [by_prefix_chains, closed_by_first_stage, closed_in_suffix]
         return np.max(bounds, axis=0), np.array([span, until_closed])
 
     def _span_by_trips(self, stages: Candidates, trip: FloatArray) -> FloatArray:
-        """Return the module's formula for the first stage of each suffix, with its best C."""
+        """Return the longest steady-state chain of each suffix's head.
+
+        Like `trip`, the arrays are `[stage at which a trip turns, plan]`.
+        """
         batches = self.batches
         backward = stages.work - stages.forward
+        in_flight = np.arange(len(trip), 0, -1)[:, None] + stages.extra_warmup
+        head_in_flight = in_flight[0]
 
-        # The micro-batches in flight on each stage, as `[stage, plan]`; `depth[0]` is w.
-        depth = np.arange(len(trip), 0, -1)[:, None] + stages.extra_warmup
+        # Section 1. A stage's first backward pass also waits for the forward passes of the other
+        # micro-batches in flight there. These arrive at the pace of the slowest stage so far.
+        others = np.minimum(in_flight, batches) - 1
+        first_trip = (trip + others * np.maximum.accumulate(stages.forward)).max(axis=0)
 
-        # On their way, the first and the last micro-batch may queue behind the others in flight,
-        # which pass at the pace of the slowest stage so far.
-        queued = np.minimum(depth, batches) - 1
-        first_trip = (trip + queued * np.maximum.accumulate(stages.forward)).max(axis=0)
-        last_trip = (trip + queued * np.maximum.accumulate(backward)).max(axis=0)
+        # Section 2, with the short trips that make it longest.
+        batches_per_trip = head_in_flight - in_flight + 1
+        short_trips, leftover = _count_short_trips(batches, head_in_flight, batches_per_trip)
+        steady_state = (short_trips * trip + leftover * stages.work[0]).max(axis=0)
 
-        # q, N and m - w - 1 - N q, if the trips C turn at each stage of the suffix.
-        batches_per_cycle = depth[0] - depth + 1
-        cycles, leftover_batches = np.divmod(batches - depth[0] - 1, batches_per_cycle)
-        steady_state = (cycles * trip + leftover_batches * stages.work[0]).max(axis=0)
+        # Section 3 mirrors section 1, with the backward passes after a stage's last forward pass.
+        last_trip = (trip + others * np.maximum.accumulate(backward)).max(axis=0)
         with_steady_state = first_trip + last_trip + steady_state
 
         # If all micro-batches are in flight at once, a chain makes only one of the two trips.
         with_one_trip = np.maximum(
-            first_trip + queued[0] * backward[0], last_trip + queued[0] * stages.forward[0]
+            first_trip + others[0] * backward[0], last_trip + others[0] * stages.forward[0]
         )
-        return np.asarray(np.where(batches > depth[0], with_steady_state, with_one_trip))
+        return np.asarray(np.where(batches > head_in_flight, with_steady_state, with_one_trip))
 
     def _completed_chains(self, prefix: FloatArray, trip: FloatArray) -> FloatArray:
         """Return the longest chain of each prefix, now that its trips into the suffix are known."""
@@ -249,15 +303,17 @@ class OverlappingPaths:
         for run, (in_prefix, length) in enumerate(_RUNS):
             in_suffix = length - in_prefix
             if in_suffix <= len(trip):
-                # The N trips C turn at the run's last stage, and the two trips R go to the end.
-                cycle_time = (self._run_trips[prefix_stages - 1, run] - 2) * trip[in_suffix - 1]
-                longest = np.maximum(longest, prefix[_FIRST_RUN + run] + cycle_time + 2 * full_trip)
+                # The short trips turn at the run's last stage.
+                short_trips = self._run_trips[prefix_stages - 1, run] - _FULL_TRIPS
+                with_short_trips = prefix[_FIRST_RUN + run] + short_trips * trip[in_suffix - 1]
+                longest = np.maximum(longest, with_short_trips + _FULL_TRIPS * full_trip)
         return np.asarray(longest)
 
     def steps(self, plans: int, schedules: int) -> float:
         """Estimate the effort of `times` for `plans` plans with `schedules` different warm-ups."""
-        # Each warm-up needs its own simulation, whose overhead counts as 600 plans.
-        return 2 * self.stage_count * self.chunks * self.batches * (plans + 600 * schedules)
+        # Each warm-up needs its own simulation.
+        passes = 2 * self.stage_count * self.chunks * self.batches
+        return passes * (plans + _SIMULATION_OVERHEAD * schedules)
 
     def times(self, plans: Suffixes, tick: Callable[[], None]) -> FloatArray:
         """Return the iteration time of complete plans, by simulation."""
@@ -310,7 +366,8 @@ class OverlappingPaths:
         """Return `busy` and `delay` after each chunk but the last, as `[chunk, plan]`."""
         stages = plans.stages
 
-        # With interleaving, the last stage also sends to the first.
+        # With interleaving, the last stage also sends to the first. A `state` identifies the GPUs
+        # of a stage, and each distinct pair of states is priced once.
         pairs, pair_of_plan = _distinct_pairs(stages.state[-1], stages.state[0])
         rows = np.array([(*pair, *self.tables.placements.send(*pair)) for pair in pairs])
         edges = Edges.from_rows(rows[pair_of_plan])
@@ -365,8 +422,8 @@ class BlockingPaths(OverlappingPaths):
         # with the next stage.
         occupied = self.batches * (work + exchange)
 
-        # A chain through the next stage first has the round trip to it, and that stage's further
-        # m - 1 exchanges with this one.
+        # A chain from the head through a later stage has three terms: the round trip to that
+        # stage, its further m - 1 exchanges with the stage before it, and the time it is occupied.
         to_next_stage = (work + 2 * exchange).cumsum(axis=0) + (self.batches - 1) * exchange
         via_later_stage = (to_next_stage[:-1] + occupied[1:]).max(axis=0, initial=0)
 
