@@ -1,13 +1,9 @@
 """Display names of flows, links and steps, and truncated lists of violations.
 
-A lane is one of the parallel links between a leaf and a spine. A fabric may also have planes, which
-are parallel copies of the network in which every NIC has one port. Planes are either separate, or
-joined by sharing their spines. Switches of planes and pods get a prefix, as in
-`plane1/pod0/spine3`. The arrays represent planes in one of two ways:
-
-- If the plan chooses the ports, the planes are the lanes, so a link's lane gives its plane.
-- If flows are striped (divided equally among the ports), the planes are unfolded: each plane's copy
-  of a leaf is a leaf of its own, and each port of a NIC is a host of its own.
+`Labels` turns the indices of an instance's arrays into the names that users know. A *lane* is one
+of the parallel links between a leaf and a spine. *Planes* are parallel copies of the network, in
+each of which every NIC has one port. They are either separate, or joined by sharing their spines.
+Switches of planes and pods get a prefix, as in `plane1/pod0/spine3`.
 """
 
 import functools
@@ -21,12 +17,16 @@ from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import NO_LINK, Routes
 from planner.models.flow_splitting.network.traffic import AllPairs, Traffic
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.planes import leaf_copies
 from planner.models.topologies.naming import Naming
 
 MAX_NAMED = 10
 """Violations of one kind and step that are named one by one."""
+
+_LEAF_UP, _LEAF_DOWN, _CORE_UP, _CORE_DOWN = range(4)
+"""The first tiers of `Routes`. A *tier* is one direction of one layer of links."""
 
 
 class LinkLabel(NamedTuple):
@@ -59,7 +59,7 @@ class Labels:
         self._lanes = 1 if view.fabric is None else view.fabric.lanes
         self._pods_per_plane = getattr(topology, "pods", 1)
         self._leaves_per_plane: int | None = None
-        """Set only where planes are unfolded and each has its own spines."""
+        """Set by `_unfold_planes` if each plane has its own spines."""
 
         if isinstance(topology, LeafSpine):
             self.ends = topology.leaf_names()
@@ -75,23 +75,31 @@ class Labels:
             self.hosts = topology.host_names()
 
         if isinstance(topology, LeafSpine) and topology.planes and view.is_striped:
-            # The planes are unfolded. Separate planes number their leaves one plane after another.
-            if not topology.planes.joined:
-                self._leaves_per_plane = len(self.ends)
+            self._unfold_planes(topology, are_joined=topology.planes.joined)
 
-            # `copies[plane, leaf]` is the number of an unfolded leaf, and `names_by_plane` has the
-            # names in the same order, flattened. Sorting by that number inverts the mapping.
-            copies = leaf_copies(topology)
-            names_by_plane = _in_each_plane(self.ends, len(copies))
-            unfolded_order = np.argsort(copies, axis=None)
-            self.ends = Naming([names_by_plane[index] for index in unfolded_order], "leaf")
-            self.hosts = Naming(_in_each_plane(self.hosts, len(copies)), "host")
+    def _unfold_planes(self, topology: LeafSpine, *, are_joined: bool) -> None:
+        """Name the leaves and hosts for striped flows, which use all ports of a NIC equally.
+
+        The arrays then have *unfolded* planes: each plane's copy of a leaf is a leaf of its own,
+        and each port of a NIC is a host of its own.
+        """
+        if not are_joined:  # Separate planes number their leaves one plane after another.
+            self._leaves_per_plane = len(self.ends)
+
+        # Sort the names of all copies by their unfolded numbers.
+        unfolded_number = leaf_copies(topology)  # [plane, leaf]
+        planes = len(unfolded_number)
+        names = _in_each_plane(self.ends, planes)  # [plane, leaf], flattened.
+        self.ends = Naming(
+            [names[index] for index in np.argsort(unfolded_number, axis=None)], "leaf"
+        )
+        self.hosts = Naming(_in_each_plane(self.hosts, planes), "host")
 
     def spine_above(self, leaf: int, spine: int) -> str:
         """Return the name of a spine, with the leaf's plane if each plane has its own spines."""
-        return self._plane_above(leaf) + self.spines[spine]
+        return self._unfolded_plane(leaf) + self.spines[spine]
 
-    def _plane_above(self, leaf: int) -> str:
+    def _unfolded_plane(self, leaf: int) -> str:
         """Return the prefix of a leaf's plane; empty unless planes are unfolded and separate."""
         return f"plane{leaf // self._leaves_per_plane}/" if self._leaves_per_plane else ""
 
@@ -136,42 +144,54 @@ class Labels:
 
     def link(self, routes: Routes, link: int) -> LinkLabel:
         """Return the ends and the lane of a link that `routes` has numbered."""
-        fabric = routes.fabric
-
-        # Links are numbered tier by tier, from `routes.first[tier]` on. A tier is one direction of
-        # one layer of links: even tiers lead up, and odd tiers down.
+        # Links are numbered tier by tier, from `routes.first[tier]` on.
         tier = int(np.searchsorted(routes.first, link, side="right")) - 1
-
-        # The length of a link's index in its tier tells its kind: (host, plane) for a NIC's port,
-        # (leaf, spine, lane) for a leaf's link, and (pod, spine, core, plane) for a core link.
         index = np.unravel_index(link - routes.first[tier], routes.tiers[tier].shape)
         *position, lane = map(int, index)
 
-        # `fabric.port` is set if the lanes are planes, and `keeps_lane` if these are also separate.
-        plane = "" if fabric.port is None else f"plane{lane}/"
-        spine_plane = plane if fabric.keeps_lane else ""  # Joined planes share their spines.
-
+        # The number of axes of the tier tells the kind of link.
         if len(position) == 1:
             (host,) = position
-            lower = self.hosts[host]
-            upper = plane + self.ends[int(fabric.host_leaf[host])]
+            lower, upper = self._port_ends(routes.fabric, host, lane)
         elif len(position) == 2:
             leaf, spine = position
-            spine_plane += self._plane_above(leaf)
-            pod_prefix = "" if fabric.core is None else self._pod(int(fabric.pod(np.array(leaf))))
-            lower = plane + self.ends[leaf]
-            upper = spine_plane + pod_prefix + self.spines[spine]
+            lower, upper = self._leaf_link_ends(routes.fabric, leaf, spine, lane)
         else:
             pod, spine, core = position
-            pod_count = len(routes.tiers[tier])
-            # Pods hold equal runs of consecutive leaves, and any leaf of a pod gives its plane.
-            first_leaf = pod * fabric.leaves // pod_count
-            spine_plane += self._plane_above(first_leaf)
-            lower = spine_plane + self._pod(pod) + self.spines[spine]
-            upper = f"{spine_plane}{self.spines[spine]}/core{core}"
+            lower, upper = self._core_link_ends(routes, pod, spine, core, lane)
 
-        is_upward = tier % 2 == 0
+        is_upward = tier % 2 == 0  # Each upward tier is followed by its downward one.
         return LinkLabel(lower, upper, lane) if is_upward else LinkLabel(upper, lower, lane)
+
+    def _port_ends(self, fabric: Fabric, host: int, lane: int) -> tuple[str, str]:
+        """Return the names of the host and the leaf that a NIC's port joins."""
+        leaf = int(fabric.host_leaf[host])
+        return self.hosts[host], _plane_of_lane(fabric, lane) + self.ends[leaf]
+
+    def _leaf_link_ends(self, fabric: Fabric, leaf: int, spine: int, lane: int) -> tuple[str, str]:
+        """Return the names of the leaf and the spine that a link joins."""
+        pod = "" if fabric.core is None else self._pod(int(fabric.pod(np.array(leaf))))
+        leaf_name = _plane_of_lane(fabric, lane) + self.ends[leaf]
+        spine_name = self._spine_plane(fabric, leaf, lane) + pod + self.spines[spine]
+        return leaf_name, spine_name
+
+    def _core_link_ends(
+        self, routes: Routes, pod: int, spine: int, core: int, lane: int
+    ) -> tuple[str, str]:
+        """Return the names of the spine and the core switch that a link joins."""
+        # Pods hold equal runs of consecutive leaves, and any leaf of a pod gives its plane.
+        pod_count = len(routes.tiers[_CORE_UP])
+        first_leaf = pod * routes.fabric.leaves // pod_count
+        plane = self._spine_plane(routes.fabric, first_leaf, lane)
+        return plane + self._pod(pod) + self.spines[
+            spine
+        ], f"{plane}{self.spines[spine]}/core{core}"
+
+    def _spine_plane(self, fabric: Fabric, leaf: int, lane: int) -> str:
+        """Return the plane prefix of the spines above a leaf; empty unless planes are separate."""
+        lanes_are_separate_planes = fabric.keeps_lane
+        lane_prefix = _plane_of_lane(fabric, lane) if lanes_are_separate_planes else ""
+        return lane_prefix + self._unfolded_plane(leaf)
 
     def routes(self, routes: Routes) -> list[str]:
         """Return each route's spine, with its core and its lanes up and down if there are any."""
@@ -188,19 +208,21 @@ class Labels:
     def paths(self, routes: Routes, flow: IntArray, route: IntArray) -> Iterator[tuple[str, ...]]:
         """Yield the names of the switches that each `flow` passes on its `route`."""
         label = functools.cache(functools.partial(self.link, routes))
-        # Tiers in path order: leaf to spine, up to and down from the core, spine to leaf.
-        tiers = [0, 1] if routes.fabric.core is None else [0, 2, 3, 1]
+        tiers_in_path_order = [_LEAF_UP, _CORE_UP, _CORE_DOWN, _LEAF_DOWN]
+        if routes.fabric.core is None:
+            tiers_in_path_order = [_LEAF_UP, _LEAF_DOWN]
+        first_real_link = routes.first[0]  # Lower numbers are placeholders for skipped tiers.
 
         for links in routes.links(flow, route).T.tolist():
-            # Numbers below `routes.first[0]` are placeholders for tiers that the path skips.
-            hops = [label(links[tier]) for tier in tiers if links[tier] >= routes.first[0]]
+            hops = [
+                label(links[tier]) for tier in tiers_in_path_order if links[tier] >= first_real_link
+            ]
             if hops:
                 yield hops[0].tail, *(hop.head for hop in hops)
                 continue
 
             # The flow stays within its leaf, so it uses only ports, which are the last two tiers.
-            # The leaf is where the receiving port starts or, if the flow has no receiving NIC,
-            # where the sending port ends.
+            # Either port leads to the leaf, but a flow may lack a receiving NIC.
             *_, sending_port, receiving_port = links
             if receiving_port != NO_LINK:
                 yield (label(receiving_port).tail,)
@@ -213,6 +235,15 @@ class Labels:
 
     def _lane(self, lane: int) -> str:
         return f" lane {lane}" if self._lanes > 1 else ""
+
+
+def _plane_of_lane(fabric: Fabric, lane: int) -> str:
+    """Return the prefix of a lane's plane, or nothing if the lanes are plain parallel links.
+
+    If the plan chooses each flow's port, the arrays hold the planes as lanes instead of unfolded.
+    """
+    lanes_are_planes = fabric.port is not None
+    return f"plane{lane}/" if lanes_are_planes else ""
 
 
 def _in_each_plane(names: Naming, planes: int) -> list[str]:

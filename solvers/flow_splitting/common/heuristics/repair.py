@@ -10,8 +10,7 @@ load, and is negative if the link is overloaded. Each round has two steps:
 A subflow that fits nowhere overflows: it takes the path that ends up least overloaded. Later
 rounds evict its flow last, so that it displaces other flows.
 
-A path has one link in each tier, which is one direction of one layer of links. For a tier that it
-skips, it has a placeholder link of infinite rate, which is never overloaded.
+A path has one link in each tier, which is one direction of one layer of links.
 """
 
 import numpy as np
@@ -65,15 +64,15 @@ def repair_overloads(
     best_overload = np.inf
     stalled_rounds = 0
     while stalled_rounds < PATIENCE:
-        # Evict the subflows on failed paths, whose slowest link (`routes.width`) has the rate 0.
-        # A failed link then counts as exactly full, even if `fixed_load` has traffic on it.
-        is_evicted = routes.width(subflows.flow, subflows.route) == 0
-        residual = capacity - fixed_load - routes.loads(subflows.take(np.flatnonzero(~is_evicted)))
+        # A failed link counts as exactly full, even if `fixed_load` has traffic on it.
+        is_on_failed_path = _uses_failed_link(routes, subflows)
+        working = subflows.take(np.flatnonzero(~is_on_failed_path))
+        residual = capacity - fixed_load - routes.loads(working)
         residual[capacity == 0] = 0.0
         overloaded = np.flatnonzero(residual < min_residual)
 
         # Only a routing that uses no failed link is a candidate for the result.
-        if not is_evicted.any():
+        if not is_on_failed_path.any():
             overload = -residual[overloaded].sum()
             stalled_rounds += 1
             if overload < PROGRESS_FACTOR * best_overload:
@@ -83,19 +82,28 @@ def repair_overloads(
             if not len(overloaded):
                 break
 
+        is_evicted = is_on_failed_path  # `_evict` adds the subflows from overloaded links.
         _evict(
             routes, subflows, is_evicted, overloaded, residual, min_residual, overflows, rng, run
         )
 
-        # On a common dummy route, the evicted subflows of a flow merge into one.
-        unrouted = subflows._replace(route=np.zeros_like(subflows.route))
-        evicted = merge_subflows(unrouted.take(np.flatnonzero(is_evicted)))
+        evicted = _one_subflow_per_flow(subflows.take(np.flatnonzero(is_evicted)))
         largest_first = evicted.take(np.argsort(-evicted.size, kind="stable"))
         reinserted = _reinsert(routes, largest_first, residual, overflows, run)
         if run.stopping() is not None:
             break
         subflows = merge_subflows(subflows.take(np.flatnonzero(~is_evicted)), reinserted)
     return best
+
+
+def _uses_failed_link(routes: Routes, subflows: Routed) -> NDArray[np.bool_]:
+    slowest_rate = routes.width(subflows.flow, subflows.route)
+    return np.asarray(slowest_rate == 0)
+
+
+def _one_subflow_per_flow(subflows: Routed) -> Routed:
+    """Merge the subflows of each flow, by giving them all the dummy route 0."""
+    return merge_subflows(subflows._replace(route=np.zeros_like(subflows.route)))
 
 
 def _evict(
@@ -129,16 +137,17 @@ def _evict(
                 break
 
             # The relief of a subflow is the overload that its eviction removes from all its links.
-            # The score is the negative relief, with three small terms that break ties.
             flow = subflows.flow[on_link]
             size = subflows.size[on_link]
             relief = np.clip(-residual[links[:, on_link]], 0.0, size).sum(axis=0)
+
+            # Ties go to flows that are split already, then to small subflows, and then by chance.
             bonus = np.where(is_split[flow], SPLIT_BONUS, 0.0)
             relief *= 1 + bonus + NOISE * rng.random(len(on_link))
-            score = SIZE_PENALTY * size - relief
+            merit = relief - SIZE_PENALTY * size
 
-            # Among the flows with the fewest overflows, evict the subflow with the lowest score.
-            subflow = on_link[np.lexsort((score, overflows[flow]))[0]]
+            # Among the flows with the fewest overflows, evict the subflow with the highest merit.
+            subflow = on_link[np.lexsort((-merit, overflows[flow]))[0]]
             is_evicted[subflow] = True
             residual[links[:, subflow]] += subflows.size[subflow]
 
@@ -148,10 +157,14 @@ def _reinsert(
 ) -> Routed:
     """Return new subflows for the evicted traffic; update residual[link] and overflows[flow].
 
-    Here, the width of a path is the smallest residual of its links. The first pass puts each
-    subflow on its widest path if it fits there unsplit, and postpones it otherwise. The second pass
-    splits the postponed ones: each fills one widest path after another until the remainder fits on
-    some path, and puts that remainder on the narrowest such path.
+    The *width* of a path is the smallest residual of its links. There are two passes:
+
+    1. Each subflow takes its widest path if it fits there unsplit, and is postponed otherwise.
+    2. Each postponed subflow fills one widest path after another, until its remainder fits on some
+       path. The remainder takes the narrowest such path.
+
+    For example, a subflow of size 7 on paths of the widths 5, 3 and 2 puts 5 on the first path, and
+    the remaining 2 on the last.
     """
     placed = []
     waiting = list(range(len(evicted.flow)))
@@ -174,16 +187,16 @@ def _reinsert(
                     break
 
                 size = remaining
-                if width[widest] <= tolerance:  # All paths are full.
+                if width[widest] <= tolerance:  # All paths are full, so the subflow overflows.
                     route = _least_overloaded_route(routes, links, residual, remaining)
                     overflows[flow] += 1
-                elif not fits[widest]:  # Second pass: split off as much as the widest path holds.
+                elif not may_split:  # Pass 1: the subflow fits unsplit.
+                    route = widest
+                elif fits[widest]:  # Pass 2: the remainder fits.
+                    route = int(np.where(fits, width, np.inf).argmin())
+                else:  # Pass 2: split off as much as the widest path holds.
                     route = widest
                     size = float(width[widest])
-                elif may_split:  # Second pass: the remainder fits.
-                    route = int(np.where(fits, width, np.inf).argmin())
-                else:  # First pass: the subflow fits unsplit.
-                    route = widest
 
                 placed.append((flow, route, size))
                 residual[links[:, route]] -= size

@@ -41,6 +41,8 @@ MIN_DETOUR = HOP_COST / 2
 """Differences of path costs below half a hop count as rounding errors."""
 UTILISATION_SLACK = 1 + COMBINATORIAL / 4
 """Factor by which rounding errors may raise the utilisation."""
+_ACCEPTED_SLACK = UTILISATION_SLACK**2
+"""The same for a finished plan, which may have used up the slack before it is evaluated again."""
 MAX_SEARCHES = 10_000
 """Most shortest-path searches of the local search; a tuning value."""
 
@@ -74,8 +76,8 @@ def minimise_latency(state: GraphState) -> None:
             _replace_plan(state, master_plan(master), master.value)
             state.backends |= master.backends
 
-    is_unchanged = state.best is plan  # The LP does not apply, or has given no plan.
-    if is_unchanged:
+    # Local search takes over if the LP does not apply, or has given no plan.
+    if state.solution is plan:
         ideal_paths = commodities.first_paths.take(commodity_of_subflow)
         improved_plan = _LocalSearch(state, plan, costs).improve(ideal_paths)
         _replace_plan(state, improved_plan, state.objective)
@@ -109,28 +111,30 @@ def _arc_costs(state: GraphState) -> ArcCosts:
 
 
 def _replace_plan(state: GraphState, plan: ExplicitPathsPlan, max_utilisation: float) -> None:
-    """Adopt a plan if it keeps the utilisation; `state.submit` would prefer fewer subflows."""
+    """Make a plan the best one if it keeps the utilisation, even if it has more subflows."""
     plan_utilisation = utilisation(state.network, plan)
-
-    # Local search may use up the slack once; the second factor allows for rounding beyond that.
-    if plan_utilisation <= max_utilisation * UTILISATION_SLACK**2:
+    if plan_utilisation <= max_utilisation * _ACCEPTED_SLACK:
         state.solution = plan
         state.objective = plan_utilisation
         state.solutions_found += 1
 
 
 class _LocalSearch:
-    """Reroutes the subflows of a plan, keeping their sizes and the highest utilisation."""
+    """Reroutes the subflows of a plan, keeping their sizes and the highest utilisation.
+
+    An arc's *headroom* is the traffic that it can still take within that utilisation. For example,
+    at the utilisation 1.2 an arc of rate 10 may carry 12, so its `_max_excess` is 2. At a load of
+    11 its headroom is 1, and its excess is 2 - 1.
+    """
 
     def __init__(self, state: GraphState, plan: ExplicitPathsPlan, costs: ArcCosts) -> None:
         self._state = state
         self._plan = plan
-        self._cost = costs.unit
+        self._unit_cost = costs.unit
         self._max_excess = costs.max_excess
         self._search_count = 0
 
-        self._free_capacity = state.objective * UTILISATION_SLACK * state.network.rate
-        """The traffic that each arc can still take within the utilisation."""
+        self._headroom = state.objective * UTILISATION_SLACK * state.network.rate
         self._subflows_on: list[set[int]] = [set() for _ in costs.unit]
         """The subflows on each arc."""
         self._paths: list[list[int]] = [[] for _ in plan.flow]
@@ -141,25 +145,29 @@ class _LocalSearch:
     def improve(self, ideal_paths: Paths) -> ExplicitPathsPlan:
         """Return the plan once no move helps, given each subflow's cheapest path at zero load."""
         plan = self._plan
-        ideal_cost = ideal_paths.lengths(self._cost)
+        ideal_cost = ideal_paths.lengths(self._unit_cost)
         ideal_arcs = ideal_paths.lists()
 
         has_moved = True
         while has_moved:
-            # Try the subflows that cost more than on their ideal paths, the largest waste first.
-            length = np.where(self._excess() > 0, self._cost + EXCESS_COST, self._cost)
-            detour = Paths.from_lists(self._paths).lengths(length) - ideal_cost
-            order = np.argsort(-plan.size * detour, kind="stable")
-            subflows = order[detour[order] > MIN_DETOUR].tolist()
-
+            subflows = self._subflows_by_waste(ideal_cost)
             has_moved = self._try_moves([subflow] for subflow in subflows)
             if not has_moved:
-                # These moves are generated lazily, so each sees the result of the previous one.
+                # No subflow can move alone, so also eject those that block its ideal path. These
+                # moves are generated lazily, so each sees the result of the previous one.
                 has_moved = self._try_moves(
                     self._with_blockers(subflow, ideal_arcs[subflow]) for subflow in subflows
                 )
 
         return Paths.from_lists(self._paths).plan(plan.flow, plan.size)
+
+    def _subflows_by_waste(self, ideal_cost: FloatArray) -> list[int]:
+        """Return the subflows that cost more than on their ideal paths, the largest waste first."""
+        arc_cost = np.where(self._excess() > 0, self._unit_cost + EXCESS_COST, self._unit_cost)
+        detour = Paths.from_lists(self._paths).lengths(arc_cost) - ideal_cost
+        order = np.argsort(-self._plan.size * detour, kind="stable")
+        subflows: list[int] = order[detour[order] > MIN_DETOUR].tolist()
+        return subflows
 
     def _try_moves(self, moves: Iterable[list[int]]) -> bool:
         """Reinsert each list of subflows in turn; return whether any move lowered the cost."""
@@ -178,11 +186,7 @@ class _LocalSearch:
         An arc needs no blocker of its own if a subflow that is removed already uses it.
         """
         size = self._plan.size
-
-        # `_free_capacity` includes the excess that an arc may carry above its rate. An arc that has
-        # no excess yet should get none, so only the capacity below its rate is available.
-        below_rate = self._free_capacity - self._max_excess
-        available = np.where(self._excess() > 0, self._free_capacity, below_rate)
+        available = self._available_capacity()
 
         removed = [subflow]
         for arc in path:
@@ -194,6 +198,12 @@ class _LocalSearch:
                 if large_enough:
                     removed.append(min(large_enough, key=lambda other: (size[other], other)))
         return removed
+
+    def _available_capacity(self) -> FloatArray:
+        """Return the traffic[arc] that can be added without giving a further arc an excess."""
+        has_excess = self._excess() > 0
+        capacity_below_rate = self._headroom - self._max_excess
+        return np.where(has_excess, self._headroom, capacity_below_rate)
 
     def _reinsert(self, subflows: list[int]) -> bool:
         """Remove subflows and give each in turn its cheapest path; undo that unless it gains."""
@@ -210,7 +220,9 @@ class _LocalSearch:
                 gain = -np.inf
                 break
             self._put(subflow, new_path)
-            gain += size[subflow] * (self._cost[old_path].sum() - self._cost[new_path].sum())
+            gain += size[subflow] * (
+                self._unit_cost[old_path].sum() - self._unit_cost[new_path].sum()
+            )
 
         gain += EXCESS_COST * (old_excess - self._excess().sum())
         if gain > size[subflows].max() * MIN_DETOUR:
@@ -230,12 +242,14 @@ class _LocalSearch:
         flow = int(self._plan.flow[subflow])
         size = self._plan.size[subflow]
 
-        # An arc without enough free capacity is made longer than any path that avoids such arcs.
-        fits = self._free_capacity >= size
-        cost = self._cost + EXCESS_COST * (self._excess(size) - self._excess()) / size
-        length = np.where(fits, cost, 2 * cost.sum())
+        added_excess = self._excess(size) - self._excess()
+        arc_cost = self._unit_cost + EXCESS_COST * added_excess / size
 
-        if flows.pins is not None and flow in flows.pins.hops:
+        # An arc without enough headroom is made longer than any path that avoids such arcs.
+        fits = self._headroom >= size
+        length = np.where(fits, arc_cost, 2 * arc_cost.sum())
+
+        if flows.pins is not None and flow in flows.pins.hops:  # The user restricts its path.
             path = list(flows.pins.shortest(flow, length))
         else:
             _, tree = shortest_trees(self._state.network, flows.source[[flow]], length)
@@ -248,17 +262,15 @@ class _LocalSearch:
 
     def _excess(self, added: float = 0.0) -> FloatArray:
         """Return the excess traffic[arc], if each arc also carried `added`."""
-        # An arc of rate 10 that may carry 12 has a `_max_excess` of 2. At a load of 11 its free
-        # capacity is 1, and its excess is 2 - 1.
-        return (self._max_excess - self._free_capacity + added).clip(0)
+        return (self._max_excess - self._headroom + added).clip(0)
 
     def _put(self, subflow: int, path: list[int]) -> None:
         """Move a subflow to a path, or remove it if the path is empty."""
         size = self._plan.size[subflow]
         for arc in self._paths[subflow]:
-            self._free_capacity[arc] += size
+            self._headroom[arc] += size
             self._subflows_on[arc].remove(subflow)
         for arc in path:
-            self._free_capacity[arc] -= size
+            self._headroom[arc] -= size
             self._subflows_on[arc].add(subflow)
         self._paths[subflow] = path
