@@ -51,6 +51,13 @@ _COUNTS = ("count", "load", "tokens")
 """Headings of the column with the token counts in a long table."""
 _ROW_LABELS = ("", "unnamed: 0", "index", "from", "source", "src")
 """Headings of a column that only labels the rows of a wide table."""
+_EXPERT_ID_NAME = re.compile(r"(expert|e|top)[-_ ]?\d*")
+"""Names of the columns with expert ids in a long trace, such as `expert`, `e0` or `top_2`."""
+_ID_SUFFIX = re.compile(r"(?<=\w{3})[-_ ]?(id|idx|index)$")
+"""The end of a heading such as `layer_id` or `token index`, after at least three characters."""
+_LAYER_FORMS = ("l#", "layer#")
+"""Forms of headings that name a layer. A form has `#` for each number: `Layer_3` has `layer#`."""
+_MAX_COLUMNS_SHOWN = 9
 _LAYOUTS = (
     "Give the columns `token, layer, expert` or `layer, expert, count`, or one array row per line."
 )
@@ -150,47 +157,53 @@ def from_table(content: SidecarContent, path: str, experts: int | None) -> NDArr
 
     Only the columns that are used are looked up, so that the loader can name the others.
     """
-    # The loader stores a labelled matrix as the arrays `corner`, `from` and `matrix`.
     if "corner" in content.arrays and "matrix" in content.arrays:
-        names = content.arrays["from"].astype(str).tolist()
-        _refuse_summary_row(names, path)
-        order = _column_order(names, path)
-        return _unambiguous(content, content.arrays["matrix"][np.ix_(order, order)], path)
+        return _from_labelled_matrix(content, path)
 
-    headings = _headings_by_name(content)
-    keys = {name: _ranks(content, headings[name], path) for name in _KEYS if name in headings}
-    value_columns = [headings[name] for name in headings if name not in (*keys, "expert")]
+    heading_of = _headings_by_name(content)
+    keys = {name: _ranks(content, heading_of[name], path) for name in _KEYS if name in heading_of}
+    value_columns = [heading_of[name] for name in heading_of if name not in (*keys, "expert")]
 
     # A long trace has the columns `token` and `layer`, and one or more columns of expert ids.
     is_trace = path.endswith("trace")
-    expert_columns = [
-        headings[name] for name in headings if re.fullmatch(r"(expert|e|top)[-_ ]?\d*", name)
-    ]
+    expert_columns = [heading_of[name] for name in heading_of if _EXPERT_ID_NAME.fullmatch(name)]
     if is_trace and list(keys) == ["token", "layer"] and expert_columns:
         ids = [_ids(content, expert_columns[i], path) for i in labels.order_of(expert_columns)]
         return _long_trace(keys["token"], keys["layer"], np.column_stack(ids), path)
 
     # A long table of loads has the column `expert`, and one column of counts under any name.
     count_columns = [name for name in value_columns if name.lower() in _COUNTS] or value_columns
-    if path.endswith("loads") and "expert" in headings and len(count_columns) == 1:
-        expert_column = _ids(content, headings["expert"], path)
+    if path.endswith("loads") and "expert" in heading_of and len(count_columns) == 1:
+        expert_column = _ids(content, heading_of["expert"], path)
         expert = ids_of(expert_column, path, experts or _MAX_EXPERTS, least=0)
         tokens = _unambiguous(content, _numbers(content, count_columns[0], path), path)
         return _scatter_add([*_load_axes(keys), expert], tokens, path, min_width=experts or 0)
 
     # Any other table must be wide. A wide trace has one line per token, and so no other key.
     has_extra_keys = is_trace and any(name != "token" for name in keys)
-    if "expert" in headings or not value_columns or has_extra_keys:
-        message = f"the columns are {', '.join(list(headings)[:9])}"
-        raise InvalidFieldError("sidecar-array", path, message, _LAYOUTS)
+    if "expert" in heading_of or not value_columns or has_extra_keys:
+        raise _unknown_layout(list(heading_of), path)
     return _from_wide_table(content, value_columns, keys, path, experts)
+
+
+def _from_labelled_matrix(content: SidecarContent, path: str) -> NDArray[Any]:
+    """Return a square table, which the loader has stored as `corner`, `from` and `matrix`."""
+    names = content.arrays["from"].astype(str).tolist()
+    _refuse_summary_row(names, path)
+    order = _column_order(names, path)
+    return _unambiguous(content, content.arrays["matrix"][np.ix_(order, order)], path)
+
+
+def _unknown_layout(columns: list[str], path: str) -> InvalidFieldError:
+    message = f"the columns are {', '.join(columns[:_MAX_COLUMNS_SHOWN])}"
+    return InvalidFieldError("sidecar-array", path, message, _LAYOUTS)
 
 
 def _headings_by_name(content: SidecarContent) -> dict[str, str]:
     """Return the table's headings by their plain names, such as `{"layer": "Layer_ID"}`."""
     headings: dict[str, str] = {}
     for heading in content.arrays:
-        name = re.sub(r"(?<=\w{3})[-_ ]?(id|idx|index)$", "", heading.lower())
+        name = _ID_SUFFIX.sub("", heading.lower())
 
         # An index takes precedence: beside `token_idx`, a `token_id` is that of the vocabulary.
         has_index_column = headings.get(name, "").lower().endswith(("idx", "index"))
@@ -201,47 +214,70 @@ def _headings_by_name(content: SidecarContent) -> dict[str, str]:
 
 def _from_wide_table(
     content: SidecarContent,
-    headings: list[str],
+    value_columns: list[str],
     keys: dict[str, NDArray[Any]],
     path: str,
     experts: int | None,
 ) -> NDArray[Any]:
     """Return the array of a table with a column per expert, layer, slot or GPU.
 
-    `keys` holds the ranks of the key columns, and `headings` are the other columns.
+    `keys` holds the ranks of the key columns, and `value_columns` are the headings of all others.
     """
     # Select the columns of the array, and put them in order.
-    is_square = path.endswith(("transitions", "distance"))
-    candidates = [name for name in headings if name.lower() not in _ROW_LABELS]
-    expected_columns = len(content.lines) if is_square else experts
-    names = labels.array_columns(candidates, expected_columns)
-    if not names:
-        raise InvalidFieldError(
-            "sidecar-array", path, f"the columns are {', '.join(headings[:9])}", _LAYOUTS
-        )
-    order = _column_order(names, path)
-    rows = np.column_stack([_numbers(content, names[index], path) for index in order])
-    if path.endswith("trace"):
-        return rows
-    rows = _unambiguous(content, rows, path)
+    candidates = [heading for heading in value_columns if heading.lower() not in _ROW_LABELS]
+    expected_count = len(content.lines) if _is_square(path) else experts
+    array_columns = labels.array_columns(candidates, expected_count)
+    if not array_columns:
+        raise _unknown_layout(value_columns, path)
+    order = _column_order(array_columns, path)
+    rows = np.column_stack([_numbers(content, array_columns[index], path) for index in order])
 
-    # Key columns place the rows. Loads with the same step and layer are added up.
-    if keys and path.endswith("loads"):
+    if path.endswith("trace"):  # The tokens keep the order of the file.
+        return rows
+
+    rows = _unambiguous(content, rows, path)
+    if keys:
+        return _place_rows_by_keys(rows, keys, path)
+    return _sort_rows_by_labels(content, rows, value_columns[0], array_columns, order, path)
+
+
+def _is_square(path: str) -> bool:
+    """Return whether a field is a matrix with the same experts or GPUs on both axes."""
+    return path.endswith(("transitions", "distance"))
+
+
+def _place_rows_by_keys(
+    rows: NDArray[Any], keys: dict[str, NDArray[Any]], path: str
+) -> NDArray[Any]:
+    """Add up loads with the same step and layer; sort other rows by their first key."""
+    if path.endswith("loads"):
         row_indices = _load_axes(keys) or [np.zeros(len(rows), dtype=int)]
         axes = [index[:, None] for index in row_indices]
-        return _scatter_add([*axes, np.arange(len(names))], rows, path, min_width=0)
-    if keys:
-        first_key = next(iter(keys.values()))
-        return rows[np.argsort(first_key, kind="stable")]
+        return _scatter_add([*axes, np.arange(rows.shape[1])], rows, path, min_width=0)
 
-    # Otherwise, labels in the first column may order the rows.
-    first_heading = headings[0]
-    if is_square and content.arrays[first_heading].tolist() == names:
-        return rows[order]
-    if first_heading not in names and not labels.is_summary(first_heading):
-        return rows[_row_order(content, first_heading, path)]
+    first_key = next(iter(keys.values()))
+    return rows[np.argsort(first_key, kind="stable")]
 
-    if is_square and order != sorted(order):
+
+def _sort_rows_by_labels(
+    content: SidecarContent,
+    rows: NDArray[Any],
+    first_column: str,
+    array_columns: list[str],
+    column_order: list[int],
+    path: str,
+) -> NDArray[Any]:
+    """Sort the rows of a wide table without keys by the labels in its first column, if any."""
+    # Rows that are labelled like the columns take the order of the columns.
+    if _is_square(path) and content.arrays[first_column].tolist() == array_columns:
+        return rows[column_order]
+
+    has_row_labels = first_column not in array_columns and not labels.is_summary(first_column)
+    if has_row_labels:
+        return rows[_row_order(content, first_column, path)]
+
+    # Without labels, it is unknown whether the rows of a matrix are permuted like its columns.
+    if _is_square(path) and column_order != sorted(column_order):
         message = "the columns are not in the order of their numbers, and the rows have no labels"
         raise InvalidFieldError(
             "sidecar-array", path, message, "Label the rows in a first column `from`."
@@ -256,35 +292,50 @@ def _column_order(names: list[str], path: str) -> list[int]:
     if path.endswith("distance") and not labels.is_index(names[0]) and names != sorted(names):
         return list(range(len(names)))
 
-    # The form of a heading has `#` for each number, so that `Layer_3` has the form `layer#`.
     needs_experts = path.endswith(("loads", "transitions"))
-    if needs_experts and {labels.form_of(name) for name in names} <= {"l#", "layer#"}:
+    if needs_experts:
+        _refuse_layer_columns(names, path)
+    _refuse_combined_axes(names, path)
+
+    order = labels.order_of(names)
+    _check_column_numbers(names, order, path, allows_gaps=not needs_experts)
+    return order
+
+
+def _refuse_layer_columns(names: list[str], path: str) -> None:
+    """Refuse a transposed table, which has a column per layer instead of one per expert."""
+    if {labels.form_of(name) for name in names}.issubset(_LAYER_FORMS):
         message = f"`{names[0]}` names a layer, but the columns must be experts"
         raise InvalidFieldError("sidecar-array", path, message, "Transpose the table.")
 
-    starts_with_layer = labels.form_of(names[0]).startswith(("l#", "layer#"))
+
+def _refuse_combined_axes(names: list[str], path: str) -> None:
+    """Refuse headings such as `layer0_expert1`, in which more than one number varies."""
+    starts_with_layer = labels.form_of(names[0]).startswith(_LAYER_FORMS)
     if starts_with_layer and len(labels.varying_numbers(names)) > 1:
         message = f"`{names[0]}` to `{names[-1]}` combine two axes in the columns"
         raise InvalidFieldError("sidecar-array", path, message, _LAYOUTS)
 
-    order = labels.order_of(names)
+
+def _check_column_numbers(
+    names: list[str], order: list[int], path: str, *, allows_gaps: bool
+) -> None:
+    """Refuse numbered headings that repeat a number, or that skip one unless this is allowed."""
     numbers = labels.numbers_of(names)
     if not numbers:
-        return order
+        return
 
-    # Numbers must not repeat, and those of experts must have no gaps.
     for left, right in itertools.pairwise(order):
         both = f"`{names[left]}` and `{names[right]}`"
         if numbers[left] == numbers[right]:
             raise InvalidFieldError(
                 "sidecar-array", path, f"{both} have the same number", "Keep one."
             )
-        if needs_experts and numbers[right] > numbers[left] + 1:
+        if not allows_gaps and numbers[right] > numbers[left] + 1:
             fix = "Give every expert a column, with 0 if it had no tokens."
             raise InvalidFieldError(
                 "sidecar-array", path, f"a column is missing between {both}", fix
             )
-    return order
 
 
 def _row_order(content: SidecarContent, heading: str, path: str) -> list[int]:
@@ -374,14 +425,14 @@ def _unambiguous(content: SidecarContent, values: NDArray[Any], path: str) -> ND
     `6.100` beside `800` is refused. If all counts have three decimals they are accepted, because
     the two readings then differ only in scale, and give the same plan.
     """
-    # `points` describes the table's numbers that are written like `6.100`, and `count` is how many
-    # there are. If the non-zero values outnumber them, some counts are written without a point.
-    points = content.ambiguous
-    if points is None or not path.endswith(("loads", "transitions")):
+    ambiguous = content.ambiguous  # A summary of the table's numbers that look like `6.100`.
+    if ambiguous is None or not path.endswith(("loads", "transitions")):
         return values
-    if points.may_affect(values) and points.count < np.count_nonzero(values):
+
+    # If the non-zero values outnumber the ambiguous ones, some are written without a point.
+    if ambiguous.may_affect(values) and ambiguous.count < np.count_nonzero(values):
         raise InvalidFieldError(
-            "routing-value", path, f"line {points.line}: {points.message}", points.fix
+            "routing-value", path, f"line {ambiguous.line}: {ambiguous.message}", ambiguous.fix
         )
     return values
 

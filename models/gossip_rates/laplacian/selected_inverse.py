@@ -117,18 +117,18 @@ def selected_inverse(
     # Locate each requested entry in the lower triangle, and then in the buffer of its tree level.
     column = np.minimum(permutation[first], permutation[second])
     row = np.maximum(permutation[first], permutation[second])
-    owner = fronts.owner[column]
-    front_row = fronts.find(owner, row)
+    supernode = fronts.supernode_of_column[column]
+    front_row = fronts.rows.find(supernode, row)
     if (front_row < 0).any():
         raise KeyError("a pair outside the pattern")
-    front_column = column - fronts.start[owner]
-    flat_index = fronts.offset[owner] + front_row * fronts.size[owner] + front_column
+    front_column = column - fronts.start[supernode]
+    flat_index = fronts.offset[supernode] + front_row * fronts.size[supernode] + front_column
 
     # Group the requests by level, as each buffer is discarded once the next one is complete.
     # Those of level d are by_level[level_start[d] : level_start[d + 1]].
-    request_depth = fronts.depth[owner]
+    request_depth = fronts.depth[supernode]
     by_level = np.argsort(request_depth, kind="stable")
-    level_start = np.searchsorted(request_depth[by_level], np.arange(fronts.depth.max() + 2))
+    level_start = np.searchsorted(request_depth[by_level], np.arange(len(fronts.level_entries) + 1))
 
     dtype = factors.lower.dtype
     diagonal = np.empty(len(permutation), dtype)
@@ -153,6 +153,28 @@ def selected_inverse(
 
 
 @dataclass(frozen=True, slots=True)
+class _FrontRows:
+    """A search index of the rows of all fronts, which are listed front after front.
+
+    For example, with n = 10 and the fronts {0, 2} and {1, 2}, `key` is [0, 2, 11, 12] and
+    `first_entry` is [0, 2].
+    """
+
+    key: IntArray
+    """For each entry of the list, supernode * n + row; these keys ascend."""
+    first_entry: IntArray
+    """For each supernode, the entry at which its front begins."""
+    matrix_size: int
+    """The number n of rows of the matrix."""
+
+    def find(self, supernode: IntArray, row: IntArray) -> IntArray:
+        """Return the position of each row in the front of its supernode, or -1 if it is absent."""
+        wanted = supernode * self.matrix_size + row
+        entry = np.minimum(np.searchsorted(self.key, wanted), len(self.key) - 1)
+        return np.where(self.key[entry] == wanted, entry - self.first_entry[supernode], -1)
+
+
+@dataclass(frozen=True, slots=True)
 class _Fronts:
     """The supernodal elimination tree; arrays have one entry per supernode unless stated."""
 
@@ -172,18 +194,11 @@ class _Fronts:
     """Length of the buffer of each level."""
     order: IntArray
     """The supernodes, sorted by depth, width and size."""
-    owner: IntArray
-    """Supernode of each column, (n,)."""
-    key_start: IntArray
-    """Where the rows of the front begin in `key` and `row_in_parent`."""
-    key: IntArray
-    """The ascending search keys supernode * n + row, for all rows of all fronts."""
+    supernode_of_column: IntArray
+    """Shape (n,)."""
+    rows: _FrontRows
     row_in_parent: IntArray
-    """For the same rows, their position in the parent's front; -1 for the rows of S."""
-
-    def find(self, supernode: IntArray, row: IntArray) -> IntArray:
-        """Return the position of each row in the front of its supernode, or -1 if it is absent."""
-        return _row_positions(self.key, self.key_start, len(self.owner), supernode, row)
+    """For each entry of `rows`, its position in the parent's front; -1 for the rows of S."""
 
     def by_depth(self) -> Iterator[list[IntArray]]:
         """Yield the batches of each level, roots first. A batch has supernodes of one shape."""
@@ -240,14 +255,7 @@ def _front_inverses(
     if size == width:  # A root has no rows R.
         return np.asarray(block_inverse)
 
-    # Gather Z_RR, shape (count, |R|, |R|), from the parents' blocks, which are stored row by row.
-    # `position`, shape (count, |R|), says where each row of R lies in the parent's front.
-    parent = fronts.parent[batch]
-    rows_below = fronts.key_start[batch][:, None] + np.arange(width, size)
-    position = fronts.row_in_parent[rows_below]
-    row_offset = fronts.offset[parent][:, None] + position * fronts.size[parent][:, None]
-    z_rr = parent_level[row_offset[:, :, None] + position[:, None, :]]
-
+    z_rr = _gather_from_parents(fronts, batch, parent_level)
     z_rs = -z_rr @ multipliers
     inverse = np.empty((len(batch), size, size), block.dtype)
     inverse[:, width:, width:] = z_rr
@@ -255,6 +263,19 @@ def _front_inverses(
     inverse[:, :width, width:] = z_rs.transpose(0, 2, 1)
     inverse[:, :width, :width] = block_inverse - multipliers.transpose(0, 2, 1) @ z_rs
     return inverse
+
+
+def _gather_from_parents(fronts: _Fronts, batch: IntArray, parent_level: FloatArray) -> FloatArray:
+    """Return Z_RR of a batch, shape (count, |R|, |R|), from the parents' blocks of Z."""
+    # The rows R follow the rows S in a front.
+    positions_of_r = np.arange(fronts.width[batch[0]], fronts.size[batch[0]])
+    entries = fronts.rows.first_entry[batch][:, None] + positions_of_r
+    in_parent = fronts.row_in_parent[entries]  # (count, |R|)
+
+    # Element (i, j) of a block lies at offset + i * size + j in the buffer.
+    parent = fronts.parent[batch]
+    row_offset = fronts.offset[parent][:, None] + in_parent * fronts.size[parent][:, None]
+    return parent_level[row_offset[:, :, None] + in_parent[:, None, :]]
 
 
 def _invert_diagonal_blocks(block: FloatArray, pivot: FloatArray) -> tuple[FloatArray, FloatArray]:
@@ -276,44 +297,34 @@ def _invert_diagonal_blocks(block: FloatArray, pivot: FloatArray) -> tuple[Float
 
 def _fronts(lower: Any) -> _Fronts:
     """Return the supernodal elimination tree of a unit lower triangle with sorted row indices."""
-    columns = lower.shape[0]
     bounds = _supernodes(lower)
     start = bounds[:-1]
     width = np.diff(bounds)
-    owner = np.repeat(np.arange(len(start)), width)
+    supernode_of_column = np.repeat(np.arange(len(start)), width)
 
-    # A front has the rows of its supernode's first column. List those of all fronts in one array.
-    # Entry k of that list is the matrix row `row[k]`, at `position[k]` in the front `supernode[k]`.
-    indptr = lower.indptr.astype(np.int64)
-    size = np.diff(indptr)[start]
-    key_start = np.concatenate([[0], np.cumsum(size)])
-    supernode = np.repeat(np.arange(len(start)), size)
-    position = np.arange(key_start[-1]) - key_start[supernode]
-    first_entry = indptr[start]  # Where each supernode's first column begins in `lower.indices`.
-    row = lower.indices[first_entry[supernode] + position].astype(np.int64)
-    key = supernode * columns + row
-
-    # The first row of R determines the parent, in whose front all rows of R are looked up.
-    has_parent = size > width
-    parent = np.full(len(start), -1, dtype=np.int64)
-    first_below = key_start[:-1] + width  # Where each front's rows R begin in `row`.
-    parent[has_parent] = owner[row[first_below[has_parent]]]
-    is_below = position >= width[supernode]
-    row_in_parent = np.full(len(row), -1, dtype=np.int64)
-    row_in_parent[is_below] = _row_positions(
-        key, key_start, columns, parent[supernode[is_below]], row[is_below]
+    # A front has the rows of its supernode's first column.
+    size = np.diff(lower.indptr.astype(np.int64))[start]
+    supernode, position, row = _list_front_rows(lower, start, size)
+    matrix_size = lower.shape[0]
+    rows = _FrontRows(
+        key=supernode * matrix_size + row, first_entry=_sums_before(size), matrix_size=matrix_size
     )
 
-    # Lay out the buffer of each level so that blocks of equal shape are adjacent. A block's offset
-    # is the number of entries before it in `order`, less the entries of all earlier levels.
+    # The first row of R determines the parent.
+    has_parent = size > width
+    first_entry_of_r = (rows.first_entry + width)[has_parent]
+    parent = np.full(len(start), -1, dtype=np.int64)
+    parent[has_parent] = supernode_of_column[row[first_entry_of_r]]
+
+    # Look up all rows of R in the parent's front.
+    is_in_r = position >= width[supernode]
+    row_in_parent = np.full(len(row), -1, dtype=np.int64)
+    row_in_parent[is_in_r] = rows.find(parent[supernode[is_in_r]], row[is_in_r])
+
+    # In this order, the blocks of equal shape are adjacent in the buffer of their level.
     depth = _depths(parent)
     order = np.lexsort((size, width, depth))
-    block_entries = (size * size)[order]
-    level_entries = np.bincount(depth, size * size).astype(np.int64)
-    level_start = np.concatenate([[0], np.cumsum(level_entries)[:-1]])
-    offset = np.empty(len(start), dtype=np.int64)
-    entries_before = np.cumsum(block_entries) - block_entries  # Counted over all levels.
-    offset[order] = entries_before - level_start[depth[order]]
+    offset, level_entries = _buffer_layout(size * size, depth, order)
 
     return _Fronts(
         start=start,
@@ -324,20 +335,46 @@ def _fronts(lower: Any) -> _Fronts:
         offset=offset,
         level_entries=level_entries,
         order=order,
-        owner=owner,
-        key_start=key_start[:-1],
-        key=key,
+        supernode_of_column=supernode_of_column,
+        rows=rows,
         row_in_parent=row_in_parent,
     )
 
 
-def _row_positions(
-    key: IntArray, key_start: IntArray, columns: int, supernode: IntArray, row: IntArray
-) -> IntArray:
-    """Return each row's position in the front of its supernode, or -1, by binary search."""
-    wanted = supernode * columns + row
-    index = np.minimum(np.searchsorted(key, wanted), len(key) - 1)
-    return np.where(key[index] == wanted, index - key_start[supernode], -1)
+def _sums_before(lengths: IntArray) -> IntArray:
+    """Return where consecutive blocks begin; the lengths [3, 1, 2] give [0, 3, 4]."""
+    return np.cumsum(lengths) - lengths
+
+
+def _list_front_rows(
+    lower: Any, start: IntArray, size: IntArray
+) -> tuple[IntArray, IntArray, IntArray]:
+    """Return the supernode, the position in the front, and the matrix row of all fronts' rows.
+
+    For example, the fronts {0, 2} and {1, 2} give [0, 0, 1, 1], [0, 1, 0, 1] and [0, 2, 1, 2].
+    """
+    supernode = np.repeat(np.arange(len(start)), size)
+    position = np.arange(len(supernode)) - _sums_before(size)[supernode]
+    column_begin = lower.indptr[start].astype(np.int64)
+    row = lower.indices[column_begin[supernode] + position].astype(np.int64)
+    return supernode, position, row
+
+
+def _buffer_layout(
+    block_length: IntArray, depth: IntArray, order: IntArray
+) -> tuple[IntArray, IntArray]:
+    """Return each block's offset in the buffer of its level, and the length of each buffer.
+
+    The blocks are stored in `order`, which sorts them by depth. For example, blocks of the lengths
+    9, 4 and 4 at the depths 0, 1 and 1 have the offsets 0, 0 and 4, in buffers of lengths 9 and 8.
+    """
+    level_length = np.bincount(depth, block_length).astype(np.int64)
+    before_level = _sums_before(level_length)
+    before_block = _sums_before(block_length[order])  # Over all levels.
+
+    offset = np.empty(len(order), dtype=np.int64)
+    offset[order] = before_block - before_level[depth[order]]
+    return offset, level_length
 
 
 def _depths(parent: IntArray) -> IntArray:

@@ -6,22 +6,12 @@ protocols thus depend on the periods, and both are chosen together by building t
 
 Demands share qubits best if their periods divide one another, so each trial takes all its periods
 from one *menu*. The menu with the base b has periods of b 2^i and 3 b 2^i slots; for example, base
-5 gives 5, 10, 15, 20, 30, 40, 60 and so on. An `AdmissionSearch` builds a timetable from one menu.
-
-A `Menus` object prepares these trials for a list of demands. It chooses the slot length, and finds
-each demand's range of useful periods. A demand that no protocol can serve, even alone in the
-network, is missing from its dictionary `ranges`.
-
-`fitted_timing` runs these stages, and keeps the best timetable if the time runs out:
-
-1. Search the first menu with simple protocols: shortest routes, and no distillation. Growing
-   batches of the demands come first, so that an early deadline still leaves a timetable.
-2. If a demand is rejected, widen the protocols to detours and distillation. Try periods that all
-   demands share, then the other menus, and improve the best timetables further.
-3. If one of only a few demands is still rejected, search again with a shorter slot.
+5 gives 5, 10, 15, 20, 30, 40, 60 and so on. `Menus` chooses the slot length and prepares the menus
+for a list of demands, and an `AdmissionSearch` builds a timetable from one menu. `fitted_timing`
+runs the trials in three stages.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, KeysView
 from heapq import nlargest
 from operator import attrgetter
 from typing import Literal, NamedTuple
@@ -43,8 +33,10 @@ from planner.solvers.entanglement_scheduling.search.timing.common_periods import
 )
 
 # All constants are tuning values.
-FIRST_BATCH, BATCH_GROWTH = 4, 2
-"""Demands of the first timetable, which no deadline interrupts, and the growth of later ones."""
+FIRST_BATCH = 4
+"""Demands of the first timetable, which no deadline interrupts."""
+BATCH_GROWTH = 2
+"""Factor by which each later batch of demands grows."""
 ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
 """Rounds of the admission search on each menu."""
 FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 20, 400
@@ -58,13 +50,16 @@ COMMON_ROUNDS = 40
 """Rounds of the admission search on each common period."""
 MAX_FITTED = 400
 """Limit on demands times menus in stage 2; the first menu is always tried."""
-REFINEMENT, MAX_REFINED = 10, 12
-"""Factor by which stage 3 shortens the slot, and the number of demands up to which it runs."""
+REFINEMENT = 10
+"""Factor by which stage 3 shortens the slot."""
+MAX_REFINED = 12
+"""Most demands for which stage 3 runs."""
 
 _BY_SCORE = attrgetter("score")
 """Orders searches by their admitted mandatory demands, and then by value."""
-_BY_RANK = attrgetter("rank")
-"""The same, with ties broken in favour of the exact search that follows."""
+_BY_SCORE_WITH_TIE_BREAK = attrgetter("rank")
+"""The same, but ties go to more demands with options, and then to fewer repetitions. Both help the
+exact search by CP-SAT, which later improves the timetable."""
 
 
 class Timing(NamedTuple):
@@ -77,25 +72,28 @@ class Timing(NamedTuple):
 
 
 class _Trials:
-    """The best timetables of the searches run so far."""
+    """The best timetables of the searches run so far.
+
+    `best` is the best search of a menu, and `best_common` the best in which all demands share one
+    period. The better of the two is the `winner`.
+    """
 
     def __init__(self, menus: Menus) -> None:
         self.best = AdmissionSearch(menus.view, {})
         self.best_common = self.best
-        """The best search in which all demands share one period."""
         self.common_edf: Timetable | None = None
 
     @property
     def winner(self) -> AdmissionSearch:
-        """The best of all searches. Mixed periods win a tie, as CP-SAT gains more in them."""
+        """The best of all searches. A menu wins a tie, as CP-SAT gains more in mixed periods."""
         return max(self.best, self.best_common, key=_BY_SCORE)
 
     def run(self, menus: Menus, base: int, rounds: int = 0) -> AdmissionSearch:
         """Search the menu of one base: by greedy insertion, and then for some rounds."""
-        options = {}
+        options = {}  # For each demand, the protocols and periods that it may use.
         search = None
         try:
-            for demand in menus.ranges:
+            for demand in _servable(menus):
                 options[demand] = menus.options(demand, base)
             search = AdmissionSearch(menus.view, options)
             if rounds:
@@ -104,7 +102,7 @@ class _Trials:
             # At a deadline, the demands whose options are known still give a timetable.
             if search is None:
                 search = AdmissionSearch(menus.view, options)
-            self.best = max(self.best, search, key=_BY_RANK)
+            self.best = max(self.best, search, key=_BY_SCORE_WITH_TIE_BREAK)
         return search
 
     def run_common(self, menus: Menus) -> None:
@@ -123,8 +121,8 @@ class _Trials:
         """
         searches: list[AdmissionSearch] = []
         bases = list(BASES)
-        for base in bases:  # The list grows while it is traversed.
-            if menus.ranges.keys() <= self.winner.placed.keys():  # Every servable demand is served.
+        for base in bases:  # `_queue_tailored_bases` extends the list while it is traversed.
+            if _servable(menus) <= self.winner.placed.keys():
                 return
 
             if first is not None and base == BASES[0]:
@@ -132,37 +130,35 @@ class _Trials:
             else:
                 search = self.run(menus, base, _rounds(menus))
             searches.append(search)
-            # Stop if one more menu would exceed the limit on the work.
-            if (len(searches) + 1) * len(menus.ranges) > MAX_FITTED:
-                break
 
-            # A demand has no option if none of this menu's periods suits it. Queue a menu whose
-            # base is derived from a period that does.
-            for demand in menus.ranges:
-                if demand not in search.options:
-                    tailored_base = menus.own_base(demand)
-                    if tailored_base not in bases:
-                        bases.append(tailored_base)
+            work_with_next_menu = (len(searches) + 1) * len(_servable(menus))
+            if work_with_next_menu > MAX_FITTED:
+                break
+            _queue_tailored_bases(bases, menus, search)
 
         self._intensify(menus, searches)
 
     def _intensify(self, menus: Menus, searches: list[AdmissionSearch]) -> None:
-        """Give the two best menus more rounds, or anneal the best if it admits many demands."""
-        leaders = nlargest(2, searches, key=_BY_SCORE)
-        if not suits_annealing(menus.view, leaders[0].placed):
-            rounds = min(FINAL_ROUNDS_PER_DEMAND * len(menus.ranges), MAX_FINAL_ROUNDS)
-            for leader in leaders:
-                leader.improve(rounds)
-                self.best = max(self.best, *searches, key=_BY_RANK)
+        """Improve the best searches further; annealing suits those that admit many demands."""
+        top_two = nlargest(2, searches, key=_BY_SCORE)
+        if not suits_annealing(menus.view, top_two[0].placed):
+            rounds = min(FINAL_ROUNDS_PER_DEMAND * len(_servable(menus)), MAX_FINAL_ROUNDS)
+            for search in top_two:
+                search.improve(rounds)
+                self.best = max(self.best, *searches, key=_BY_SCORE_WITH_TIE_BREAK)
 
-        # Annealing needs many admitted demands. If the winner has too few, still anneal the
-        # timetable in which all demands share one period.
-        best_mixed = max(leaders, key=_BY_RANK)
-        winner = max(best_mixed, self.best_common, key=_BY_SCORE)
-        if suits_annealing(menus.view, winner.placed):
-            self.anneal(winner)
-        elif suits_annealing(menus.view, self.best_common.placed, min_admitted=1):
-            # With one repetition per demand, annealing is quick, and gains more than CP-SAT.
+        self._anneal_best(menus.view, max(top_two, key=_BY_SCORE_WITH_TIE_BREAK))
+
+    def _anneal_best(self, view: View, menu_search: AdmissionSearch) -> None:
+        """Anneal the better of `menu_search` and `best_common`, or failing that the latter."""
+        better = max(menu_search, self.best_common, key=_BY_SCORE)
+        if suits_annealing(view, better.placed):
+            self.anneal(better)
+            return
+
+        # In a common period each demand runs only once. Annealing is then quick, and gains more
+        # than CP-SAT, so it is used even with few admitted demands.
+        if suits_annealing(view, self.best_common.placed, min_admitted=1):
             Annealing(self.best_common).run(ANNEALING_ROUNDS)
 
     def anneal(self, search: AdmissionSearch) -> None:
@@ -170,7 +166,7 @@ class _Trials:
         try:
             Annealing(search).run(ANNEALING_ROUNDS)
         finally:
-            self.best = max(self.best, search, key=_BY_RANK)
+            self.best = max(self.best, search, key=_BY_SCORE_WITH_TIE_BREAK)
 
     def refine(self, menus: Menus) -> None:
         """Search the standard menus again in a shorter slot, which wastes less time by rounding.
@@ -179,12 +175,26 @@ class _Trials:
         """
         before = self.best
         is_finer = menus.view.slot < before.view.slot
-        rounds = ROUNDS_PER_DEMAND * len(menus.ranges) if is_finer else 2 * MAX_FINAL_ROUNDS
+        rounds = ROUNDS_PER_DEMAND * len(_servable(menus)) if is_finer else 2 * MAX_FINAL_ROUNDS
         for base in BASES:
             self.run(menus, base, rounds)
 
         # The earlier timetable wins a tie.
         self.best = max(before, self.best, key=_BY_SCORE)
+
+
+def _servable(menus: Menus) -> KeysView[int]:
+    """Return the demands that some protocol can serve if they are alone in the network."""
+    return menus.ranges.keys()
+
+
+def _queue_tailored_bases(bases: list[int], menus: Menus, search: AdmissionSearch) -> None:
+    """Append to `bases` one that suits each demand for which the search's menu had no period."""
+    for demand in _servable(menus):
+        if demand not in search.options:
+            tailored_base = menus.own_base(demand)
+            if tailored_base not in bases:
+                bases.append(tailored_base)
 
 
 def _batches(demands: list[int], size: int) -> Iterator[list[int]]:
@@ -195,7 +205,7 @@ def _batches(demands: list[int], size: int) -> Iterator[list[int]]:
 
 
 def _rounds(menus: Menus) -> int:
-    return min(ROUNDS_PER_DEMAND * len(menus.ranges), MAX_ROUNDS)
+    return min(ROUNDS_PER_DEMAND * len(_servable(menus)), MAX_ROUNDS)
 
 
 def _screen(search: AdmissionSearch, rounds: int) -> None:
@@ -221,57 +231,67 @@ def _demand_order(view: View) -> list[int]:
     return [view.canonical_order[position] for position in positions]
 
 
+def _add_hard_demands(trials: _Trials, wide: Fields, order: list[int], simple_menus: Menus) -> None:
+    """Add growing batches of the demands that no simple protocol serves to the first menu."""
+    easy_demands = _servable(simple_menus)
+    hard_demands = [demand for demand in order if demand not in easy_demands]
+    for batch in _batches(hard_demands, 1):
+        if _servable(Menus(wide, batch)):
+            trials.run(Menus(wide, [*easy_demands, *batch]), BASES[0])
+
+
 def fitted_timing(instance: Fields) -> Timing:
-    """Return the best timing that is found before Ctrl-C or `protocols.time_limit` ends it."""
-    # Two copies of the instance: with simple protocols only, and with detours and distillation.
-    narrow = instance._with_chosen("protocols", widened=False)
+    """Return the best timing that is found before Ctrl-C or `protocols.time_limit` ends it.
+
+    1. Search the first menu with *simple* protocols: shortest routes, and no distillation. Growing
+       batches of the demands come first, so that an early deadline still leaves a timetable.
+    2. If a demand is rejected, allow *wide* protocols, with detours and distillation. Try periods
+       that all demands share, then the other menus, and improve the best timetables further.
+    3. If one of only a few demands is still rejected, search again with a shorter slot.
+    """
+    simple = instance._with_chosen("protocols", widened=False)
     wide = instance._with_chosen("protocols", widened=True)
-    # `is_wide` says whether the returned instance allows the latter.
-    is_wide = instance.protocols.widened
+    result_allows_wide = instance.protocols.widened
     stopped_by: Literal["time", "interrupt"] | None = None
 
     # Begin with the empty timetable, which has no demands.
-    trials = _Trials(Menus(narrow, ()))
+    trials = _Trials(Menus(simple, ()))
     order = _demand_order(trials.best.view)
     with stop_when(lambda: False):  # There must be some timetable, whatever the deadline.
-        trials.run(Menus(narrow, order[:FIRST_BATCH]), BASES[0])
+        trials.run(Menus(simple, order[:FIRST_BATCH]), BASES[0])
 
     try:
         # Stage 1.
         for batch in _batches(order, BATCH_GROWTH * FIRST_BATCH):
-            trials.run(Menus(narrow, batch), BASES[0])
-        simple = Menus(narrow, order)
-        first = trials.run(simple, BASES[0], _rounds(simple))
+            trials.run(Menus(simple, batch), BASES[0])
+        simple_menus = Menus(simple, order)
+        first_search = trials.run(simple_menus, BASES[0], _rounds(simple_menus))
 
         if len(trials.best.placed) < len(order):
-            # Stage 2. The demands that no simple protocol serves are added in batches too.
-            unservable = [j for j in order if j not in simple.ranges]
-            # Skip a batch if even the wider protocols serve none of its demands.
-            for batch in _batches(unservable, 1):
-                if Menus(wide, batch).ranges:
-                    trials.run(Menus(wide, [*simple.ranges, *batch]), BASES[0])
+            # Stage 2.
+            _add_hard_demands(trials, wide, order, simple_menus)
+            wide_menus = Menus(wide, order)
+            trials.run_common(wide_menus)
 
-            widened = Menus(wide, order)
-            trials.run_common(widened)
-            # `samples` counts the sampled protocols that reach their demand's rate. If widening has
-            # added none, the simple menus suffice, and the search of the first one is reused.
-            has_new_protocols = widened.samples > simple.samples
+            # `samples` counts the sampled protocols that reach their demand's rate.
+            has_new_protocols = wide_menus.samples > simple_menus.samples
             if has_new_protocols:
-                trials.run_menus(widened, None)
+                trials.run_menus(wide_menus, first=None)
             else:
-                trials.run_menus(simple, first)
-            is_wide = True  # The exact search may gain from candidates that this one did not use.
+                trials.run_menus(simple_menus, first=first_search)
+            result_allows_wide = True  # CP-SAT may gain from protocols that no trial has used.
 
             # Stage 3.
-            if len(trials.winner.placed) < len(widened.ranges) <= MAX_REFINED:
-                trials.refine(Menus(wide, widened.ranges, REFINEMENT))
+            servable = _servable(wide_menus)
+            if len(trials.winner.placed) < len(servable) <= MAX_REFINED:
+                trials.refine(Menus(wide, servable, REFINEMENT))
     except StoppedError:
         stopped_by = "time"
     except KeyboardInterrupt:
         stopped_by = "interrupt"
 
     best = trials.winner.timetable()
-    if is_wide:
+    if result_allows_wide:
         best = best._replace(instance=best.instance._with_chosen("protocols", widened=True))
     return Timing(best, trials.common_edf, stopped_by)
 
