@@ -90,9 +90,8 @@ class Labels:
         unfolded_number = leaf_copies(topology)  # [plane, leaf]
         planes = len(unfolded_number)
         names = _in_each_plane(self.ends, planes)  # [plane, leaf], flattened.
-        self.ends = Naming(
-            [names[index] for index in np.argsort(unfolded_number, axis=None)], "leaf"
-        )
+        order = np.argsort(unfolded_number, axis=None)
+        self.ends = Naming([names[index] for index in order], "leaf")
         self.hosts = Naming(_in_each_plane(self.hosts, planes), "host")
 
     def spine_above(self, leaf: int, spine: int) -> str:
@@ -183,12 +182,13 @@ class Labels:
         pod_count = len(routes.tiers[_CORE_UP])
         first_leaf = pod * routes.fabric.leaves // pod_count
         plane = self._spine_plane(routes.fabric, first_leaf, lane)
-        return plane + self._pod(pod) + self.spines[
-            spine
-        ], f"{plane}{self.spines[spine]}/core{core}"
+        spine_name = plane + self._pod(pod) + self.spines[spine]
+        core_name = f"{plane}{self.spines[spine]}/core{core}"
+        return spine_name, core_name
 
     def _spine_plane(self, fabric: Fabric, leaf: int, lane: int) -> str:
         """Return the plane prefix of the spines above a leaf; empty unless planes are separate."""
+        # The planes are either lanes or unfolded, so at most one of the two prefixes is not empty.
         lanes_are_separate_planes = fabric.keeps_lane
         lane_prefix = _plane_of_lane(fabric, lane) if lanes_are_separate_planes else ""
         return lane_prefix + self._unfolded_plane(leaf)
@@ -240,7 +240,7 @@ class Labels:
 def _plane_of_lane(fabric: Fabric, lane: int) -> str:
     """Return the prefix of a lane's plane, or nothing if the lanes are plain parallel links.
 
-    If the plan chooses each flow's port, the arrays hold the planes as lanes instead of unfolded.
+    If the plan chooses each flow's port, the planes are not unfolded: each is one lane.
     """
     lanes_are_planes = fabric.port is not None
     return f"plane{lane}/" if lanes_are_planes else ""

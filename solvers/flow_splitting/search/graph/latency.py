@@ -77,7 +77,7 @@ def minimise_latency(state: GraphState) -> None:
             state.backends |= master.backends
 
     # Local search takes over if the LP does not apply, or has given no plan.
-    if state.solution is plan:
+    if state.best is plan:
         ideal_paths = commodities.first_paths.take(commodity_of_subflow)
         improved_plan = _LocalSearch(state, plan, costs).improve(ideal_paths)
         _replace_plan(state, improved_plan, state.objective)
@@ -114,7 +114,7 @@ def _replace_plan(state: GraphState, plan: ExplicitPathsPlan, max_utilisation: f
     """Make a plan the best one if it keeps the utilisation, even if it has more subflows."""
     plan_utilisation = utilisation(state.network, plan)
     if plan_utilisation <= max_utilisation * _ACCEPTED_SLACK:
-        state.solution = plan
+        state.solution = plan  # `state.best` returns this.
         state.objective = plan_utilisation
         state.solutions_found += 1
 
@@ -220,9 +220,8 @@ class _LocalSearch:
                 gain = -np.inf
                 break
             self._put(subflow, new_path)
-            gain += size[subflow] * (
-                self._unit_cost[old_path].sum() - self._unit_cost[new_path].sum()
-            )
+            saving = self._unit_cost[old_path].sum() - self._unit_cost[new_path].sum()
+            gain += size[subflow] * saving
 
         gain += EXCESS_COST * (old_excess - self._excess().sum())
         if gain > size[subflows].max() * MIN_DETOUR:

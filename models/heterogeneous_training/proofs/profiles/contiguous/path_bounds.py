@@ -169,11 +169,11 @@ class OverlappingPaths:
     ) -> tuple[FloatArray, FloatArray]:
         """Return the chains with one and two full trips from `stage`, without the later stages.
 
-        Both leave out passes of the chain through `all_passes` of the stage:
+        The chain `all_passes` has m forward and m backward passes. Each trip bypasses some of them:
 
         1. While the first micro-batch is on its trip, the stage runs w - 1 other forward passes.
-        2. While the last one is on its trip, the stage runs w - 1 other backward passes. A chain
-           can make this trip as well only if it begins after the first, that is, if w < m.
+        2. While the last one is on its trip, the stage runs w - 1 other backward passes. This trip
+           follows the first only if w < m.
         """
         in_flight = np.minimum(self.stage_count - stage + candidates.extra_warmup, self.batches)
         one_trip = all_passes - (in_flight - 1) * candidates.forward
