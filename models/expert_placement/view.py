@@ -4,13 +4,8 @@
 layers of E experts, and G working GPUs with c *slots* in each layer. Failed GPUs are left out of
 all arrays. A placement is an array [L, G, c] of expert ids, with -1 for an empty slot.
 
-An expert in several slots has *replicas*. A *replica rule* is an engine's way of dividing tokens
-among them. A *move* copies an expert to a GPU that does not hold it in the current placement. A
-*step* is one batch or time window of the recorded routing. A *pin* ties an expert to some GPUs.
-
-The field `split` says how replicas share tokens: equally (`even`), as the plan chooses (`uneven`),
-or by the rule of SGLang (`nearest`) or of vLLM-Ascend (`by_rank`). `fields.balances` is true if the
-objective is a peak load, and false if it measures traffic.
+An expert in several slots has *replicas*. The objective is either a peak load of the GPUs, in which
+case `fields.balances` is true, or a measure of the traffic between them.
 """
 
 import functools
@@ -47,7 +42,7 @@ class View:
     model: Model
     """The model, with sizes completed from the catalog and the workload."""
     profile: Routing
-    """The routing that is planned on."""
+    """The recorded routing that is planned on. It consists of *steps*: batches or time windows."""
     evaluation: Routing | None
     """The held-out routing, if any."""
     layers: int
@@ -65,11 +60,11 @@ class View:
     distance: FloatArray
     """[G, G] cost of sending a token from one GPU to another."""
     groups: int
-    """The number of expert groups if each must stay on one node, and otherwise 0."""
+    """The number of expert groups if the plan must keep each on one node, and otherwise 0."""
     current: IntArray | None
     """[L, G, any number of slots]: the current placement, if the instance gives one."""
     allowed: BoolArray | None
-    """[L, G, E]: whether `pin` lets a GPU hold an expert; `None` without pins."""
+    """[L, G, E]: whether the user's *pins* let a GPU hold an expert; `None` without pins."""
     notes: tuple[str, ...]
     """Remarks for the user on how the recording was read."""
     trial: "View | None" = None
@@ -94,24 +89,18 @@ class View:
         """Slots of a layer, G x c."""
         return self.gpus * self.slots
 
-    def rule_of(self, split: Split) -> ReplicaRule | None:
-        """Return the replica rule for a value of `split`; `None` for `even` and `uneven`."""
-        if split == "nearest":
-            return Nearest(ranks=self.gpus, node=self.node)
-        if split == "by_rank":
-            degree = self.fields.topology.tensor_parallel
-            return ByRank(ranks=self.gpus, node=self.node, tensor_parallel=degree)
-        return None
-
     @property
     def node_groups(self) -> int:
-        """The number of expert groups if they divide over several equal nodes, and otherwise 0."""
-        # Unlike `self.groups`, this does not depend on whether `limits.groups_on_nodes` is set.
-        groups = self.model.groups or 1
+        """The number of expert groups if they could be kept on nodes, and otherwise 0.
+
+        That takes several nodes of equal size, and groups that divide evenly. It says what is
+        possible, whereas `groups` says what the instance requires.
+        """
+        group_count = self.model.groups or 1
         has_equal_nodes = np.ptp(np.bincount(self.node)) == 0
-        groups_divide = groups % self.nodes == 0 and self.experts % groups == 0
+        groups_divide = group_count % self.nodes == 0 and self.experts % group_count == 0
         if self.nodes > 1 and has_equal_nodes and groups_divide:
-            return groups
+            return group_count
         return 0
 
     @property
@@ -119,19 +108,36 @@ class View:
         """Whether some expert is in several slots."""
         return self.fills_slots and self.width > self.experts
 
+    def rule_of(self, split: Split) -> ReplicaRule | None:
+        """Return the *replica rule* by which a serving engine divides tokens among replicas.
+
+        SGLang's rule is `nearest`, and vLLM-Ascend's is `by_rank`. The other values of `split` have
+        no rule: replicas take equal shares (`even`), or those that the plan chooses (`uneven`).
+        """
+        if split == "nearest":
+            return Nearest(ranks=self.gpus, node=self.node)
+        if split == "by_rank":
+            degree = self.fields.topology.tensor_parallel
+            return ByRank(ranks=self.gpus, node=self.node, tensor_parallel=degree)
+        return None
+
     @functools.cached_property
     def rule(self) -> ReplicaRule | None:
-        """The replica rule that plans are evaluated under; `None` without one or any replicas."""
+        """The instance's replica rule; `None` if it has no rule, or no replicas."""
         return self.rule_of(self.fields.split) if self.has_replicas else None
 
     @property
     def planning_rule(self) -> ReplicaRule | None:
-        """The `rule` that searches must respect; `None` if it always gives equal shares."""
-        # `nearest` splits evenly if an expert's replicas are on different GPUs of one node.
-        on_one_node = self.nodes == 1 or self.groups > 0
-        if self.fields.split == "nearest" and on_one_node and self.fields.limits.distinct_gpus:
-            return None
+        """The instance's replica rule, or `None` if searches may assume equal shares instead."""
+        if self.fields.split == "nearest" and self._keeps_replicas_apart_on_one_node:
+            return None  # `nearest` gives such replicas equal shares.
         return self.rule
+
+    @property
+    def _keeps_replicas_apart_on_one_node(self) -> bool:
+        """Whether the limits put all replicas of an expert on different GPUs of the same node."""
+        on_one_node = self.nodes == 1 or self.groups > 0
+        return on_one_node and self.fields.limits.distinct_gpus
 
     @property
     def splits_evenly(self) -> bool:
@@ -140,17 +146,19 @@ class View:
 
     @functools.cached_property
     def price(self) -> float:
-        """The penalty that the objective adds for each move."""
+        """The objective's penalty for a *move*: copying an expert to a GPU that now lacks it."""
         migration = self.fields.migration
         if migration is None:
             return 0.0
 
-        # A relative price is a share of a GPU's mean load in a layer.
-        if migration.relative_price and self.fields.balances and not migration.price:
-            mean_load = self.profile.weights.sum() / self.layers / self.speed.sum()
-            # Two significant digits keep the integer coefficients of the CP model small.
-            return float(f"{migration.relative_price * mean_load:.2g}")
-        return migration.price
+        # An absolute price takes precedence, and only a load objective can have a relative one.
+        if migration.price or not self.fields.balances or not migration.relative_price:
+            return migration.price
+
+        # A relative price is a share of a GPU's mean load in a layer. It is rounded to two
+        # significant digits, which keeps the integer coefficients of the CP model small.
+        mean_load = self.profile.weights.sum() / self.layers / self.speed.sum()
+        return float(f"{migration.relative_price * mean_load:.2g}")
 
     @property
     def counts_moves(self) -> bool:
@@ -164,13 +172,13 @@ class View:
 
     @property
     def can_steady(self) -> bool:
-        """Whether the option `steady` applies, which also lowers the peaks of the single steps."""
-        # `steady` gives up a little of the objective `load` to suit future traffic. It judges that
-        # from the variation between the recorded steps, so it needs three records or more. These
-        # are steps, or the tokens of a trace.
-        if self.fields.objective != "load" or self.fields.split == "uneven":
+        """Whether the option `steady` applies, which trades a little `load` for steadier steps."""
+        if self.fields.objective != "load" or self.fields.split == "uneven" or self.counts_moves:
             return False
-        return not self.counts_moves and len(self.profile.records) > 2
+
+        # The option judges future traffic from the variation between the recorded steps (or the
+        # tokens of a trace), so it needs at least three.
+        return len(self.profile.records) > 2
 
     @property
     def is_uniform(self) -> bool:
@@ -235,7 +243,10 @@ class View:
         attention_gpus = self.fields.topology.attention_gpus
         if attention_gpus is not None:
             return np.searchsorted(self.working, attention_gpus)
-        return np.minimum(np.arange(self.layers + 1) * self.gpus // self.layers, self.gpus - 1)
+
+        # With 4 layers on 2 GPUs, for example, the result is [0, 0, 1, 1, 1].
+        in_order = np.arange(self.layers + 1) * self.gpus // self.layers
+        return np.minimum(in_order, self.gpus - 1)
 
     @property
     def detour(self) -> FloatArray:
@@ -272,23 +283,27 @@ class View:
 
     def _are_interchangeable(self, one: int, other: int) -> bool:
         """Return whether two GPUs have the same speed, pins and role in the objective."""
-        fields = self.fields
-        # Under `distance`, a GPU's cost depends on where it is relative to the attention GPUs, and
-        # no two GPUs are treated as interchangeable.
-        if self.speed[one] != self.speed[other] or fields.objective == "distance":
+        if self.fields.objective == "distance":
+            return False  # A GPU's cost depends on where it is relative to the attention GPUs.
+        if self.speed[one] != self.speed[other]:
             return False
         if self.allowed is not None and (self.allowed[:, one] != self.allowed[:, other]).any():
             return False
 
         same_node = bool(self.node[one] == self.node[other])
-        if fields.balances:
-            # A GPU's node affects the loads only if groups must stay on nodes, or if the replica
-            # rule prefers a replica on the sender's node.
-            return same_node or not (self.groups or isinstance(self.planning_rule, Nearest))
-        if fields.objective == "fan_out":
-            return same_node or fields.runtime_model != "hierarchical"
+        if self.fields.balances:
+            return same_node or not self._nodes_affect_loads()
+        if self.fields.objective == "fan_out":
+            counts_nodes = self.fields.runtime_model == "hierarchical"
+            return same_node or not counts_nodes
+        return self._swap_keeps_distances(one, other)
 
-        # For traffic between layers, swapping the two GPUs must leave all distances unchanged.
+    def _nodes_affect_loads(self) -> bool:
+        """Return whether groups must stay on nodes, or tokens prefer a replica on their node."""
+        return bool(self.groups) or isinstance(self.planning_rule, Nearest)
+
+    def _swap_keeps_distances(self, one: int, other: int) -> bool:
+        """Return whether `distance` stays the same if two GPUs exchange their numbers."""
         swap = np.arange(self.gpus)
         swap[[one, other]] = other, one
         return bool(
@@ -308,7 +323,6 @@ def holdings(placed: IntArray, experts: int) -> BoolArray:
 def compile_view(fields: Fields) -> View:
     """Return the view of fields that have passed `find_issues`; raises `InvalidFieldError`."""
     topology = fields.topology
-    limits = fields.limits
 
     # The recording determines the numbers of layers and experts.
     model = fields.model.completed()
@@ -319,25 +333,12 @@ def compile_view(fields: Fields) -> View:
 
     # Number the nodes consecutively, leaving out those without a working GPU.
     working = np.setdiff1d(np.arange(topology.gpus), topology.failed_gpus)
-    _, node = np.unique(working // (topology.gpus // topology.nodes), return_inverse=True)
-
-    # As in EPLB, groups stay on nodes only if they divide evenly over nodes of equal size.
-    groups = 0
-    if limits.groups_on_nodes and model.groups:
-        node_sizes = np.bincount(node)
-        if model.groups % len(node_sizes) == 0 and np.ptp(node_sizes) == 0:
-            groups = model.groups
-
-    # `slots_per_gpu` takes precedence. Otherwise the experts and their redundant copies are spread
-    # over all GPUs, failed ones included, so that a failure does not change the slots of the
-    # others. `extra_slots` applies only without `redundant_experts`.
-    needed_slots = experts + (limits.redundant_experts or 0)
-    extra_slots = limits.extra_slots if limits.redundant_experts is None else 0
-    slots = limits.slots_per_gpu or (math.ceil(needed_slots / topology.gpus) + extra_slots)
+    gpus_per_node = topology.gpus // topology.nodes
+    _, node = np.unique(working // gpus_per_node, return_inverse=True)
 
     # A load objective fills all spare slots with replicas. A traffic objective leaves them empty,
     # unless the instance asks for redundant experts.
-    fills_slots = fields.balances or needed_slots > experts
+    fills_slots = fields.balances or (fields.limits.redundant_experts or 0) > 0
 
     view = View(
         fields=fields,
@@ -346,13 +347,13 @@ def compile_view(fields: Fields) -> View:
         evaluation=None,
         layers=layers,
         experts=experts,
-        slots=slots,
+        slots=_slots_per_gpu(fields, experts),
         fills_slots=fills_slots,
         working=working,
         node=node,
         speed=np.array(topology.speeds or [1.0] * topology.gpus)[working],
         distance=_distance_matrix(fields, working, node),
-        groups=groups,
+        groups=_groups_kept_on_nodes(fields, model, node),
         current=_current_placement(fields, model, experts, working),
         allowed=allowed_gpus(fields, layers, experts, working),
         notes=tuple(notes),
@@ -365,6 +366,31 @@ def compile_view(fields: Fields) -> View:
     if fields.objective == "step_load":
         return replace(view, trial=split_view)
     return split_view
+
+
+def _slots_per_gpu(fields: Fields, experts: int) -> int:
+    """Return c, the slots of a GPU in a layer, from the first of three limits that is set."""
+    limits = fields.limits
+    if limits.slots_per_gpu:
+        return limits.slots_per_gpu
+
+    # Failed GPUs count here, so that a failure does not change the slots of the others.
+    all_gpus = fields.topology.gpus
+    if limits.redundant_experts is not None:
+        return math.ceil((experts + limits.redundant_experts) / all_gpus)
+    return math.ceil(experts / all_gpus) + limits.extra_slots
+
+
+def _groups_kept_on_nodes(fields: Fields, model: Model, node: IntArray) -> int:
+    """Return the number of expert groups if the plan must keep each on one node, or else 0."""
+    if not fields.limits.groups_on_nodes or not model.groups:
+        return 0
+
+    # As in EPLB, the limit applies only if the groups divide evenly over nodes of equal size.
+    node_sizes = np.bincount(node)
+    if model.groups % len(node_sizes) == 0 and np.ptp(node_sizes) == 0:
+        return model.groups
+    return 0
 
 
 def _distance_matrix(fields: Fields, working: IntArray, node: IntArray) -> FloatArray:

@@ -62,36 +62,28 @@ def tabu_search(
         The source of random numbers, and the run that tells the search when to stop.
     """
     experts = view.width
-    trace = view.profile.records[:, layer]
-    stride = -(-len(trace) // MAX_TOKENS)
-    # `sample` [tokens, k] is padded with -1, and `tokens` is the same with the padding expert n.
-    sample = trace[::stride].astype(np.int64)
-    tokens = np.where(sample < 0, experts, sample)
-    is_chosen = np.ascontiguousarray(holdings(sample, experts).T)  # [n, tokens]
+    tokens = _sample_tokens(view, layer)
+    is_chosen = np.ascontiguousarray(holdings(tokens, experts).T)  # [n, tokens]
 
-    # The search begins at the best of the new, clustered starts, even if `gpu_of` is better, so
-    # that a repeated call explores other solutions. `gpu_of` still competes for the result.
-    starts = [gpu_of, *_clustered_starts(view, sample, cap, allowed, rng)]
-    costs = [_fan_out(view, sample, start) for start in starts]
-    start_index = 1 + int(np.argmin(costs[1:])) if len(starts) > 1 else 0
-    current = starts[start_index].copy()
-    best = starts[int(np.argmin(costs))].copy()
-    cost_above_best = costs[start_index] - min(costs)
+    clustered = _clustered_starts(view, tokens, cap, allowed, rng)
+    current, best, cost_above_best = _choose_start(view, tokens, gpu_of, clustered)
 
+    # The tables cannot be indexed by the padding -1, so they get the expert n in its place.
+    table_tokens = np.where(tokens < 0, experts, tokens)
     levels = []
     for level_cost, part_of_gpu in view.fan_out_levels:
         tables = _GainTables(level_cost, part_of_gpu, experts)
-        tables.count_tokens(tokens, current, sign=1)
+        tables.count_tokens(table_tokens, current, sign=1)
         levels.append(tables)
 
     tabu_until = np.zeros(experts)
     for step in range(steps):
-        change = np.sum([tables.swap_changes(current) for tables in levels], axis=0)
+        change = np.sum([tables.swap_changes(current) for tables in levels], axis=0)  # [n, n]
 
-        # Aspiration: a tabu swap is allowed if it gives a new best solution.
+        # A swap with a tabu expert is barred unless it gives a new best solution (aspiration).
         is_tabu = tabu_until > step
         is_barred = (is_tabu[:, None] | is_tabu) & (change + cost_above_best >= 0)
-        is_barred |= current[:, None] == current
+        is_barred |= current[:, None] == current  # Both experts are on the same GPU.
         if allowed is not None:
             is_barred |= ~may_swap(allowed, current)
         if cap is not None:
@@ -105,14 +97,16 @@ def tabu_search(
         # Make the swap, and recount the tokens that choose either expert.
         previous = current.copy()
         current[first], current[second] = current[second], current[first]
-        affected = tokens[is_chosen[first] | is_chosen[second]]
+        affected = table_tokens[is_chosen[first] | is_chosen[second]]
         for tables in levels:
             if tables.part_of_gpu[current[first]] != tables.part_of_gpu[current[second]]:
                 tables.count_tokens(affected, previous, sign=-1)
                 tables.count_tokens(affected, current, sign=1)
 
         # Each expert stays tabu for a random number of steps, from 1 to n / 4.
-        tabu_until[[first, second]] = step + 2 + rng.integers(max(experts // 4, 1), size=2)
+        tenure = 1 + rng.integers(max(experts // 4, 1), size=2)
+        tabu_until[[first, second]] = step + 1 + tenure
+
         cost_above_best += change[first, second]
         if cost_above_best < 0:
             best = current.copy()
@@ -120,17 +114,44 @@ def tabu_search(
     return best
 
 
-def _fan_out(view: View, sample: IntArray, gpu_of: IntArray) -> float:
-    """Return the objective for the tokens of `sample` [tokens, k]."""
+def _sample_tokens(view: View, layer: int) -> IntArray:
+    """Return the experts [tokens, k] of evenly spaced tokens; -1 pads a token with fewer than k."""
+    trace = view.profile.records[:, layer]
+    stride = -(-len(trace) // MAX_TOKENS)  # The quotient, rounded up.
+    return trace[::stride].astype(np.int64)
+
+
+def _choose_start(
+    view: View, tokens: IntArray, given: IntArray, clustered: list[IntArray]
+) -> tuple[IntArray, IntArray, float]:
+    """Return the assignment to start from, the best one so far, and how much more the first costs.
+
+    The start is the best `clustered` assignment even if `given` is better, so that a repeated
+    search explores other solutions.
+    """
+    if not clustered:
+        return given.copy(), given.copy(), 0.0
+
+    given_cost = _fan_out(view, tokens, given)
+    costs = [_fan_out(view, tokens, assignment) for assignment in clustered]
+    start = clustered[int(np.argmin(costs))]
+    start_cost = min(costs)
+    if given_cost <= start_cost:
+        return start.copy(), given.copy(), start_cost - given_cost
+    return start.copy(), start.copy(), 0.0
+
+
+def _fan_out(view: View, tokens: IntArray, gpu_of: IntArray) -> float:
+    """Return the objective for some `tokens` [m, k]."""
     total = 0.0
     for level_cost, part_of_gpu in view.fan_out_levels:
-        total += level_cost * tokens_reaching(sample, part_of_gpu[gpu_of]).sum()
+        total += level_cost * tokens_reaching(tokens, part_of_gpu[gpu_of]).sum()
     return total
 
 
 def _clustered_starts(
     view: View,
-    sample: IntArray,
+    tokens: IntArray,
     cap: LoadCap | None,
     allowed: BoolArray | None,
     rng: np.random.Generator,
@@ -142,7 +163,7 @@ def _clustered_starts(
     """
     # `together` [n, n] counts the tokens that choose two different experts, and `saving` [G, G] is
     # what such a token saves if these experts are on two given GPUs.
-    together = pair_counts(sample, sample, view.width)
+    together = pair_counts(tokens, tokens, view.width)
     np.fill_diagonal(together, 0.0)
     saving = np.zeros((view.gpus, view.gpus))
     for level_cost, part_of_gpu in view.fan_out_levels:
@@ -150,7 +171,8 @@ def _clustered_starts(
 
     starts = []
     for _ in range(CLUSTERED_STARTS):
-        # Each sweep goes half of the way to the new probabilities [n, G].
+        # Under the probabilities `soft` [n, G], an expert's cost on a GPU is minus its expected
+        # saving there. Each sweep goes half of the way to the probabilities that these costs give.
         soft = rng.dirichlet(np.ones(view.gpus), view.width)
         costs = -(together @ soft) @ saving
         for sharpness in SHARPNESS_SCHEDULE:
@@ -178,8 +200,8 @@ class _GainTables:
     reaching
         [n + 1, parts + 1]: entry [e, p] counts the tokens that choose e and reach part p.
     alone
-        [n + 1, n + 1]: entry [e, f] counts the tokens that choose e and f, and no other expert in
-        the part of e. The diagonal so counts all tokens that reach the part of e only because of e.
+        [n + 1, n + 1]: entry [e, f] counts the tokens that choose both e and f, and for which e is
+        the only expert in its part. Entry [e, e] counts all tokens for which e is alone there.
     """
 
     def __init__(self, level_cost: float, part_of_gpu: IntArray, experts: int) -> None:
@@ -190,31 +212,46 @@ class _GainTables:
         self.alone = np.zeros((experts + 1, experts + 1))
 
     def count_tokens(self, tokens: IntArray, gpu_of: IntArray, sign: int) -> None:
-        """Add `tokens` [m, k] to the tables if `sign` is 1, or remove them if it is -1."""
-        experts, parts = self.reaching.shape
-        part_of_choice = np.append(self.part_of_gpu[gpu_of], self._padding_part)[tokens]
+        """Add `tokens` [m, k] to the tables if `sign` is 1, or remove them if it is -1.
 
-        # With one bin for each token and part, `occupancy` counts a token's experts in a part.
-        bins = part_of_choice + parts * np.arange(len(tokens))[:, None]
-        occupancy = np.bincount(bins.ravel())
+        For example, take a token with the experts [0, 1, 2] in the parts [5, 5, 6]. It counts in
+        `reaching[e, 5]` and `reaching[e, 6]` for each of its experts e. Only expert 2 is alone in
+        its part, so the token also counts in `alone[2, e]` for each e.
+        """
+        experts, parts = self.reaching.shape  # Both include the padding.
+        part_of_expert = np.append(self.part_of_gpu[gpu_of], self._padding_part)
 
-        token, reached_part = np.divmod(np.flatnonzero(occupancy), parts)
+        # Count each token's experts in each part. The bin of the two is token * parts + part.
+        bin_of_choice = part_of_expert[tokens] + parts * np.arange(len(tokens))[:, None]  # [m, k]
+        experts_in_bin = np.bincount(bin_of_choice.ravel())
+
+        # For each part that a token reaches, count [each of its experts, that part].
+        token, reached_part = np.divmod(np.flatnonzero(experts_in_bin), parts)
         _increment(self.reaching, tokens[token] * parts + reached_part[:, None], sign)
 
-        token, lone_choice = np.nonzero(occupancy[bins] == 1)
-        _increment(self.alone, tokens[token, lone_choice, None] * experts + tokens[token], sign)
+        # For each expert that is alone in a token's bin, count [that expert, each of the token's].
+        token, choice = np.nonzero(experts_in_bin[bin_of_choice] == 1)
+        lone_expert = tokens[token, choice, None]
+        _increment(self.alone, lone_expert * experts + tokens[token], sign)
 
     def swap_changes(self, gpu_of: IntArray) -> FloatArray:
-        """Return [n, n]: the change in this level's cost if two experts change places."""
+        """Return [n, n]: the change in this level's cost if two experts e and f change places.
+
+        Let e move from part p to part q, and f the other way.
+
+        1. All tokens of e reach p, so there are reaching[e, p] of them.
+        2. Of these, reaching[e, p] - reaching[e, q] do not reach q yet, and will after the swap.
+        3. The alone[e, e] tokens that reach p only through e stop reaching it, except for the
+           alone[e, f] among them that also choose f.
+        4. The same holds with e and f exchanged.
+        """
         part_of_expert = self.part_of_gpu[gpu_of]
 
-        # An expert e adds its new part p for those of its tokens that do not yet reach p. All its
-        # tokens reach its old part, so their number is reaching[e, old part] - reaching[e, p]. This
-        # is the rise of the linear cost `-reaching`, which `swap_costs` sums over both experts.
+        # Step 2 for both experts. Given costs[e, p], `swap_costs` returns
+        # (costs[e, q] - costs[e, p]) + (costs[f, p] - costs[f, q]).
         newly_reached = swap_costs(-self.reaching[:-1], part_of_expert)
 
-        # It removes its old part for the tokens with which it was alone there, unless they also
-        # choose the expert that replaces it.
+        # Step 3 for e; its transpose is the same for f.
         alone = self.alone[:-1, :-1]
         no_longer_reached = alone.diagonal()[:, None] - alone
 
@@ -224,5 +261,8 @@ class _GainTables:
 
 
 def _increment(table: FloatArray, flat_indices: IntArray, amount: int) -> None:
-    """Add `amount` to an entry of `table` for each time that it occurs in `flat_indices`."""
+    """Add `amount` to an entry of `table` for each time that it occurs in `flat_indices`.
+
+    The flat index of an entry is its row times the number of columns, plus its column.
+    """
     table += amount * np.bincount(flat_indices.ravel(), minlength=table.size).reshape(table.shape)

@@ -7,20 +7,15 @@ The method places the experts of L layers on G GPUs with c slots per layer, for 
   all layers, and then spectral and semidefinite bounds.
 - `fan_out` counts the GPUs or nodes that a token reaches. It gets a tabu search in each layer.
 
-If a time limit leaves time after that, the search continues.
-
-The searches place every expert exactly once. Their solution `gpu_of` [L, experts] gives the GPU of
-each expert, and a dummy expert without tokens stands for each empty slot. `_full_placement` turns
-it into the placement [L, G, c], which holds the expert in each slot, and greedily adds replicas if
-the instance asks for them (`view.fills_slots`).
-
-There are two optional constraints: *pins* (`view.allowed`) restrict experts to some GPUs, and the
-*load cap* limits the tokens of a GPU.
+The searches place every expert exactly once: `gpu_of` [L, experts] gives the GPU of each. A dummy
+expert without tokens stands for each empty slot. There are two optional constraints: *pins*
+restrict experts to some GPUs, and the *load cap* limits the tokens of a GPU.
 
 The constants are tuning values.
 """
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
 import numpy as np
@@ -34,7 +29,7 @@ from planner.models.expert_placement.proofs.locality import fan_out_bound, level
 from planner.models.expert_placement.proofs.peaks import peak_bounds, slot_weights
 from planner.models.expert_placement.proofs.pinned import pin_shortage
 from planner.models.expert_placement.view import BoolArray, View, holdings
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.expert_placement.common.answers import (
     answer_of,
     bool_option,
@@ -78,6 +73,8 @@ TABU_STEPS = 4000
 MAX_STALE_SWEEPS = 5
 """Sweeps over all layers without a gain after which the search for `fan_out` ends."""
 
+_HALF_LAST_DECIMAL = 5e-06
+"""Added to a number that is printed with five decimals, so that it is rounded up."""
 _DENOISED_NOTE = (
     "The recorded counts were smoothed, so that the plan suits unseen tokens. The option "
     "`shrinkage=false` fits the recorded tokens more closely."
@@ -99,9 +96,11 @@ def solve(view: View, run: Run) -> Answer:
         gpu_of = start_or_failure
         caps = _load_caps(view, allowed)
     elif allowed is not None:
+        # With zero costs, this finds any assignment that satisfies the pins.
         gpu_of = np.array([balanced_assignment(np.zeros(pins.shape), pins) for pins in allowed])
     else:
-        gpu_of = np.tile(np.arange(unreplicated.width) // unreplicated.slots, (view.layers, 1))
+        contiguous = np.arange(unreplicated.width) // unreplicated.slots  # Such as [0, 0, 1, 1].
+        gpu_of = np.tile(contiguous, (view.layers, 1))
 
     if view.fields.objective == "fan_out":
         return _solve_fan_out(view, gpu_of, caps, run)
@@ -122,9 +121,7 @@ def initial_affinity_placement(view: View, run: Run) -> IntArray:
 def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: Run) -> Answer:
     """Search from `gpu_of`, compute the bound, and resume the search in the remaining time."""
     unreplicated = _without_replicas(view)
-    denoises = bool_option(run, "shrinkage")
-    if denoises is None:
-        denoises = view.evaluation is not None and view.experts >= MIN_EXPERTS_TO_DENOISE
+    denoises = _should_denoise(view, run)
     sdp_option = bool_option(run, "sdp")
     notes = (_DENOISED_NOTE,) if denoises else ()
 
@@ -135,24 +132,23 @@ def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: 
 
     run.report("start", answer=answer_with(gpu_of))
     search_run = run.part(SEARCH_SHARE)
-    stopped_by = None
 
     counts = view.profile.transitions
+    denoising_stop = None
     if denoises:
-        denoising_run = search_run.part(DENOISING_SHARE)
-        counts = _denoised(counts, denoising_run)
-        stopped_by = denoising_run.stopping()
+        counts, denoising_stop = _denoised(counts, search_run.part(DENOISING_SHARE))
     counts = _pad_to_slots(unreplicated, counts)
     chain = LayerChain(counts, view.distance, Symmetry.of(view), caps, padded_pins(unreplicated))
 
     has_traffic = view.layers > 1 and view.gpus > 1
     if has_traffic:
         gpu_of = multi_start_search(unreplicated, chain, gpu_of, effort(run), search_run)
-    # `ended_by` also tells if a stage within the search ran out of its own share of the time.
-    stopped_by = stopped_by or search_run.stopping() or search_run.ended_by
+    # `ended_by` is set if any stage of the search ran out of its own share of the time.
+    search_stop = denoising_stop or search_run.stopping() or search_run.ended_by
 
     answer = _add_bound(view, answer_with(gpu_of), sdp_option, run)
-    answer = replace(answer, stopped_by=stopped_by or answer.stopped_by)
+    if search_stop:
+        answer = replace(answer, stopped_by=search_stop)
     if not has_traffic:
         return answer
 
@@ -160,42 +156,61 @@ def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: 
     return _continue_search(answer, map(answer_with, later_solutions), run)
 
 
-def _denoised(counts: FloatArray, run: Run) -> FloatArray:
-    """Return the transition counts of all layers, denoised for as long as `run` has time."""
-    return np.array([pair if run.stopping() else denoise_transitions(pair) for pair in counts])
+def _should_denoise(view: View, run: Run) -> bool:
+    """Return the option `shrinkage`, or else its default."""
+    requested = bool_option(run, "shrinkage")
+    if requested is not None:
+        return requested
+
+    has_held_out_tokens = view.evaluation is not None
+    return has_held_out_tokens and view.experts >= MIN_EXPERTS_TO_DENOISE
+
+
+def _denoised(counts: FloatArray, run: Run) -> tuple[FloatArray, StopReason | None]:
+    """Return the transition counts, denoised for as long as `run` has time, and its stop reason."""
+    denoised = np.array([pair if run.stopping() else denoise_transitions(pair) for pair in counts])
+    return denoised, run.stopping()
 
 
 def _add_bound(view: View, answer: Answer, sdp_option: bool | None, run: Run) -> Answer:
-    """Return the answer with a certificate, and report each stage of that certificate.
+    """Return the answer with a certificate, which is strengthened and reported in three stages.
 
     The semidefinite bound is skipped if `sdp_option` is false, and ignores its size limits if true.
     """
-    # Report the plan with a certificate at once, in case the run ends during the later stages.
-    # Given no time, `WindowBounds` proves only the trivial bound.
+    # 1. The trivial bound needs no time. It is reported in case the run ends in a later stage.
     trivial_proof = WindowBounds(view, run.part(seconds=0)).certificate()
     run.report("search", answer=replace(answer, certificate=trivial_proof))
 
-    # Verifying the certificate repeats the eigenvalue computations that build it. The time that
-    # `certificate` takes is therefore added to `run.reserve`, which the search leaves unused.
+    # 2. The sub-graph and spectral bounds.
     cheap_run = run.part(CHEAP_BOUND_SHARE)
-    windows = WindowBounds(view, cheap_run)
+    bounds = WindowBounds(view, cheap_run)
     stopped_by = cheap_run.stopping()
-    begun = run.elapsed()
-    proof = windows.certificate()
-    run.reserve += run.elapsed() - begun
+    with _reserving_time_to_verify(run):
+        proof = bounds.certificate()
     run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
 
+    # 3. The semidefinite bound, if a gap remains.
     sdp_run = run.part(SDP_SHARE)
     has_gap = (answer.objective or 0) > proof.bound * (1 + run.budget.gap)
     if has_gap and sdp_option is not False:
-        has_risen = windows.tighten(sdp_run, at_any_size=sdp_option is True)
+        has_risen = bounds.tighten(sdp_run, at_any_size=sdp_option is True)
         if has_risen:
-            begun = run.elapsed()
-            proof = windows.certificate()
-            run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
-            run.reserve += run.elapsed() - begun
+            with _reserving_time_to_verify(run):
+                proof = bounds.certificate()
+                run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
         stopped_by = stopped_by or sdp_run.stopping()
     return replace(answer, certificate=proof, stopped_by=stopped_by)
+
+
+@contextmanager
+def _reserving_time_to_verify(run: Run) -> Iterator[None]:
+    """Reserve as much of the time limit for verification as the enclosed block takes.
+
+    Verifying a certificate repeats the eigenvalue computations that build it.
+    """
+    begun = run.elapsed()
+    yield
+    run.reserve += run.elapsed() - begun
 
 
 def _continue_search(answer: Answer, rounds: Iterator[Answer], run: Run) -> Answer:
@@ -265,30 +280,46 @@ def _start_within_cap(view: View, run: Run) -> IntArray | Answer:
     if min_utilisation.max() > 1 + 1e-9:
         return infeasible_answer(int(min_utilisation.argmax()))
 
-    # Balance the loads until each layer is within the cap, with the search of the load objectives.
-    # The dummy experts leave no slot spare, so it adds no replicas.
-    speed = np.tile(view.speed, (view.layers, 1))
-    batch = PackingBatch(slot_weights(view), speed, view.slots, distinct=False)
-    allowed = padded_pins(view)
-    if allowed is not None:
-        # The batch takes the pins as [L, G, experts].
-        batch = replace(batch, allowed=allowed.swapaxes(1, 2))
+    # Balance the loads until each layer is within the cap.
+    batch = _packing_problems(view)
     start = batch.greedy()
     iterations = int(CAP_ITERATIONS * effort(run))
     placed = iterated_local_search(batch, start, view.load_cap, iterations, run)
 
     peaks = batch.peaks(placed)
-    overloaded = np.flatnonzero(peaks > view.load_cap)
-    if not len(overloaded):
-        return expert_gpus(placed, view.width)
+    if (peaks > view.load_cap).any():
+        return _answer_if_cap_is_missed(view, batch, peaks, run)
+    return expert_gpus(placed, view.width)
 
-    # Try to prove the cap infeasible: `overload` returns a reason if it can show that no packing of
-    # a layer meets it. Failing that, name the cap that the search did meet.
+
+def _packing_problems(view: View) -> PackingBatch:
+    """Return for each layer the problem of packing its experts onto the GPUs with a low peak."""
+    # The loads include the dummy experts, so no slot is spare and the packing adds no replicas.
+    speed = np.tile(view.speed, (view.layers, 1))
+    batch = PackingBatch(slot_weights(view), speed, view.slots, distinct=False)
+
+    allowed = padded_pins(view)  # [L, experts, G]
+    if allowed is None:
+        return batch
+    return replace(batch, allowed=allowed.swapaxes(1, 2))  # [L, G, experts]
+
+
+def _answer_if_cap_is_missed(
+    view: View, batch: PackingBatch, peaks: FloatArray, run: Run
+) -> Answer:
+    """Return a proof that the load cap is infeasible, or else a note on the cap that was met.
+
+    `peaks` [L] are the lowest peak loads that the search found.
+    """
+    overloaded = np.flatnonzero(peaks > view.load_cap)
     for layer in overloaded.tolist():
+        # `overload` returns a reason if it can show that no packing of the layer meets the cap.
         if not run.stopping() and overload(view, layer) is not None:
             return infeasible_answer(layer)
-    peak_to_average = peaks[overloaded] * view.speed.sum() / batch.weights[overloaded].sum(axis=1)
-    feasible_cap = peak_to_average.max() + 5e-06  # This rounds it up at five decimals.
+
+    total_loads = batch.weights[overloaded].sum(axis=1)
+    peak_to_average = peaks[overloaded] * view.speed.sum() / total_loads
+    feasible_cap = peak_to_average.max() + _HALF_LAST_DECIMAL
     note = (
         f"No placement within the load cap was found; one exists for a cap of {feasible_cap:.5f}."
     )
@@ -308,10 +339,12 @@ def _load_caps(view: View, allowed: BoolArray | None) -> list[LoadCap]:
 
 def _without_replicas(view: View) -> View:
     """Return the view in which every expert is placed exactly once, on as few slots as possible."""
-    if not view.fills_slots:
+    wants_replicas = view.fills_slots
+    if not wants_replicas:
         return view
 
-    unreplicated = replace(view, slots=-(-view.experts // view.gpus), fills_slots=False)
+    fewest_slots = -(-view.experts // view.gpus)  # The quotient, rounded up.
+    unreplicated = replace(view, slots=fewest_slots, fills_slots=False)
     if pin_shortage(unreplicated):
         # On so few slots the pinned experts do not fit their GPUs, so keep all slots.
         return replace(unreplicated, slots=view.slots)
@@ -320,13 +353,12 @@ def _without_replicas(view: View) -> View:
 
 def _pad_to_slots(view: View, counts: FloatArray) -> FloatArray:
     """Return transition counts with a dummy expert, without tokens, for each empty slot."""
-    # The bounds' description of the GPU level knows the number of slots, and does this padding.
     gpu_level, _ = levels(view)
     return gpu_level.padded(counts)
 
 
 def _full_placement(view: View, gpu_of: IntArray) -> IntArray:
-    """Return the placement [L, G, c] of `gpu_of`, with replicas if the instance asks for them."""
+    """Return the expert in each slot [L, G, c], with replicas if the instance asks for them."""
     placed = into_slots(view, gpu_of)
     if view.fills_slots:
         _add_replicas(view, placed)
@@ -341,33 +373,45 @@ def _add_replicas(view: View, placed: IntArray) -> None:
     gpu_of = expert_gpus(placed, view.experts)
     counts = view.profile.transitions
 
-    # `demand` [G, E] counts the tokens on each GPU that need each expert of the layer. It is
-    # unknown in the first layer, whose savings are weighted by the experts' total loads instead.
+    # `demand` [G, E] counts the tokens on each GPU that need each expert of the layer.
     demand = np.zeros((view.gpus, view.experts))
     for layer, slots in enumerate(placed):
-        tokens = demand if layer > 0 else view.profile.loads[0]
-        saving = _saving_per_token(view, gpu_of, layer) * tokens
-        saving[holdings(slots, view.experts)] = -np.inf
+        saving = _saving_per_token(view, gpu_of, layer)
+        if layer == 0:
+            # It is unknown where tokens start, so each expert's total load weights its savings.
+            _fill_empty_slots(view, layer, slots, saving * view.profile.loads[0])
+        else:
+            _fill_empty_slots(view, layer, slots, saving * demand)
 
-        for gpu, ranking in enumerate(np.argsort(-saving, axis=1)):
-            if view.allowed is not None:
-                ranking = ranking[view.allowed[layer, gpu, ranking]]
-            is_empty = slots[gpu] < 0
-            slots[gpu, is_empty] = np.resize(ranking, is_empty.sum())  # A short ranking repeats.
-
+        # Follow the tokens to the replicas that serve them, which gives the next layer's demand.
         if layer < len(counts):
             _, served = dispatch(view, demand, slots)
             demand = token_locations(view, slots, served) @ counts[layer]
+
+
+def _fill_empty_slots(view: View, layer: int, slots: IntArray, saving: FloatArray) -> None:
+    """Fill each GPU's empty `slots` [G, c] with the allowed experts of highest `saving` [G, E]."""
+    is_already_held = holdings(slots, view.experts)
+    saving[is_already_held] = -np.inf
+
+    for gpu, ranking in enumerate(np.argsort(-saving, axis=1)):
+        if view.allowed is not None:
+            ranking = ranking[view.allowed[layer, gpu, ranking]]
+        is_empty = slots[gpu] < 0
+        slots[gpu, is_empty] = np.resize(ranking, is_empty.sum())  # A short ranking repeats.
 
 
 def _saving_per_token(view: View, gpu_of: IntArray, layer: int) -> FloatArray:
     """Return [G, E]: the distance that a replica of an expert saves a token on the same GPU."""
     counts = view.profile.transitions
     saving = np.zeros((view.gpus, view.experts))
+
+    # The token is spared the way to the expert's own GPU.
     if layer > 0:
         saving += view.distance[:, gpu_of[layer]]
 
-    # `onward` [G, E] is the mean distance from a GPU to the next expert of an expert's tokens.
+    # Its way to the next layer then starts at the replica, which may be nearer or farther.
+    # `onward[g, e]` is the mean length of that way for the tokens of expert e, starting at GPU g.
     if layer < len(counts):
         tokens = counts[layer].sum(axis=1, keepdims=True)
         next_expert_probability = counts[layer] / np.maximum(tokens, 1e-300)
