@@ -8,13 +8,8 @@ each switch for each target NIC (`per_target`). With `per_target_or_ecmp`, it ma
 to the switches' hashing. A pin is a spine or path that the user has fixed for a flow.
 
 A fabric may have planes, which are parallel copies of the network. Each NIC then has one port in
-every plane, and two questions arise:
-
-1. How does the hardware use the ports without a plan? The input `planes.striped` says so. If it is
-   true, NCCL stripes each flow, that is divides it equally among the ports. If it is false, the
-   ports form a bond, which hashes each queue pair onto one of them.
-2. Does the plan choose the ports instead? The property `chooses_ports` says so. If it does not, the
-   flows are striped before planning, and `view.is_striped` records that.
+every plane. Without a plan, NCCL *stripes* each flow equally over these ports. If `planes.striped`
+is false, the ports form a *bond* instead, which hashes each queue pair onto one of them.
 
 Private methods that are not called here override hooks of `Instance`.
 """
@@ -106,7 +101,7 @@ class FlowSplitting(Instance):
         )
         if self.pin:
             view = with_pins(view, self.topology, self.pin)
-        if isinstance(self.topology, LeafSpine) and self.planes and not self.chooses_ports:
+        if isinstance(self.topology, LeafSpine) and self._needs_stripes:
             view = with_stripes(view, self.topology)
 
         # ECMP's queue pairs split flows, so only the bounds for splittable flows are then valid.
@@ -127,10 +122,28 @@ class FlowSplitting(Instance):
         if not self.planes.striped:
             return True  # A bond has no stripes, so the plan always selects the ports.
 
-        # To override NCCL's striping, the plan must control the paths of single flows, and the
-        # user's option `workload.chooses_ports` (on by default) must allow it.
-        controls_paths = self.workload.routes == "per_flow" or bool(self.pin)
-        return controls_paths and self.workload.chooses_ports
+        user_allows_choice = self.workload.chooses_ports
+        return self._controls_single_flows and user_allows_choice
+
+    @property
+    def _controls_single_flows(self) -> bool:
+        """Whether a plan or the pins give single flows their paths, and so could choose ports."""
+        return self.workload.routes == "per_flow" or bool(self.pin)
+
+    @property
+    def _needs_stripes(self) -> bool:
+        """Whether the flows are to be striped before planning, since no plan chooses the ports."""
+        return self.planes is not None and not self.chooses_ports
+
+    @property
+    def _nccl_would_stripe(self) -> bool:
+        """Whether there are planes, and their ports form no bond."""
+        return self.planes is not None and bool(self.planes.striped)
+
+    @property
+    def _overrides_nccl(self) -> bool:
+        """Whether a plan chooses the ports of flows that NCCL would stripe."""
+        return self._nccl_would_stripe and self.chooses_ports
 
     @property
     def under_nccl(self) -> Self:
@@ -138,8 +151,7 @@ class FlowSplitting(Instance):
 
         This is `self`, unless a plan would choose the ports of flows that NCCL stripes.
         """
-        overrides_nccl = self.planes and self.planes.striped and self.chooses_ports
-        return self._without_port_choice if overrides_nccl else self
+        return self._without_port_choice if self._overrides_nccl else self
 
     @functools.cached_property
     def _without_port_choice(self) -> Self:
@@ -150,20 +162,21 @@ class FlowSplitting(Instance):
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
         """Yield the variants of the instance for which a plan may have been made, likeliest first.
 
-        A plan that is given without its result does not say whether the flows were striped. This
-        matters because striping renumbers the flows. The caller evaluates the plan on each variant,
-        and takes the first on which it is valid.
+        Striping renumbers the flows, but a plan without its result does not say whether they were
+        striped. So the instance itself comes first, and then one that does the opposite.
         """
         yield self
 
-        overrides_nccl = self.under_nccl is not self
-        if overrides_nccl and not self.pin:
-            yield self.under_nccl
-        elif self.view.is_striped and plan.kind == "tiered" and not has_bundles(self.topology):
-            # A plan of the kind `tiered` may name the port of each subflow, and so fit the variant
-            # with bonded ports. That variant is invalid if a leaf and a spine are joined by a
-            # bundle of parallel links, as a plan cannot choose both a port and a parallel link.
+        if self._overrides_nccl and not self.pin:
+            yield self.under_nccl  # Its flows are striped.
+        elif self.view.is_striped and self._may_have_chosen_ports(plan):
             yield self._with_striping(striped=False)
+
+    def _may_have_chosen_ports(self, plan: Plan) -> bool:
+        """Return whether a plan may have been made for bonded ports."""
+        can_name_ports = plan.kind == "tiered"
+        # No plan can choose both a port and a link within a bundle of parallel links.
+        return can_name_ports and not has_bundles(self.topology)
 
     def why_not_hashed(self, view: View) -> str | None:
         """Return why `routes: per_target_or_ecmp` cannot use ECMP here, or `None` if it can."""
@@ -176,10 +189,9 @@ class FlowSplitting(Instance):
         if self.pin or self.limits.parts_per_step or self.limits.parts_per_host:
             return "ECMP is not planned beside `pin`, or `limits` per host or step"
 
-        # `with_stripes` returns the view unstriped if, and only if, some flow has no path.
-        needs_stripes = self.planes and not self.chooses_ports
-        if needs_stripes and not view.is_striped:
-            return "a flow has no path"
+        striping_failed = self._needs_stripes and not view.is_striped
+        if striping_failed:
+            return "a flow has no path"  # Nothing else makes striping fail.
 
         if any(len(step.traffic) > LISTABLE for step in view.steps):
             return "there are too many flows to plan with ECMP"
@@ -194,13 +206,12 @@ class FlowSplitting(Instance):
 
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic, connections, striping and start-up costs."""
-        # Each of these behaviours has a field that is unset in the results of earlier releases, so
-        # that they can still be verified. A new solve switches on the fields that the user left
-        # unset. The module `former` does so for striping, connections and start-up costs.
-        given = self._with_nccl_traffic().workload
+        # Each behaviour has an input field, which is switched on here if the user left it unset.
+        # Results of earlier releases leave these fields unset, so they can still be verified.
+        workload = self._with_nccl_traffic().workload
         topology = former.corrected_topology(self.topology)
         workload = former.corrected_workload(
-            given, topology, schema_version=self.schema_version, is_normalised=self.is_normalised
+            workload, topology, schema_version=self.schema_version, is_normalised=self.is_normalised
         )
         if topology is self.topology and workload is self.workload:
             return self
@@ -211,9 +222,10 @@ class FlowSplitting(Instance):
 
         The digest identifies the case, so only fields that change no plan may be left out.
         """
-        # The base class leaves out `topology.protocol`. With `per_target_or_ecmp` it does change
-        # the plan, because InfiniBand has no ECMP.
-        if self.workload.routes != "per_target_or_ecmp":
+        # The base class leaves out `topology.protocol`. That matters only if the plan may use ECMP,
+        # which InfiniBand lacks.
+        protocol_matters = self.workload.routes == "per_target_or_ecmp"
+        if not protocol_matters:
             yield from super()._outside_identity()
 
         # `corrected` adds the default start-up costs, which affect only a reported time.
@@ -230,6 +242,7 @@ class FlowSplitting(Instance):
         """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
         topology, workload = self.topology, self.workload
         has_servers = topology.servers or topology.rails or topology.domains
+        # A collective whose `per_nic` is set has had its traffic decided already.
         is_undecided = any(collective.per_nic is None for collective in workload.collectives)
         if not (has_servers and is_undecided):
             return self
@@ -237,6 +250,7 @@ class FlowSplitting(Instance):
             return self  # The ranks of an invalid instance cannot be placed on servers.
 
         def updated(owner: Workload | Job) -> dict[str, Any]:
+            """Return the new field `collective` of the workload, or of one of its jobs."""
             if owner.collective is None:
                 return {"collective": None}
             return {"collective": with_nccl_traffic(owner.collective, topology)}
@@ -258,9 +272,7 @@ class FlowSplitting(Instance):
         if workload.routes != "per_flow" and workload.splitting != "whole":
             yield "workload.splitting", "only `routes: per_flow` can split flows"
 
-        has_striped_planes = self.planes and self.planes.striped
-        controls_paths = workload.routes == "per_flow" or self.pin
-        if not (has_striped_planes and controls_paths):
+        if not (self._nccl_would_stripe and self._controls_single_flows):
             yield "workload.chooses_ports", "it needs striped `planes`, and `per_flow` or `pin`"
 
         if not workload.collectives or self.is_normalised:

@@ -2,13 +2,11 @@
 
 A plan may pin the next hop of a switch for a target, which is the NIC or leaf at which a flow ends.
 On a two-tier fabric, a switch takes this pinned hop if it works. Otherwise it hashes each queue
-pair (RDMA connection) uniformly over its working shortest paths. A hashed flow is divided equally
-among its queue pairs, which are its subflows. One sample draws a path for every such subflow of a
-step (a set of concurrent flows), and its time is the largest load / rate of a link.
+pair (RDMA connection) uniformly over its working shortest paths.
 
-`Routes` numbers the links, and the routes that any flow may take. It describes a path by one link
-in each tier: tier 0 holds the leaves' uplinks, and tier 1 the spines' downlinks. If the fabric has
-planes (parallel copies), tiers 2 and 3 hold the ports of the sending and the receiving NIC.
+A hashed flow is divided equally among its queue pairs, which are its subflows. One sample draws a
+path for every such subflow of a step (a set of concurrent flows). The time of the sample is the
+largest load / rate of a link.
 
 The random bits come from a counter-based generator, so any sample can be drawn by itself. Stored
 results are verified with these samples. The generator, the order of its counters and the numbers of
@@ -41,6 +39,10 @@ STREAM_LENGTH = 2**40
 """Counters of each step, so that the steps are sampled independently."""
 HOP_BITS = 31
 """Random bits that choose one next hop."""
+
+# A path has one link in each tier. Only a fabric with planes (parallel copies) has tiers 2 and 3,
+# which are the ports of the sending and the receiving NIC.
+UPLINK_TIER, DOWNLINK_TIER, SENDING_PORT_TIER = 0, 1, 2
 
 
 def mixed(values: NDArray[Any]) -> NDArray[np.uint64]:
@@ -77,10 +79,9 @@ class Forwarding:
 
     Notes
     -----
-    A group is the hashed traffic from one leaf (with planes: from one NIC) to one target. The leaf
-    chooses an uplink, and the spine chooses one of its parallel downlinks. A route is the number of
-    such a pair (uplink, downlink), and the paths of all groups are numbered
-    group * `routes.count` + route.
+    A *group* is the hashed traffic from one leaf (with planes: from one NIC) to one target. Its
+    leaf chooses an uplink, and the spine then chooses one of its parallel downlinks. A *path* is a
+    triple (group, uplink, downlink), and is numbered by its flat index in an array of that shape.
     """
 
     def __init__(
@@ -96,27 +97,23 @@ class Forwarding:
         self.subflows = np.broadcast_to(count_of(subflows, self.hashed), self.hashed.shape)
         """Subflows[hashed flow]."""
 
-        # One flow represents each group. Its paths are links[tier, group, uplink, downlink].
         target = targets(routes)
         representative, group_of_flow = routes.commodities(target, among=self.hashed)
         self._group = group_of_flow[self.hashed]
-        *_, self._downlinks = routes.shape  # The choices of a spine towards the target leaf.
-        uplinks = routes.fabric.up[0].size  # The choices of a leaf: spines * parallel links.
-        shape = (len(routes.tiers), len(representative), uplinks, self._downlinks)
-        links = routes.every(representative).reshape(shape)
+
+        # All flows of a group have the same paths, so list those of its representative flow.
+        uplinks_per_leaf = routes.fabric.up[0].size
+        *_, self._parallel_downlinks = routes.shape
+        shape = (len(routes.tiers), len(representative), uplinks_per_leaf, self._parallel_downlinks)
+        links = routes.every(representative).reshape(shape)  # [tier, group, uplink, downlink]
         self._links = links.reshape(len(links), -1)  # [tier, path]
 
-        # A link is preferred if it is a pinned next hop for the group's target. Each pair
-        # (target, link) is encoded as one integer.
-        link_count = len(routes.rate)
-        group_target = target[representative, None, None]  # [group, 1, 1]
-        hop = group_target * link_count + links  # [tier, group, uplink, downlink]
-        pinned_hops = hops.target * link_count + hops.link
-        is_preferred = np.isin(hop, pinned_hops)
+        is_pinned = _is_pinned_hop(links, target[representative], hops, len(routes.rate))
         works = routes.rate[links].min(axis=0) > 0  # [group, uplink, downlink]
-
-        # The uplinks, and the downlinks after each, over which each group is hashed.
-        self._takes_up, self._takes_down = _ecmp_members(is_preferred, works)
+        self._takes_up = _eligible_uplinks(is_pinned, works)
+        """[group, uplink]: whether the leaf hashes the group over this uplink."""
+        self._takes_down = _eligible_downlinks(is_pinned, works)
+        """[group, uplink, downlink]: whether the spine then hashes it over this downlink."""
 
     def mean_loads(self) -> FloatArray:
         """Return the expected load[link]."""
@@ -156,7 +153,7 @@ class Forwarding:
         """
         route_count = self.routes.count
         (path,) = next(self._draw_paths(1, number))
-        route = path % route_count
+        route = path % route_count  # A route is a path without its group: (uplink, downlink).
         flow = self.hashed.repeat(self.subflows)
         size = self._subflow_sizes()
 
@@ -178,18 +175,16 @@ class Forwarding:
         """Yield path[sample, hashed subflow] in batches of samples, from the sample `first` on."""
         group = self._group.repeat(self.subflows)
 
-        # `uplinks` lists the eligible (group, uplink) pairs. A subflow chooses among the `up_count`
-        # entries from `up_start` on. If two groups have 3 and 2 eligible uplinks, for example, a
-        # subflow of the second has up_start = 3 and up_count = 2.
-        uplinks = np.flatnonzero(self._takes_up)
+        # List the eligible pairs (group, uplink). Each subflow chooses within its group's slice.
+        eligible_uplinks = np.flatnonzero(self._takes_up)
         uplinks_per_group = self._takes_up.sum(axis=1)
-        up_start = (np.cumsum(uplinks_per_group) - uplinks_per_group)[group]
+        up_start = _slice_starts(uplinks_per_group)[group]
         up_count = uplinks_per_group[group]
 
-        # Likewise, `downlinks` lists the eligible paths, with one slice per (group, uplink).
-        downlinks = np.flatnonzero(self._takes_down)
+        # Likewise, list the eligible paths, which have one slice for each pair (group, uplink).
+        eligible_paths = np.flatnonzero(self._takes_down)
         down_count = self._takes_down.sum(axis=2).ravel()
-        down_start = np.cumsum(down_count) - down_count
+        down_start = _slice_starts(down_count)
 
         batch = 1 + BATCH_WORK // (len(group) + len(self.routes.rate))
         for start in range(first, first + samples, batch):
@@ -197,45 +192,62 @@ class Forwarding:
             counter = self._first_counter + start * len(group)
             bits = random_bits(counter, count * len(group)).reshape(count, -1)
 
-            # The high half of the bits chooses the uplink, and the low half the downlink. A half x
-            # stands for the fraction x / 2**HOP_BITS in [0, 1), so (x * n) >> HOP_BITS picks one
-            # of 0, ..., n - 1 uniformly.
+            # The high half of the bits chooses the uplink. A half x stands for the fraction
+            # x / 2**HOP_BITS in [0, 1), so (x * n) >> HOP_BITS is uniform over 0, ..., n - 1.
             high_bits = bits >> HOP_BITS
             up_choice = (high_bits * up_count) >> HOP_BITS
+            uplink = eligible_uplinks[up_start + up_choice]
+            if self._parallel_downlinks == 1:
+                yield uplink  # The pair (group, uplink) then has the same number as its only path.
+                continue
 
-            # With a single downlink, the index of (group, uplink) is already that of the path.
-            path = uplinks[up_start + up_choice]
-            if self._downlinks > 1:
-                low_bits = bits & (2**HOP_BITS - 1)
-                down_choice = (low_bits * down_count[path]) >> HOP_BITS
-                path = downlinks[down_start[path] + down_choice]
-            yield path
+            # The low half chooses the downlink.
+            low_bits = bits & (2**HOP_BITS - 1)
+            down_choice = (low_bits * down_count[uplink]) >> HOP_BITS
+            yield eligible_paths[down_start[uplink] + down_choice]
 
 
-def _ecmp_members(is_preferred: BoolArray, works: BoolArray) -> tuple[BoolArray, BoolArray]:
-    """Return the links over which a group is hashed: [group, uplink] and [group, uplink, downlink].
+def _slice_starts(lengths: IntArray) -> IntArray:
+    """Return where consecutive slices start; the lengths [3, 2, 4] give [0, 3, 5]."""
+    return np.asarray(np.cumsum(lengths) - lengths)
 
-    `is_preferred[tier, group, uplink, downlink]` marks the pinned next hops on each path, and
-    `works[group, uplink, downlink]` the paths without a failed link.
 
-    A switch prefers a pinned next hop to the others, and never takes a failed path. These
-    preferences are expressed as ranks, and a switch hashes over all its choices of the highest
-    rank. Given the ranks [-1, 0, 0], it hashes over the last two choices. Given [-1, 0, 1], it
-    always takes the last.
+def _is_pinned_hop(
+    links: IntArray, target_of_group: IntArray, hops: NextHops, link_count: int
+) -> BoolArray:
+    """Return which `links[tier, group, uplink, downlink]` are pinned for their group's target."""
+    # Each pair (target, link) is encoded as one integer.
+    pairs = target_of_group[:, None, None] * link_count + links
+    pinned_pairs = hops.target * link_count + hops.link
+    return np.isin(pairs, pinned_pairs)
+
+
+def _eligible_uplinks(is_pinned: BoolArray, works: BoolArray) -> BoolArray:
+    """Return [group, uplink]: whether the uplink begins a path of the group's highest rank.
+
+    A failed path has the rank -1. A working one has 0, plus 1 for a pinned uplink, plus 2 for a
+    pinned sending port. The port weighs more because the NIC chooses before the leaf does.
     """
-    is_pinned_up, is_pinned_down = is_preferred[:2]
+    preference = is_pinned[UPLINK_TIER].astype(np.int64)
+    has_ports = len(is_pinned) > SENDING_PORT_TIER
+    if has_ports:
+        preference += 2 * is_pinned[SENDING_PORT_TIER]
 
-    # A failed path has the rank -1. A working path gets 1 for a pinned uplink, and 2 for a pinned
-    # sending port (tier 2), which weighs more because the NIC chooses before the leaf does. Without
-    # planes there is no tier 2, so the slice is empty and its sum is zero.
-    port_rank = 2 * is_preferred[2:3].sum(axis=0)
-    path_rank = np.where(works, port_rank + is_pinned_up, -1)  # [group, uplink, downlink]
-    up_rank = path_rank.max(axis=2)  # An uplink ranks as its best path.
-    down_rank = np.where(works, is_pinned_down, -1)
+    path_rank = np.where(works, preference, -1)  # [group, uplink, downlink]
+    return _is_highest(path_rank.max(axis=2))
 
-    takes_up = up_rank == up_rank.max(axis=1, keepdims=True)
-    takes_down = down_rank == down_rank.max(axis=2, keepdims=True)
-    return takes_up, takes_down
+
+def _eligible_downlinks(is_pinned: BoolArray, works: BoolArray) -> BoolArray:
+    """Return [group, uplink, downlink]: whether the downlink has the highest rank after its uplink.
+
+    The rank is -1 on a failed path, and otherwise 1 if the downlink is pinned, and 0 if not.
+    """
+    return _is_highest(np.where(works, is_pinned[DOWNLINK_TIER], -1))
+
+
+def _is_highest(rank: IntArray) -> BoolArray:
+    """Mark the maxima along the last axis; the ranks [-1, 0, 0] give [False, True, True]."""
+    return np.asarray(rank == rank.max(axis=-1, keepdims=True))
 
 
 def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:

@@ -3,23 +3,18 @@
     minimise    sum over arcs of unit cost * load + EXCESS_COST * excess
     subject to  load <= capacity + excess,   0 <= excess <= max_excess        (each arc)
 
-The unit cost of an arc is its latency, or 1 if the network has no latencies. Capacity and
-max_excess add up to utilisation * rate. Normally all of that is capacity. In an overloaded WAN,
-whose utilisation is above 1, the capacity is only the rate, and traffic beyond it is excess.
+The unit cost of an arc is its latency, or 1 if the network has no latencies. An arc may carry
+utilisation * rate in all. Any of that beyond its rate is `max_excess`, which is therefore zero
+except in an overloaded WAN, and the rest is its `capacity`.
 
-A commodity is a group of flows with the same ends. As in `PathMaster`, one of its paths is called
-its first path, and the variables are the shares that move from there to its other paths. Only a
-commodity with other paths needs a row, which keeps the sum of these shares at most 1.
-
-Here nearly every commodity changes its path at some point. A master LP that kept all known paths
-would thus have a row for each, and take minutes at 150 nodes. Each round therefore builds a new,
-small master (sifting). A commodity's first path is then the one that carries most of it, and only
-the most promising other paths are columns.
+A commodity is a group of flows with the same ends. Nearly every commodity changes its path at some
+point, so a master LP that kept all known paths would take minutes at 150 nodes. Each round of
+`cheaper_flows` therefore builds a new, small master from the most promising paths (sifting).
 """
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -59,7 +54,19 @@ class ArcCosts(NamedTuple):
 
 
 class MinCostMaster(PathMaster):
-    """The restricted master LP that minimises the cost at a fixed utilisation."""
+    """The restricted master LP that minimises the cost at a fixed utilisation.
+
+    The path that carries most of a commodity is its *first path*, and its others are *added paths*.
+    The base class keeps the added `paths`, the `commodity` of each, and the resulting `share`.
+    The LP has two kinds of variable, and two kinds of row:
+
+    - For each added path, x is the share of its commodity that moves there from the first path.
+    - For each arc, e is its excess.
+    - For each arc: change of load by all x - e <= capacity - load of the first paths.
+    - For each commodity with added paths: sum of its x <= 1.
+
+    An arc's row and its e are measured in units of its maximum load, utilisation * rate.
+    """
 
     def __init__(self, commodities: Commodities, known: PathFlows, utilisation: float) -> None:
         """Start from paths that can carry all commodities within the utilisation."""
@@ -71,39 +78,21 @@ class MinCostMaster(PathMaster):
         other_paths = order[~is_largest]
         self.add(known.commodity[other_paths], known.paths.take(other_paths))
 
-        # `PathMaster` keeps the highest utilisation in `value`, and divides the row of each arc by
-        # `_reference` * rate. Here both values are the given utilisation.
-        self.value = self._reference = utilisation
+        self.value = utilisation  # The highest utilisation of an arc.
+        self._reference = utilisation  # The base class divides an arc's row by this times its rate.
 
     def minimise(self, costs: ArcCosts, run: Run) -> bool:
         """Find the cheapest shares and their duals; return `False` if the solver found none."""
-        from scipy.sparse import eye_array, hstack
-
         from planner.solvers.engines.highs import solve_lp
 
-        # First comes one row per arc, in which all terms are divided by the arc's `max_load`:
-        #     change of load by the moved shares - excess <= capacity - load of the first paths.
-        # Then comes one row per commodity with added paths: sum of its moved shares <= 1.
         max_load = self._reference * self.demand.network.rate
-        free_share = costs.capacity / max_load - self._first_utilisation()
-        row_upper = np.concatenate([free_share, np.ones(self._commodity_row_count)])
+        matrix, row_upper = self._rows(costs, max_load)
+        column_cost, column_upper = self._columns(costs, max_load)
 
-        # The columns are the share of each added path (`self.paths`), and then the excess of each
-        # arc, divided by its `max_load`. Moving traffic costs the detour: the cost of the added
-        # path less that of its commodity's first path (`_replaced_paths`).
-        amount = self.commodities.amount
-        detour = self.paths.lengths(costs.unit) - self._replaced_paths.lengths(costs.unit)
-        # Column 0 of `PathMaster` is the utilisation, which is no variable here. With a lower bound
-        # of zero, that matrix keeps the rows of all arcs.
-        path_columns = self._matrix(lower_bound=0.0)[:, 1:]
-        excess_columns = -eye_array(len(row_upper), len(max_load))
-        column_cost = np.concatenate([detour * amount[self.commodity], EXCESS_COST * max_load])
-        column_upper = np.concatenate([np.full(len(detour), np.inf), costs.max_excess / max_load])
-
-        # The solver gets the costs divided by the mean amount.
+        cost_unit = self.commodities.amount.mean()
         outcome = solve_lp(
-            column_cost / amount.mean(),
-            hstack([path_columns, excess_columns], "csc"),
+            column_cost / cost_unit,
+            matrix,
             np.full(len(row_upper), -np.inf),
             row_upper,
             np.zeros(len(column_cost)),
@@ -116,12 +105,36 @@ class MinCostMaster(PathMaster):
         if outcome.values is None or outcome.duals is None:
             return False
 
-        self.share = outcome.values[: len(detour)].clip(0.0, 1.0)
+        added_path_count = len(self.commodity)
+        self.share = outcome.values[:added_path_count].clip(0.0, 1.0)
 
-        # HiGHS gives a binding upper limit a negative dual. Undo the scaling of the costs and of
-        # the rows; `_read_duals` divides by the rates, and stores the arcs' duals as `self.length`.
-        self._read_duals(np.maximum(-outcome.duals, 0.0) * amount.mean() / self._reference)
+        # An arc's dual per unit of traffic is its row's dual * cost_unit / (utilisation * rate).
+        # `_read_duals` makes the division by the rate, and stores the result as `self.length`.
+        row_duals = np.maximum(-outcome.duals, 0.0)  # HiGHS gives upper limits negative duals.
+        self._read_duals(row_duals * cost_unit / self._reference)
         return True
+
+    def _rows(self, costs: ArcCosts, max_load: FloatArray) -> tuple[Any, FloatArray]:
+        """Return the sparse matrix and the right-hand sides: first arcs, then commodities."""
+        from scipy.sparse import eye_array, hstack
+
+        free_capacity = costs.capacity / max_load - self._first_utilisation()
+        row_upper = np.concatenate([free_capacity, np.ones(self._commodity_row_count)])
+
+        # The base class has the same rows, and the columns x after one for the utilisation.
+        path_columns = self._matrix(lower_bound=0.0)[:, 1:]
+        excess_columns = -eye_array(len(row_upper), len(max_load))
+        return hstack([path_columns, excess_columns], "csc"), row_upper
+
+    def _columns(self, costs: ArcCosts, max_load: FloatArray) -> tuple[FloatArray, FloatArray]:
+        """Return the costs and the upper bounds of the variables: first all x, then all e."""
+        # Traffic that moves pays for its added path instead of the first path that this replaces.
+        detour = self.paths.lengths(costs.unit) - self._replaced_paths.lengths(costs.unit)
+        path_cost = detour * self.commodities.amount[self.commodity]
+
+        cost = np.concatenate([path_cost, EXCESS_COST * max_load])
+        upper = np.concatenate([np.full(len(detour), np.inf), costs.max_excess / max_load])
+        return cost, upper
 
 
 def cheaper_flows(
@@ -133,27 +146,15 @@ def cheaper_flows(
     bound = 0.0
 
     for _ in range(MAX_ROUNDS):
-        # Pricing: find each commodity's shortest path under cost plus dual.
+        # Pricing: find each commodity's shortest path under cost plus dual. Its `cell` is its
+        # entry in the table of distances between all ends.
         length = costs.unit + dual
         _, trees = demand.trees(length)
         distance = trees.lengths(length)[commodities.cell]
 
-        # Relaxing load <= capacity + excess with the multipliers `dual` bounds the cost from below:
-        #     cost >= sum(amount * distance) - sum(dual * capacity)
-        #             - sum(max(dual - EXCESS_COST, 0) * max_excess).
-        # In the relaxation a unit of excess costs EXCESS_COST - dual. Where that is negative, the
-        # arc takes its full excess, which gives the last term.
-        capacity_value = dual @ costs.capacity + (dual - EXCESS_COST).clip(0) @ costs.max_excess
-        bound = max(bound, float(commodities.amount @ distance - capacity_value))
-
-        # Stop if the current flow is close enough to the bound. With latencies, the allowed gap is
-        # a share of the path cost. Without them, the aim is the least excess, and the path cost
-        # (the hops) only breaks ties, so the gap is a share of the penalty for excess.
-        load = sum_by(known.paths.arcs, known.size[known.paths.owner], len(length))
-        path_cost = float(load @ costs.unit)
-        penalty = costs.penalty(load)
-        tolerance = COST_GAP * (path_cost if demand.network.latency.any() else penalty)
-        if path_cost + penalty <= bound + tolerance or run.stopping():
+        bound = max(bound, _lagrangian_bound(costs, dual, commodities.amount, distance))
+        has_latencies = bool(demand.network.latency.any())
+        if _is_within_gap(known, costs, bound, has_latencies=has_latencies) or run.stopping():
             return
 
         staying, entering = _sift(known, length, distance, commodities.amount)
@@ -170,6 +171,35 @@ def cheaper_flows(
         yield master
         known = all_paths(master)
         dual = master.length
+
+
+def _lagrangian_bound(
+    costs: ArcCosts, dual: FloatArray, amount: FloatArray, distance: FloatArray
+) -> float:
+    """Return the lower bound from relaxing load <= capacity + excess with multipliers dual[arc].
+
+    The relaxed objective, sum of unit * load + EXCESS_COST * excess + dual * (load - capacity -
+    excess), falls into three independent parts:
+
+    1. Load costs unit + dual, so each commodity's `amount` travels its shortest `distance`.
+    2. The constant dual * capacity is subtracted.
+    3. Excess costs EXCESS_COST - dual. Where that is negative, the arc takes all of `max_excess`.
+    """
+    routing_cost = amount @ distance
+    capacity_value = dual @ costs.capacity
+    excess_gain = (dual - EXCESS_COST).clip(0) @ costs.max_excess
+    return float(routing_cost - (capacity_value + excess_gain))
+
+
+def _is_within_gap(flow: PathFlows, costs: ArcCosts, bound: float, *, has_latencies: bool) -> bool:
+    """Return whether the cost of a flow is close enough to a lower bound to count as minimal."""
+    load = sum_by(flow.paths.arcs, flow.size[flow.paths.owner], len(costs.unit))
+    path_cost = float(load @ costs.unit)
+    penalty = costs.penalty(load)
+
+    # Without latencies the aim is the least excess, and the path cost (the hops) only breaks ties.
+    main_cost = path_cost if has_latencies else penalty
+    return path_cost + penalty <= bound + COST_GAP * main_cost
 
 
 def _sift(
