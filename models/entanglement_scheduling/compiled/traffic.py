@@ -16,7 +16,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.input.workload import Callers, Requests
@@ -27,6 +27,8 @@ MAX_MEMORIES = 20_000
 MAX_CLASSES = 1_000_000
 """Largest product of the number of streams and the largest request size."""
 
+MEMORIES_BY_ROLE = (1, 2)
+"""Memories per unit of size at an end of a route, and at a router that swaps."""
 TAIL = 4
 """A router is taken to refuse hardly any request if its memories cover its mean use, this many
 standard deviations of that use, and two of the largest requests. A tuning value."""
@@ -104,53 +106,72 @@ class Traffic:
         _, self.first = np.unique(self.caller, return_index=True)
 
         self.use = _memories_per_size(self.routes, list(paths))
-        # (R, n, 2): whether the router is an end (its use is 1), and whether it swaps (2).
-        has_role = self.use[..., None] == (1, 2)
+        has_role = self.use[..., None] == MEMORIES_BY_ROLE  # (R, n, 2): is an end, and swaps.
         self.roles = csr_array(has_role.reshape(len(groups), -1), dtype=float)
 
-        # Sizes are uniform within each stream's range.
-        size_range = np.array([group.size for group in groups])  # (R, 2): smallest, largest.
-        self.smallest, largest = size_range.T[..., None]  # Both (R, 1).
-        all_sizes = np.arange(largest.max() + 1)
-        is_in_range = (self.smallest <= all_sizes) & (all_sizes <= largest)
-        share = np.where(is_in_range, 1 / (largest - self.smallest + 1), 0.0)
-        self.sizes = all_sizes[share.any(axis=0)]
-        self.need = np.outer((1, 2), self.sizes)
-        self.share = share[:, self.sizes]
+        self.smallest = np.array([[group.size[0]] for group in groups])
+        largest = np.array([[group.size[1]] for group in groups])
+        self.sizes, self.share = _uniform_sizes(self.smallest, largest)
+        self.need = np.outer(MEMORIES_BY_ROLE, self.sizes)
 
-        # A caller divides its requests equally among its destinations.
         self.duration = np.array([group.duration for group in groups])
         self.cycle = self.duration + [group.lead for group in groups]
         self.retry = np.array([group.retry for group in groups])
+
+        # A caller divides its requests equally among its destinations. If it is never refused, it
+        # gets all its Poisson arrivals granted, or else one request per cycle.
         destinations = np.bincount(self.caller)[self.caller]  # (R,): of each stream's caller.
         self.arrivals = np.array([group.arrival_rate or 0 for group in groups]) / destinations
+        self.offered = np.where(self.arrivals > 0, self.arrivals, 1 / (self.cycle * destinations))
 
-        # A caller without Poisson arrivals gets one grant per cycle if it is never refused.
-        self.offered = np.where(self.arrivals, self.arrivals, 1 / (self.cycle * destinations))
+        # These have one entry per router, and count memories.
+        self.load, deviation = self._mean_and_deviation_of_use()
+        largest_request = (self.use * largest).max(axis=0)
+        max_use = self._max_use(largest)
+        rarely_exceeded_use = self.load + TAIL * deviation + 2 * largest_request
+        self.is_contended = max_use > largest_request
+        self.ample = np.ceil(np.minimum(max_use, rarely_exceeded_use)).astype(np.int64)
 
-        # `erlangs` (R, S) is the mean number of active reservations. If that number is Poisson,
-        # its variance equals its mean. Reservations of b memories at a router then add erlangs * b
-        # to the mean of its use, and erlangs * b^2 to the variance.
-        erlangs = (self.offered * self.duration)[:, None] * self.share
-        mean_by_stream = erlangs @ self.sizes  # (R,), at an end of the route.
-        variance_by_stream = erlangs @ self.sizes**2
-        self.load = mean_by_stream @ self.use
-        deviation = np.sqrt(variance_by_stream @ self.use**2)
-
-        # A caller that retries has one reservation at a time, so a router's peak use is the sum of
-        # its callers' largest requests. Poisson requests can overlap without limit.
-        peak_by_caller = np.maximum.reduceat(self.use * largest, self.first)  # (callers, n)
-        largest_request = peak_by_caller.max(axis=0)
-        poisson_use = self.arrivals @ self.use  # (n,): positive where a Poisson stream passes.
-        peak = np.where(poisson_use, np.inf, peak_by_caller.sum(axis=0))
-        self.is_contended = peak > largest_request
-        rarely_exceeded = self.load + TAIL * deviation + 2 * largest_request
-        self.ample = np.ceil(np.minimum(peak, rarely_exceeded)).astype(np.int64)
-
-        # The loss model tabulates for every router each number of busy memories. It needs these up
-        # to the most memories that a router can have and use, plus one largest request.
-        occupancy_levels = np.minimum(self.ample, network.communication).max() + self.need.max()
+        # An evaluation has a table of streams by sizes, and one of routers by their number of busy
+        # memories. That number goes up to the most that a router can use, plus one largest request.
+        usable_memories = np.minimum(self.ample, network.communication)
+        occupancy_levels = usable_memories.max() + self.need.max()
         self.work_size = int(max(self.share.size, len(paths) * occupancy_levels))
+
+    def _mean_and_deviation_of_use(self) -> tuple[FloatArray, FloatArray]:
+        """Return the mean and standard deviation (n,) of the busy memories, without refusals.
+
+        The number of active reservations of one stream and size is taken to be Poisson, so its
+        variance equals its mean, `erlangs`. If each holds b memories of a router, they add
+        erlangs * b to the mean of its use, and erlangs * b^2 to the variance. Here b = size * use.
+        """
+        erlangs = (self.offered * self.duration)[:, None] * self.share  # (R, S)
+        mean = erlangs @ self.sizes @ self.use
+        variance = erlangs @ self.sizes**2 @ self.use**2
+        return mean, np.sqrt(variance)
+
+    def _max_use(self, largest_size: IntArray) -> FloatArray:
+        """Return the most memories (n,) that can be busy, given each stream's `largest_size`."""
+        # A caller that retries has one reservation at a time, so the worst of its streams counts.
+        by_stream = self.use * largest_size  # (R, n)
+        by_caller = np.maximum.reduceat(by_stream, self.first)  # (callers, n)
+
+        # Poisson requests can overlap without limit.
+        has_poisson_stream = self.arrivals @ self.use > 0
+        return np.where(has_poisson_stream, np.inf, by_caller.sum(axis=0))
+
+
+def _uniform_sizes(smallest: IntArray, largest: IntArray) -> tuple[IntArray, FloatArray]:
+    """Return the sizes (S,) in any stream's range, and their probabilities (R, S).
+
+    The arguments are (R, 1). For example, the ranges 1 to 2 and 4 to 4 give the sizes [1, 2, 4],
+    with the probabilities [[0.5, 0.5, 0], [0, 0, 1]].
+    """
+    all_sizes = np.arange(largest.max() + 1)
+    is_in_range = (smallest <= all_sizes) & (all_sizes <= largest)
+    probability = np.where(is_in_range, 1 / (largest - smallest + 1), 0.0)
+    sizes = all_sizes[probability.any(axis=0)]
+    return sizes, probability[:, sizes]
 
 
 def _memories_per_size(routes: list[list[str]], routers: list[str]) -> IntArray:

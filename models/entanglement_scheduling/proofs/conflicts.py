@@ -2,17 +2,11 @@
 
 An admitted demand runs one of its alternatives (candidate protocols) once in each of its windows,
 which are consecutive intervals of one period. Each run is a repetition. The shape of an alternative
-says when it holds qubits of which pool. Its slack is the period minus its length: the latest start
-within a window. In cyclic time (`view.wraps`), a demand's windows may begin in any slot.
+says when it holds qubits of which pool.
 
-A demand's jitter limit bounds how far the time between two starts may differ from the period. With
-a limit of 0, the demand is strictly periodic.
-
-Whether two shapes overload a pool depends only on the difference d of their starts. Strictly
-periodic demands meet at exactly the d of one residue class modulo the gcd of their periods (Korst,
-Aarts, Lenstra and Wessels 1991), so their test is exact. With jitter the test is only sufficient:
-two demands conflict if some repetition of one, wherever it starts, forbids every start in some
-window of the other.
+Whether two shapes overload a pool depends only on their *offset*, the difference of their starts.
+`forbidden_offsets` lists the offsets at which they do. `ConflictOracle` then tests whether two
+demands can avoid all of these, and `find_conflicts` applies it to the pairs that may not.
 """
 
 import itertools
@@ -44,27 +38,29 @@ def forbidden_offsets(
     """Return the start differences, first minus second, at which two shapes overload a pool.
 
     `first_levels[pool][l]` lists the intervals in which the first shape holds more than l qubits.
+    A pool of 3 qubits, for example, is overloaded where the two shapes hold more than 0 and 2
+    qubits, more than 1 and 1, or more than 2 and 0. These levels always add up to the size less 1.
     """
-    # The shapes overlap in time only for -first.length < d < second.length.
+    # The shapes overlap in time only at the offsets d with -first.length < d < second.length.
     least = 1 - first.length
     change = np.zeros(first.length + second.length, dtype=np.int64)
     for pool in first_levels.keys() & second_levels.keys():
         size = int(capacity[pool])
         for level, spans in enumerate(first_levels[pool]):
-            # If the first holds more than `level` qubits, the second may hold at most `rest`.
-            rest = size - level - 1
-            if not 0 <= rest < len(second_levels[pool]):
+            other_level = size - level - 1
+            if not 0 <= other_level < len(second_levels[pool]):
                 continue
 
-            # Two intervals overlap if other_begin - end < d < other_end - begin. For every two
-            # intervals, add 1 to `change` where that range begins, and -1 just after it. The
-            # running sum of `change` then counts the overlaps at each d.
+            # Two intervals, one of each shape, overlap if
+            # other_begin - end < d < other_end - begin.
             begin, end = spans.T
-            other_begin, other_end = second_levels[pool][rest].T
-            range_begin = other_begin - end[:, None] + 1
-            range_end = other_end - begin[:, None]
-            np.add.at(change, range_begin.ravel() - least, 1)
-            np.add.at(change, range_end.ravel() - least, -1)
+            other_begin, other_end = second_levels[pool][other_level].T
+            first_forbidden = other_begin - end[:, None] + 1
+            next_allowed = other_end - begin[:, None]
+
+            # Mark both ends of each such range, so that a running sum counts the ranges at each d.
+            np.add.at(change, first_forbidden.ravel() - least, 1)
+            np.add.at(change, next_allowed.ravel() - least, -1)
     return ForbiddenOffsets(least, np.cumsum(change)[:-1] > 0)
 
 
@@ -131,26 +127,36 @@ class ConflictOracle:
         if not offsets.mask.any():
             return False
 
+        # The slack of a shape is its latest start within a window.
         slack_i = int(view.period[i]) - first.length
         slack_j = int(view.period[j]) - second.length
+
+        # Without jitter, a demand is strictly periodic: its starts are exactly one period apart.
         if view.demands[i].jitter == 0 and view.demands[j].jitter == 0:
             return not self._has_feasible_phase(i, j, offsets, slack_i, slack_j)
 
+        # With jitter, the test is only sufficient: one demand must block a window of the other.
         if self._blocks_window(i, j, offsets, slack_i, slack_j):
             return True
-
-        # Exchange the roles of the demands, which negates the differences of their starts.
-        mirrored = ForbiddenOffsets(1 - second.length, offsets.mask[::-1])
-        return self._blocks_window(j, i, mirrored, slack_j, slack_i)
+        negated_offsets = ForbiddenOffsets(1 - second.length, offsets.mask[::-1])
+        return self._blocks_window(j, i, negated_offsets, slack_j, slack_i)
 
     def _has_feasible_phase(
         self, i: int, j: int, offsets: ForbiddenOffsets, slack_i: int, slack_j: int
     ) -> bool:
-        """Return whether two strictly periodic demands have first starts that never collide."""
+        """Return whether two strictly periodic demands have first starts that never collide.
+
+        Their repetitions meet at exactly the offsets of one residue class modulo the gcd of their
+        periods (Korst, Aarts, Lenstra and Wessels 1991). With the periods 4 and 6 and first starts
+        that are 1 apart, for example, they meet at all odd offsets.
+        """
         period = self.view.period
         modulus = math.gcd(int(period[i]), int(period[j]))
         is_allowed = free_phases(offsets, modulus)
-        if self.view.wraps or slack_i + slack_j + 1 >= modulus:  # Every residue can be reached.
+
+        # In cyclic time (`wraps`), a demand's windows may begin in any slot.
+        reaches_every_residue = self.view.wraps or slack_i + slack_j + 1 >= modulus
+        if reaches_every_residue:
             return bool(is_allowed.any())
 
         # The first starts lie in [0, slack_i] and [0, slack_j], which limits their difference.
@@ -169,34 +175,51 @@ class ConflictOracle:
 
         `offsets` are starts of `victim` minus starts of `blocker`.
         """
-        # A window that opens o slots after the blocker's start offers the offsets o to
-        # o + victim_slack. It is blocked if all are forbidden; a moving sum finds each such o.
-        starts_per_window = victim_slack + 1
-        if starts_per_window > len(offsets.mask):
-            return False
-        forbidden_starts = np.convolve(
-            offsets.mask, np.ones(starts_per_window, dtype=np.int64), mode="valid"
-        )
-        blocked_openings = offsets.least + np.flatnonzero(forbidden_starts == starts_per_window)
-        if not blocked_openings.size:
+        victim_period = int(self.view.period[victim])
+        is_blocking = _blocking_starts(offsets, victim_period, victim_slack)
+        if is_blocking is None:
             return False
 
-        # The victim's windows open at multiples of its period. A start s of the blocker thus blocks
-        # one of them if s + o is such a multiple, that is, if s = -o modulo the period.
-        period = int(self.view.period[victim])
-        is_blocking = np.zeros(period, dtype=bool)
-        is_blocking[-blocked_openings % period] = True
-        if self.view.wraps or blocker_slack + 1 >= period:  # The blocker can choose any residue.
+        blocker_reaches_every_residue = self.view.wraps or blocker_slack + 1 >= victim_period
+        if blocker_reaches_every_residue:
             return bool(is_blocking.all())
 
         # Look for a window of the blocker in which every start is blocking. Modulo the victim's
-        # period, the openings of these windows repeat after `distinct_windows`.
+        # period, these windows repeat after `distinct_windows`.
         blocker_period = int(self.view.period[blocker])
-        distinct_windows = period // math.gcd(period, blocker_period)
-        openings = np.arange(distinct_windows) * blocker_period % period
-        starts = (openings[:, None] + np.arange(blocker_slack + 1)) % period
+        distinct_windows = victim_period // math.gcd(victim_period, blocker_period)
+        earliest_starts = np.arange(distinct_windows) * blocker_period % victim_period
+        starts = (earliest_starts[:, None] + np.arange(blocker_slack + 1)) % victim_period
         always_blocks = is_blocking[starts].all(axis=1)  # `starts` is (windows, starts per window).
         return bool(always_blocks.any())
+
+
+def _blocking_starts(offsets: ForbiddenOffsets, period: int, slack: int) -> BoolArray | None:
+    """Return which starts of a blocker forbid a whole window of a victim; `None` if none does.
+
+    `period` and `slack` are the victim's, and the result is indexed by the start modulo `period`.
+
+    1. A window that opens o slots after the blocker's start offers the offsets o to o + slack.
+    2. It is blocked if all of these are forbidden. Call such an o a blocked lag.
+    3. Windows open at multiples of the period, so a start s blocks one if s = -o modulo the period.
+
+    If the offsets 1 to 3 are forbidden and the slack is 1, the blocked lags are 1 and 2. With a
+    period of 10, the blocking starts are then 9 and 8.
+    """
+    starts_per_window = slack + 1
+    if starts_per_window > len(offsets.mask):
+        return None
+
+    # The convolution is a moving sum, which counts the forbidden offsets for each lag.
+    window = np.ones(starts_per_window, dtype=np.int64)
+    forbidden_count = np.convolve(offsets.mask, window, mode="valid")
+    blocked_lags = offsets.least + np.flatnonzero(forbidden_count == starts_per_window)
+    if not blocked_lags.size:
+        return None
+
+    is_blocking = np.zeros(period, dtype=bool)
+    is_blocking[-blocked_lags % period] = True
+    return is_blocking
 
 
 def find_conflicts(view: View) -> list[tuple[int, int]]:
@@ -230,18 +253,18 @@ def _may_conflict(view: View, demands: list[int], shapes: list[Shape]) -> BoolAr
         uses_pool[row, shape.pool] = 1
     share_a_pool = uses_pool @ uses_pool.T > 0
 
-    # Two demands can conflict only if more than `freedom` differences of their starts are
-    # forbidden. Blocking a window takes slack + 1 of them, so `freedom` is the smaller slack.
     period = view.period[demands]
     length = np.array([shape.length for shape in shapes], dtype=np.int64)
     slack = period - length
-    freedom = np.minimum(slack[:, None], slack[None, :])
-    if any(spec.jitter == 0 for spec in view.demands):
-        # Strictly periodic demands conflict if every reachable residue is forbidden. They reach
-        # at least min(gcd of the periods, sum of the slacks + 1), and `if_periodic` is one less.
-        if_periodic = np.minimum(np.gcd.outer(period, period) - 1, slack[:, None] + slack[None, :])
-        freedom = np.minimum(freedom, if_periodic)
 
-    # Shapes of lengths a and b forbid at most a + b - 1 differences.
+    # With jitter, a conflict must forbid all slack + 1 starts in a window of either demand.
+    min_forbidden = np.minimum(slack[:, None], slack[None, :]) + 1
+    if any(spec.jitter == 0 for spec in view.demands):
+        # Without jitter, it must forbid every residue that the offset of the first starts reaches.
+        first_offsets = slack[:, None] + slack[None, :] + 1
+        reachable_residues = np.minimum(np.gcd.outer(period, period), first_offsets)
+        min_forbidden = np.minimum(min_forbidden, reachable_residues)
+
+    # Shapes of lengths a and b forbid at most a + b - 1 offsets.
     max_forbidden = length[:, None] + length[None, :] - 1
-    return np.asarray(share_a_pool & (max_forbidden > freedom))
+    return np.asarray(share_a_pool & (max_forbidden >= min_forbidden))

@@ -5,22 +5,15 @@ on the iteration time select it:
 
 - The *work bound*, total work over total GPU capacity, is cheap. It is computed for each *family*:
   the configurations that differ only in their numbers of stages and chunks.
-- The *period bound* tests whether the stages could process all layers within a given time.
-  `table.prune` drops the configurations that fail this test, and `table.bisect` turns the test into
-  a bound for each configuration. `FINE` makes the test tighter and slower.
+- The *period bound* comes from a test of whether the stages could process all layers within a given
+  time. `table.prune` applies the test, and `table.bisect` finds the least time that passes it.
 
 Each public function is one stage of the search, and reads and updates the `LayoutSearch`. That
-holds the best plan so far as `solution`, and its time as `objective`. Two times follow from it:
-
-- `cutoff` is slightly above the objective. No plan above the cutoff can replace the best one.
-- `target` is below the objective by the permitted gap. A bound that reaches it ends the search.
-
-The search also keeps `unlisted_bound`, a lower bound for all configurations outside the shortlist.
-`search.explore` builds and simulates plans for some configurations, within an effort that is
-counted in steps. A configuration is *interleaved* if each stage has several chunks of layers.
+holds the best plan so far as `solution`, and its time as `objective`.
 """
 
 import math
+from collections.abc import Iterator
 
 import numpy as np
 
@@ -46,46 +39,63 @@ def certify_work_bound(search: LayoutSearch) -> None:
 
 def find_first_plan(search: LayoutSearch) -> None:
     """Explore ever larger batches of configurations until there is a time to beat."""
-    if search.has_cutoff:
+    has_time_to_beat = search.has_cutoff
+    if has_time_to_beat:
         return
 
+    tried_batches = []
+    for batch in _growing_batches(search):
+        # An infinite time drops only the configurations that cannot fit into memory. Given a
+        # precision, `prune` also bisects for the period bounds of the others.
+        bounded = search.table.prune(batch, math.inf, search.tick, parameters.FIRST_PRECISION)
+        tried_batches.append(bounded)
+        _explore_briefly(search, bounded)
+        if search.solution:
+            return
+
+    # As a last resort, explore for as long as it takes until some plan fits into memory.
+    search.explore(Configurations.concatenate(tried_batches), parameters.FIRST_STEPS)
+
+
+def _growing_batches(search: LayoutSearch) -> Iterator[Configurations]:
+    """Yield batches of the configurations of ever more families, the lowest work bounds first."""
     table = search.table
-    families = table.below(math.inf)  # The most promising first.
+    families = table.below(math.inf)
     family_count = parameters.FIRST_FAMILIES
     first_batch_size = parameters.FIRST_CONFIGURATIONS // search.cluster_count
-    bounded_batches = []
     while len(families):
         configs = table.configurations(families[:family_count])
-        for batch in configs.doubling_batches(first_batch_size):
-            # Without a time to beat, this drops only the configurations that cannot fit into
-            # memory. Given a precision, it also computes the period bounds of the others.
-            bounded = table.prune(batch, math.inf, search.tick, parameters.FIRST_PRECISION)
-            bounded_batches.append(bounded)
-
-            # A batch gets only limited effort, since its configurations may all fail for the same
-            # reason, such as needing every GPU. It first gets a short probe, and more steps only if
-            # that finds no plan close to the batch's bounds.
-            for steps in (parameters.PROBE_STEPS, parameters.FIRST_STEPS):
-                search.explore(bounded, steps, may_overrun=False)
-                if np.all(search.objective < parameters.FIRST_PLAN_RATIO * bounded.bound):
-                    break
-            if search.solution:
-                return
+        yield from configs.doubling_batches(first_batch_size)
 
         families = families[family_count:]
         family_count *= parameters.FAMILY_GROWTH
 
-    # As a last resort, explore beyond the effort until some plan fits into memory.
-    search.explore(Configurations.concatenate(bounded_batches), parameters.FIRST_STEPS)
+
+def _explore_briefly(search: LayoutSearch, batch: Configurations) -> None:
+    """Build and simulate plans for a batch: in a short probe, and for longer if that falls short.
+
+    The effort, counted in steps, is limited because the configurations of a batch may all fail for
+    the same reason, such as needing every GPU.
+    """
+    for steps in (parameters.PROBE_STEPS, parameters.FIRST_STEPS):
+        search.explore(batch, steps, may_overrun=False)
+        is_close_to_bounds = np.all(search.objective < parameters.FIRST_PLAN_RATIO * batch.bound)
+        if is_close_to_bounds:
+            return
 
 
 def shortlist_configurations(search: LayoutSearch) -> None:
-    """Shortlist the configurations that may beat the best plan, or the most promising of them."""
+    """Shortlist the configurations that may beat the best plan, or the most promising of them.
+
+    `search.cutoff` is slightly above the best plan's time, and no plan above it can replace that
+    one. `search.unlisted_bound` becomes a lower bound for all configurations outside the shortlist.
+    """
     table = search.table
     search.unlisted_bound = search.cutoff
     configs = table.configurations(table.below(search.cutoff))
 
-    # Interleaved configurations have weaker bounds, so they would crowd the others out of one list.
+    # Interleaved configurations, with several chunks of layers per stage, have weaker bounds. They
+    # would crowd the others out of a single list.
     is_plain = configs.interleave == 1
     plain = _shortlist_of(search, configs.take(is_plain))
     interleaved = _shortlist_of(search, configs.take(~is_plain))
@@ -95,49 +105,56 @@ def shortlist_configurations(search: LayoutSearch) -> None:
 def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configurations:
     """Return the configurations with the lowest period bounds, and update `unlisted_bound`.
 
-    This is a streaming selection of about the best `size`. Each batch is tested at a cutoff. Once
-    more than `size` configurations have passed, their bounds are computed, and the cutoff falls to
-    the first bound that does not make the list.
+    This is a streaming selection of about the best `size`. Each batch is tested at a time, the
+    `threshold`. Once more than `size` configurations have passed, their bounds are computed, and
+    the threshold falls to the first bound that does not make the list.
     """
     table = search.table
     precision = parameters.RANKING_PRECISION
     size = search.budget.shortlist // search.cluster_count
-    cutoff = search.cutoff
+    threshold = search.cutoff
 
     ranked = Configurations.concatenate([])  # These have their period bounds.
-    unranked = Configurations.concatenate([])  # These have only passed the test at a cutoff.
+    unranked = Configurations.concatenate([])  # These have only passed the test at a threshold.
     for batch in configs.doubling_batches(2 * size):
-        unranked = Configurations.concatenate([unranked, table.prune(batch, cutoff, search.tick)])
+        passed = table.prune(batch, threshold, search.tick)
+        unranked = Configurations.concatenate([unranked, passed])
 
-        # A bisection has a high fixed cost, so it waits until its bounds can lower the cutoff.
+        # A bisection has a high fixed cost, so it waits until its bounds can lower the threshold.
         is_overfull = len(ranked.bound) + len(unranked.bound) > size
-        if not is_overfull or not search.has_cutoff:
+        has_time_to_beat = search.has_cutoff
+        if not is_overfull or not has_time_to_beat:
             continue
 
-        newly_ranked = table.bisect(unranked, cutoff, search.tick, precision)
+        newly_ranked = table.bisect(unranked, threshold, search.tick, precision)
         ranked = Configurations.concatenate([ranked, newly_ranked])
         unranked = Configurations.concatenate([])
 
-        # Later batches must beat the first bound that no longer fits into the shortlist. The
-        # bisection may have left that bound too low by the share `precision`.
+        # The bisection may have left the first excluded bound too low by the share `precision`.
         first_excluded_bound = np.partition(ranked.bound, size)[size]
-        cutoff = min(cutoff, first_excluded_bound * (1 + precision))
+        threshold = min(threshold, first_excluded_bound * (1 + precision))
 
-        if search.objective > cutoff and not search.is_collecting:
-            # The best plan is above the cutoff, and so prunes nothing in the later batches. Look
-            # for a faster one now. A collecting search skips this: it gathers all plans below a
-            # fixed time, so a faster plan would not lower its cutoff.
+        if _faster_plan_may_prune(search, threshold):
             search.explore(newly_ranked, 2 * parameters.FIRST_STEPS)
-            cutoff = min(cutoff, search.cutoff)
+            threshold = min(threshold, search.cutoff)
 
-    newly_ranked = table.bisect(unranked, cutoff, search.tick, precision)
+    newly_ranked = table.bisect(unranked, threshold, search.tick, precision)
     ranked = Configurations.concatenate([ranked, newly_ranked])
-    search.unlisted_bound = min(search.unlisted_bound, float(cutoff))
-    return ranked.take(ranked.bound < cutoff)
+    search.unlisted_bound = min(search.unlisted_bound, float(threshold))
+    return ranked.take(ranked.bound < threshold)
+
+
+def _faster_plan_may_prune(search: LayoutSearch, threshold: float) -> bool:
+    """Return whether to look for a faster plan now, so that its time prunes the later batches."""
+    if search.is_collecting:
+        return False  # Such a search gathers all plans below a fixed time, whatever it finds.
+
+    best_plan_prunes_nothing = search.objective > threshold
+    return best_plan_prunes_nothing
 
 
 def tighten_lowest_bounds(search: LayoutSearch) -> None:
-    """Recompute the lowest bounds of the shortlist with the tighter test, `FINE`."""
+    """Recompute the lowest bounds of the shortlist with the tighter and slower test, `FINE`."""
     count = int(parameters.TIGHTENED_SHARE * search.budget.shortlist / search.cluster_count)
     ranked = search.shortlist.by_bound()
     lowest = ranked.take(slice(count))
@@ -149,7 +166,11 @@ def tighten_lowest_bounds(search: LayoutSearch) -> None:
 
 
 def prune_shortlist(search: LayoutSearch) -> None:
-    """Drop the configurations that cannot reach the target; with none left, the gap is closed."""
+    """Drop the configurations that cannot beat the target, and update the search's bound.
+
+    `search.target` is the best plan's time less the permitted gap. A bound that reaches it ends the
+    search.
+    """
     search.shortlist = search.table.prune(
         search.shortlist, search.target, search.tick, positions=FINE
     )
