@@ -8,26 +8,7 @@ then for every b > 0
 
 We call x_g the GPU's *exponent*, and exp(x_g) its *term*. The local search minimises the sum of
 the terms. For that it needs the exponent that a GPU would have with another replica in one slot.
-
-The forecast is a factor model: each load has a vector of *factor loadings*, and the covariance of
-two different loads is the dot product of these. On a GPU of speed s, a replica therefore adds
-
-    b mean / s  +  b^2 variance / (2 s^2)  +  b^2 (covariance with the other slots) / s^2
-
-to the exponent that the GPU has without it. So the new exponent is the dot product of a vector for
-the replica and a vector for the rest of the GPU:
-
-    component   vector `replica`            vector `rest`, on a GPU of speed s
-    CONSTANT    1                           the exponent if the slot were empty
-    MEAN        b x its mean load           1 / s
-    VARIANCE    b^2 x its variance          1 / (2 s^2)
-    FACTORS     b x its factor loadings     the sum of FACTORS over the other slots, / s^2
-
-One matrix product thus scores every replica in every slot.
-
-The scores should be equal on all processors, in whatever order these add up a product. So the
-vectors are rounded such that all products are multiples of 2^-14, and limited such that the sums
-stay below 2^10. At equal speeds, the 24 bits of single precision then hold every sum exactly.
+`ChernoffBound` writes this as a dot product, so that one matrix product scores all such changes.
 """
 
 import numpy as np
@@ -46,16 +27,21 @@ RESCALE_FACTOR = 1.4
 """A layer is recomputed once its ideal b exceeds the b in use by this factor. A tuning value."""
 MIN_LARGEST_TERM = 1e-3
 """A layer is also recomputed once its largest term, which starts at 1, has fallen below this."""
-MAX_MEAN = 128
-"""Limit on b times a replica's mean load, which keeps the products exact."""
-MAX_DEVIATION = 8
-"""Limit on b times a replica's standard deviation, for the same reason."""
-GRID_BITS = 14
-"""Exponents are multiples of 2^-GRID_BITS."""
 SQUARINGS = 5
 """Number of squarings in `fast_exp`, which so raises to the power 32."""
 
-# The components of the vectors in the table above.
+# Scores should be equal on all processors, in whatever order these add up a dot product. So its
+# summands are multiples of 2^-14, and its sums stay below 2^10. At equal GPU speeds, the 24 bits of
+# single precision then hold every sum exactly.
+GRID_BITS = 14
+MAX_MEAN = 128
+"""Limit on b times a replica's mean load."""
+MAX_DEVIATION = 8
+"""Limit on b times a replica's standard deviation."""
+MIN_EXPONENT = -2 * MAX_MEAN
+"""Limit on the exponent of a nearly idle GPU."""
+
+# The components of the vectors in the table at `ChernoffBound`.
 CONSTANT = 0
 MEAN = 1
 VARIANCE = 2
@@ -77,8 +63,56 @@ def dot(left: Float32Array, right: Float32Array) -> Float32Array:
     return np.asarray(np.einsum("...k,...k->...", left, right))
 
 
+def _min_inverse_beta(mean: FloatArray, variance: FloatArray, speed: FloatArray) -> FloatArray:
+    """Return the least 1 / b [L] that keeps the slots' loads within `MAX_MEAN` and `MAX_DEVIATION`.
+
+    `mean` and `variance` are [L, G, c]. A layer without any load gets 1.
+    """
+    by_slot = np.maximum(mean / MAX_MEAN, np.sqrt(variance) / MAX_DEVIATION)
+    by_layer = by_slot.max(axis=(1, 2))
+    return np.where(by_layer > 0, by_layer / speed.mean(), 1.0)
+
+
+def _rest_vectors(
+    other_slots: Float32Array,
+    replica: Float32Array,
+    exponent: Float32Array,
+    inverse_speed: FloatArray,
+) -> Float32Array:
+    """Return the vector `rest` [..., GPUs, c, components] of each slot; reuses `other_slots`.
+
+    `other_slots` is the sum of the `replica` vectors in the other slots of the same GPU, and
+    `exponent` [..., GPUs] is that of the GPU with all its slots.
+    """
+    # FACTORS and VARIANCE are divided by s^2 together.
+    rest = other_slots
+    rest[..., VARIANCE] = 0.5
+    rest *= (inverse_speed**2).astype(np.float32)[:, None, None]
+    rest[..., MEAN] = inverse_speed[:, None]
+
+    # Without a constant, the dot product is what the slot's own replica adds to the exponent.
+    rest[..., CONSTANT] = 0
+    own_contribution = dot(rest, replica)
+    rest[..., CONSTANT] = exponent[..., None] - own_contribution
+    return rest
+
+
 class ChernoffBound:
     """The terms of the bound for all GPUs, and the vectors that score changes.
+
+    The forecast is a factor model: each load has a vector of *factor loadings*, and the covariance
+    of two different loads is the dot product of these. On a GPU of speed s, a replica thus adds
+
+        b mean / s  +  b^2 variance / (2 s^2)  +  b^2 (covariance with the other slots) / s^2
+
+    to the exponent that the GPU has without it. So the new exponent is the dot product of a vector
+    for the replica and a vector for the rest of the GPU:
+
+        component   vector `replica`            vector `rest`
+        CONSTANT    1                           the exponent if the slot were empty
+        MEAN        b x its mean load           1 / s
+        VARIANCE    b^2 x its variance          1 / (2 s^2)
+        FACTORS     b x its factor loadings     the sum of FACTORS over the other slots, / s^2
 
     The caller changes `slots` and `shares` in place. It then calls `update_replicas` and
     `update_terms` for the GPUs concerned.
@@ -123,31 +157,29 @@ class ChernoffBound:
         self.beta = np.zeros(len(slots))
         self._offset = np.zeros(len(slots))
 
-        # The first b follows from m and v [L, G] without the covariances between replicas.
+        # These are m and v [L, G]. Until the first b is chosen, v lacks the covariances.
         layers = np.arange(len(slots))
         slot_mean = forecast.mean[layers[:, None, None], slots] * shares
         slot_variance = forecast.variance[layers[:, None, None], slots] * shares**2
-        self._time = slot_mean.sum(axis=2) / speed
-        self._variance = slot_variance.sum(axis=2) / speed**2
+        self._mean_time = slot_mean.sum(axis=2) / speed
+        self._time_variance = slot_variance.sum(axis=2) / speed**2
 
-        # The smallest 1 / b [L] that keeps every replica within `MAX_MEAN` and `MAX_DEVIATION`.
-        slot_scale = np.maximum(slot_mean / MAX_MEAN, np.sqrt(slot_variance) / MAX_DEVIATION)
-        layer_scale = slot_scale.max(axis=(1, 2))
-        self._min_scale = np.where(layer_scale > 0, layer_scale / speed.mean(), 1.0)
-
+        self._min_inverse_beta = _min_inverse_beta(slot_mean, slot_variance, speed)
         self.rescale(layers)
+
+    def _ideal_beta(self, layers: IntArray) -> FloatArray:
+        """Return b for each of the layers by the formula at `SHARPNESS`, up to its limit."""
+        variance_between_gpus = self._mean_time[layers].var(axis=1)
+        variance_between_steps = self._time_variance[layers].mean(axis=1)
+        inverse_beta = np.sqrt(variance_between_gpus / SHARPNESS**2 + variance_between_steps)
+        return np.asarray(1 / np.maximum(inverse_beta, self._min_inverse_beta[layers]))
 
     def rescale(self, layers: IntArray) -> IntArray:
         """Raise b in those `layers` whose balance has improved enough, and return those layers.
 
         As the GPUs' times become more equal, a larger b is needed to tell the busiest ones apart.
         """
-        # These are d^2 and v in the formula at `SHARPNESS`, and `scale` is 1 / b.
-        between_gpus = self._time[layers].var(axis=1)
-        between_steps = self._variance[layers].mean(axis=1)
-        scale = np.sqrt(between_gpus / SHARPNESS**2 + between_steps)
-        ideal_beta = 1 / np.maximum(scale, self._min_scale[layers])
-
+        ideal_beta = self._ideal_beta(layers)
         is_stale = ideal_beta > RESCALE_FACTOR * self.beta[layers]
         is_stale |= self.terms[layers].max(axis=1) < MIN_LARGEST_TERM
         stale = layers[is_stale]
@@ -164,14 +196,16 @@ class ChernoffBound:
         The three arguments are broadcast together.
         """
         mean, factors, independent = self.forecast
-        flat_index = layers * mean.shape[1] + experts
+        flat_index = layers * mean.shape[1] + experts  # Into the forecast's arrays [L, experts].
         scale = self.beta[layers] * shares
 
-        # Loadings are multiplied in pairs, so they get half of the grid's bits. The variance of a
-        # load is its `independent` part plus the squared norm of its loadings.
+        # `on_grid` rounds to multiples of 2^-bits. Loadings are multiplied in pairs, so they get
+        # half of the bits.
         loadings = factors.reshape(mean.size, -1).take(flat_index, axis=0)
         loadings *= scale[..., None]
         rounded_loadings = on_grid(loadings.astype(np.float32), GRID_BITS // 2)
+
+        # The variance of a load is its `independent` part plus the squared norm of its loadings.
         variance = independent.take(flat_index) * scale**2 + dot(rounded_loadings, rounded_loadings)
 
         vectors = np.empty((*flat_index.shape, self.replica.shape[3]), np.float32)
@@ -198,38 +232,25 @@ class ChernoffBound:
         inverse_speed = 1 / self.speed[gpus]
         replica = self.replica[layers, gpus]
 
-        # For each slot, `rest` [..., c, components] starts as the sum of the `replica` vectors in
-        # the other slots of its GPU. Its FACTORS give the slot's covariance with those slots.
-        rest = np.einsum("...ck->...k", replica)[..., None, :] - replica
-        covariance = dot(rest[..., FACTORS], replica[..., FACTORS])
+        # For each slot, sum the vectors in the other slots of its GPU: [..., c, components].
+        other_slots = np.einsum("...ck->...k", replica)[..., None, :] - replica
+        covariance = dot(other_slots[..., FACTORS], replica[..., FACTORS])
 
         # These are b m and b^2 v of each GPU. The sum over the slots counts the covariance of each
         # pair twice, as the variance of a sum requires.
-        time = replica[..., MEAN].sum(axis=-1, dtype=float) * inverse_speed
-        variance = (replica[..., VARIANCE] + covariance).sum(axis=-1, dtype=float)
-        variance *= inverse_speed**2
-        self._time[layers, gpus] = time / beta
-        self._variance[layers, gpus] = variance / beta**2
+        scaled_mean = replica[..., MEAN].sum(axis=-1, dtype=float) * inverse_speed
+        scaled_variance = (replica[..., VARIANCE] + covariance).sum(axis=-1, dtype=float)
+        scaled_variance *= inverse_speed**2
+        self._mean_time[layers, gpus] = scaled_mean / beta
+        self._time_variance[layers, gpus] = scaled_variance / beta**2
 
-        exponent = time + variance / 2
+        exponent = scaled_mean + scaled_variance / 2
         if normalise:
             self._offset[layers] = exponent.max(axis=1, keepdims=True)
-        # The lower limit keeps the exponents of nearly idle GPUs within the exact range.
-        exponent = np.maximum(exponent - self._offset[layers], -2 * MAX_MEAN).astype(np.float32)
+        lowered = np.maximum(exponent - self._offset[layers], MIN_EXPONENT).astype(np.float32)
 
-        # Complete `rest` as in the table. One multiplication divides both VARIANCE and FACTORS by
-        # s^2, and MEAN is overwritten after it.
-        rest[..., CONSTANT] = 0
-        rest[..., VARIANCE] = 0.5
-        rest *= (inverse_speed**2).astype(np.float32)[:, None, None]
-        rest[..., MEAN] = inverse_speed[:, None]
-
-        # While CONSTANT is 0, the dot product is what the slot's own replica adds to the exponent.
-        # The remainder is the exponent if the slot were empty.
-        rest[..., CONSTANT] = exponent[..., None] - dot(rest, replica)
-
-        self.rest[layers, gpus] = rest
-        self.terms[layers, gpus] = fast_exp(exponent)
+        self.rest[layers, gpus] = _rest_vectors(other_slots, replica, lowered, inverse_speed)
+        self.terms[layers, gpus] = fast_exp(lowered)
 
     def growth_if_scaled(self, layers: IntArray, ratios: FloatArray) -> Float32Array:
         """Return by how much a GPU's term grows if one slot's share is multiplied by a ratio r.
