@@ -172,7 +172,7 @@ class View:
 
     @property
     def can_steady(self) -> bool:
-        """Whether the option `steady` applies, which trades a little `load` for steadier steps."""
+        """Whether the option `steady` applies, to lower the peak loads of single steps too."""
         if self.fields.objective != "load" or self.fields.split == "uneven" or self.counts_moves:
             return False
 

@@ -163,7 +163,7 @@ class FlowSplitting(Instance):
         """Yield the variants of the instance for which a plan may have been made, likeliest first.
 
         Striping renumbers the flows, but a plan without its result does not say whether they were
-        striped. So the instance itself comes first, and then one that does the opposite.
+        striped. So the instance itself comes first, and then its variant with the other choice.
         """
         yield self
 

@@ -38,8 +38,8 @@ def forbidden_offsets(
     """Return the start differences, first minus second, at which two shapes overload a pool.
 
     `first_levels[pool][l]` lists the intervals in which the first shape holds more than l qubits.
-    A pool of 3 qubits, for example, is overloaded where the two shapes hold more than 0 and 2
-    qubits, more than 1 and 1, or more than 2 and 0. These levels always add up to the size less 1.
+    A pool of C qubits is overloaded where, for some level l, the first shape holds more than l
+    qubits and the second more than C - l - 1.
     """
     # The shapes overlap in time only at the offsets d with -first.length < d < second.length.
     least = 1 - first.length

@@ -4,8 +4,8 @@
     subject to  load <= capacity + excess,   0 <= excess <= max_excess        (each arc)
 
 The unit cost of an arc is its latency, or 1 if the network has no latencies. An arc may carry
-utilisation * rate in all. Any of that beyond its rate is `max_excess`, which is therefore zero
-except in an overloaded WAN, and the rest is its `capacity`.
+utilisation * rate in all. Normally that is its `capacity`, and `max_excess` is zero. In a WAN whose
+utilisation is above 1, the capacity is only the rate, and `max_excess` is the remainder.
 
 A commodity is a group of flows with the same ends. Nearly every commodity changes its path at some
 point, so a master LP that kept all known paths would take minutes at 150 nodes. Each round of
@@ -62,7 +62,7 @@ class MinCostMaster(PathMaster):
 
     - For each added path, x is the share of its commodity that moves there from the first path.
     - For each arc, e is its excess.
-    - For each arc: change of load by all x - e <= capacity - load of the first paths.
+    - For each arc: load of the first paths + change of load by all x <= capacity + e.
     - For each commodity with added paths: sum of its x <= 1.
 
     An arc's row and its e are measured in units of its maximum load, utilisation * rate.
@@ -178,12 +178,13 @@ def _lagrangian_bound(
 ) -> float:
     """Return the lower bound from relaxing load <= capacity + excess with multipliers dual[arc].
 
-    The relaxed objective, sum of unit * load + EXCESS_COST * excess + dual * (load - capacity -
-    excess), falls into three independent parts:
+    Summed over the arcs, the relaxed objective is
 
-    1. Load costs unit + dual, so each commodity's `amount` travels its shortest `distance`.
-    2. The constant dual * capacity is subtracted.
-    3. Excess costs EXCESS_COST - dual. Where that is negative, the arc takes all of `max_excess`.
+        (unit + dual) * load  -  dual * capacity  +  (EXCESS_COST - dual) * excess.
+
+    1. The first term is least if each commodity's `amount` travels its shortest `distance`.
+    2. The second is constant.
+    3. The third is least if the arcs with dual > EXCESS_COST take all of their `max_excess`.
     """
     routing_cost = amount @ distance
     capacity_value = dual @ costs.capacity

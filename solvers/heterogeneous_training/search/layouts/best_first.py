@@ -105,9 +105,9 @@ def shortlist_configurations(search: LayoutSearch) -> None:
 def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configurations:
     """Return the configurations with the lowest period bounds, and update `unlisted_bound`.
 
-    This is a streaming selection of about the best `size`. Each batch is tested at a time, the
-    `threshold`. Once more than `size` configurations have passed, their bounds are computed, and
-    the threshold falls to the first bound that does not make the list.
+    This is a streaming selection of about the best `size`. A configuration passes if it may be
+    faster than `threshold`. Once more than `size` have passed, their bounds are computed, and the
+    threshold falls to the first bound that does not make the list.
     """
     table = search.table
     precision = parameters.RANKING_PRECISION
