@@ -1,26 +1,15 @@
 """Ruin-and-recreate search over the admissions, periods and protocols of one menu of periods.
 
-A demand asks for entangled pairs between two nodes, and an admitted demand runs a protocol once per
-period. A menu is a set of periods that mostly divide one another, so that their common cycle is
-short. An option is one way to serve a demand: a period from the menu, a protocol, and a number of
-lanes (parallel copies of the protocol).
-
-The search chooses the demands to admit, an option for each, and a start in each of its periods. It
-maximises the value of the admitted demands, without overfilling any pool of qubits.
+A demand asks for entangled pairs between two nodes, and if admitted runs a protocol once per
+period. An *option* is one way to serve it: a protocol, a number of parallel copies (lanes), and a
+period from the *menu*, a set of periods with a short common cycle. The search chooses the demands
+to admit, an option for each, and a start in each of its periods. It maximises the value of the
+admitted demands, without overfilling any pool of qubits.
 
 It begins with greedy insertion. Each round then draws a few rejected demands, removes some admitted
 ones that use the same congested pools, and inserts all of them again in a random order. An
 insertion takes the cheapest option that fits, where the cost is qubit time weighted by congestion.
-A round that loses value is undone.
-
-An insertion normally takes the earliest free start in each period. In some rounds the starts
-*alternate* instead: every second period takes its latest start, so that the idle slots of two
-periods join into one long gap.
-
-The pools usually have fixed sizes. Under a *qubit budget*, each node has only a minimum, and the
-remaining `spare` qubits go to the pools in which an insertion needs them.
-
-Demands are identified by their index j. Starts are bitsets, in which bit t stands for slot t.
+A round that loses value is undone. Throughout, j is the index of a demand.
 """
 
 import math
@@ -29,7 +18,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.costs.values import admission_score, demand_values
 from planner.models.entanglement_scheduling.instance import Timetable, WarmStart
 from planner.models.entanglement_scheduling.protocols.fitted.options import Option
@@ -42,17 +31,26 @@ from planner.solvers.entanglement_scheduling.search.timing.occupancy import (
     holds_of,
 )
 
-# All constants, including those of the random choices in `_replan`, are tuning values.
+ROUNDING = 1e-9
+"""Tolerance on a mean number of qubits."""
+
+# The other constants are tuning values. These govern the removal of demands.
 MAX_REMOVED, MAX_ADDED = 8, 3
 """Most admitted demands that a round takes out, and most rejected ones that it tries."""
+MIN_OVERLAP = 1e-9
+"""Added to each overlap with the contended pools, so that demands without any are shuffled too."""
+
+# The order of insertion.
+ORDER_SPREADS = (2, 10)
+"""A round draws one of these as the largest random factor on a period, when it sorts by period."""
+POSTPONED_COUNTS = (0, 0, 1, 2)
+"""A round draws one of these as the number of random removed demands that are put back last."""
 MINOR_SHARE = 0.2
 """Share of the added demand's value below which a removed one is put back last."""
+
+# The choice of an option.
 MAX_TRIED = 40
 """Options that an insertion tries."""
-MAX_ALTERNATING = 256
-"""Most repetitions of a demand whose starts may alternate between early and late in its periods."""
-ALTERNATING_SHARE = 0.7
-"""Share of the rounds in which starts alternate."""
 HARMONIC_SHARE = 0.3
 """Share of the rounds that favour one period and its double, which leave the fewest gaps."""
 LONG_PERIOD_BIAS = 0.03
@@ -60,9 +58,17 @@ LONG_PERIOD_BIAS = 0.03
 BASE_UTILISATION = 0.1
 """Share of the highest utilisation that is added to every pool, so that none is free to use."""
 
+# The choice of starts. An insertion normally takes the earliest free start in each period. If the
+# starts *alternate*, every second period takes its latest start instead, so that the idle slots of
+# two periods join into one long gap.
+ALTERNATING_SHARE = 0.7
+"""Share of the rounds in which starts alternate."""
+MAX_ALTERNATING = 256
+"""Most repetitions of a demand whose starts may alternate."""
+
 
 class Placement(NamedTuple):
-    """The index of an admitted demand's option, and its starts as a bitset."""
+    """The index of an admitted demand's option, and its starts: bit t stands for slot t."""
 
     option: int
     starts: int
@@ -80,7 +86,7 @@ class AdmissionSearch:
     placed
         The timetable: the option and starts of each admitted demand.
     pool_size
-        (pools,): qubits, at least 1; under a qubit budget, those of the even allocation.
+        (pools,): qubits, at least 1, against which congestion is measured.
     busy
         (pools,): the mean number of qubits that the timetable holds.
     pools, option_use
@@ -99,27 +105,34 @@ class AdmissionSearch:
 
         self.occupancy = Occupancy(view.network, math.lcm(*self.menu))
         self.placed: dict[int, Placement] = {}
-        # Only under a qubit budget is there a network `even`, with the spare qubits spread evenly.
-        self.pool_size = np.maximum((view.network.even or view.network).capacity, 1)
+        self.pool_size = _nominal_pool_sizes(view)
         pool_count = len(self.pool_size)
         self.busy = np.zeros(pool_count)
         self.placed_use = np.zeros((len(view.demands), pool_count))
         self._rng = random.Random(0)
         self._holds: dict[tuple[int, int], list[Hold]] = {}  # A cache, by demand and option.
 
-        # `_menu_index[j]` gives, for each option of j, the position of its period in `menu`.
-        # `wanted` is the use of each pool if every demand had its option of least qubit time.
-        self.pools, self.option_use, self._menu_index = {}, {}, {}
-        wanted = np.zeros(pool_count)
+        self.pools: dict[int, IntArray] = {}
+        self.option_use: dict[int, FloatArray] = {}
+        use_if_all_admitted = np.zeros(pool_count)  # Each takes its option of least qubit time.
         for j, choices in self.options.items():
             use = np.array([_mean_use(option, pool_count) for option in choices])
             self.pools[j] = np.flatnonzero(use.any(axis=0))
             self.option_use[j] = use[:, self.pools[j]]
-            self._menu_index[j] = np.searchsorted(self.menu, [option.period for option in choices])
-            wanted += use[use.sum(axis=1).argmin()]
-        self._initial_costs = self._costs(list(self.options), wanted, noise=0)
+            qubit_time = use.sum(axis=1)
+            use_if_all_admitted += use[qubit_time.argmin()]
 
-        # Insert the mandatory demands first, and then the others by value per cost.
+        # For each option of a demand, the position of its period in `menu`.
+        self._menu_index = {
+            j: np.searchsorted(self.menu, [option.period for option in choices])
+            for j, choices in self.options.items()
+        }
+        self._initial_costs = self._costs(list(self.options), use_if_all_admitted, noise=0)
+        self._insert_greedily()
+
+    def _insert_greedily(self) -> None:
+        """Insert the mandatory demands and then the others, each by falling value per cost."""
+
         def priority(j: int) -> tuple[bool, float]:
             return self._is_optional(j), -self.value[j] / self._initial_costs[j].min()
 
@@ -134,9 +147,9 @@ class AdmissionSearch:
 
     @property
     def rank(self) -> tuple[tuple[int, float], int, int]:
-        """The score, with ties broken in favour of the exact search that follows.
+        """The score, with ties broken by more demands with options, and then fewer repetitions.
 
-        That search does better if more demands have options, and if there are fewer repetitions.
+        Both help the exact search that starts from this timetable.
         """
         periods = self.periods()
         cycle = math.lcm(*periods)
@@ -146,19 +159,22 @@ class AdmissionSearch:
     def edf_timetable(self) -> dict[int, Placement]:
         """Return the timetable of earliest deadline first, in the present `periods`."""
         periods = self.periods()
-        usable, modes = {}, {}
+
+        # EDF chooses among the shapes of the options that have the demand's present period.
+        option_of_shape, modes = {}, {}
         for j, options in self.options.items():
-            usable[j] = [k for k, option in enumerate(options) if option.period == periods[j]]
-            shapes = [options[k].shape.with_lanes(options[k].lanes) for k in usable[j]]
+            usable = [k for k, option in enumerate(options) if option.period == periods[j]]
+            shapes = [options[k].shape.with_lanes(options[k].lanes) for k in usable]
+            option_of_shape[j] = usable
             modes[j] = Modes(periods[j], shapes)
 
-        # EDF returns one start per period of its own cycle, which may be shorter than the menu's.
-        # `tiled` repeats these starts until they fill the menu's cycle.
+        # EDF's cycle may be shorter than the menu's, so its starts are repeated to fill that.
         placed = {}
         for j, scheduled in tuned_edf(self.view, modes).items():
-            starts = sum(1 << start for start in scheduled.starts)
-            cycle = len(scheduled.starts) * periods[j]
-            placed[j] = Placement(usable[j][scheduled.shape], self.occupancy.tiled(starts, cycle))
+            edf_starts = sum(1 << start for start in scheduled.starts)
+            edf_cycle = len(scheduled.starts) * periods[j]
+            starts = self.occupancy.tiled(edf_starts, edf_cycle)
+            placed[j] = Placement(option_of_shape[j][scheduled.shape], starts)
         return placed
 
     def try_edf(self) -> None:
@@ -203,46 +219,53 @@ class AdmissionSearch:
 
         # Ruin: make space for a random option of the first demand.
         option_use = self.option_use[first]
-        wanted = np.zeros(len(self.pool_size))
-        wanted[self.pools[first]] = option_use[rng.randrange(len(option_use))]
-        removed = self._draw_rivals(wanted)
-        costs = self._costs(removed + added, self.busy + wanted, noise=rng.random() ** 2)
+        needed_qubits = np.zeros(len(self.pool_size))
+        needed_qubits[self.pools[first]] = option_use[rng.randrange(len(option_use))]
+        removed = self._draw_rivals(needed_qubits)
+        noise = rng.random() ** 2  # The square makes little noise likelier than much.
+        costs = self._costs(removed + added, self.busy + needed_qubits, noise=noise)
         for j in removed:
-            option, starts = self.placed.pop(j)
-            self.occupancy.release(self._holds[j, option], starts)
-            self.busy[self.pools[j]] -= self.option_use[j][option]
-
-        # Short periods have the least freedom, so demands are ordered by the period of their
-        # cheapest option, times a random factor between 1 and `spread`.
-        spread = rng.choice((2, 10))
-        noisy_period = {
-            j: self.options[j][cost.argmin()].period * spread ** rng.random()
-            for j, cost in costs.items()
-        }
-
-        # The other added demands, up to two removed ones, and those of minor value go last.
-        postponed_count = min(len(removed), rng.choice((0, 0, 1, 2)))
-        postponed = {*added[1:], *rng.sample(removed, postponed_count)}
-        postponed |= {j for j in removed if self.value[j] < MINOR_SHARE * self.value[first]}
+            self._remove(j)
 
         # Recreate.
+        order = self._draw_insertion_order(added, removed, costs)
         alternates = rng.random() < ALTERNATING_SHARE
-        order = sorted(costs, key=lambda j: (self._is_optional(j), j in postponed, noisy_period[j]))
         for j in order:
             self._insert(j, costs[j], alternates=alternates)
 
-    def _draw_rivals(self, wanted: FloatArray) -> list[int]:
-        """Draw admitted demands, favouring those that fill the `wanted` qubits, (pools,)."""
-        # A pool is contended if the new demand wants a large share of it, and it is nearly full. A
+    def _draw_rivals(self, needed_qubits: FloatArray) -> list[int]:
+        """Draw admitted demands, favouring those in the way of the `needed_qubits`, (pools,)."""
+        # A pool is contended if the new demand needs a large share of it, and it is nearly full. A
         # demand's overlap is its use of the pools, weighted by their contention.
-        contention = wanted * (self.busy / self.pool_size) ** 2 / self.pool_size
-        # The small constant puts the demands without any overlap into random order too.
-        overlap = self.placed_use @ contention + 1e-9
+        utilisation = self.busy / self.pool_size
+        contention = needed_qubits * utilisation**2 / self.pool_size
+        overlap = self.placed_use @ contention + MIN_OVERLAP
 
         # Scale each overlap by a random factor, and take the demands with the highest results.
         rivalry = {j: overlap[j] * self._rng.random() ** 3 for j in self.placed}
         count = self._rng.randint(1, MAX_REMOVED)
         return sorted(rivalry, key=rivalry.__getitem__)[-count:]
+
+    def _draw_insertion_order(
+        self, added: list[int], removed: list[int], costs: dict[int, FloatArray]
+    ) -> list[int]:
+        """Sort a round's demands: mandatory ones first, postponed ones last, else by period."""
+        rng = self._rng
+
+        # Short periods have the least freedom, so they go first. A demand counts with the period of
+        # its cheapest option, times a random factor between 1 and `spread`.
+        spread = rng.choice(ORDER_SPREADS)
+        noisy_period = {
+            j: self.options[j][cost.argmin()].period * spread ** rng.random()
+            for j, cost in costs.items()
+        }
+
+        # The space was made for the first added demand, so some others must wait for it.
+        first, *other_added = added
+        drawn = rng.sample(removed, min(len(removed), rng.choice(POSTPONED_COUNTS)))
+        minor = [j for j in removed if self.value[j] < MINOR_SHARE * self.value[first]]
+        postponed = {*other_added, *drawn, *minor}
+        return sorted(costs, key=lambda j: (self._is_optional(j), j in postponed, noisy_period[j]))
 
     def _is_optional(self, demand: int) -> bool:
         return not self.view.demands[demand].mandatory
@@ -254,15 +277,17 @@ class AdmissionSearch:
         jitter = self.view.demands[demand].jitter
         return jitter is not None and jitter < option.period - option.shape.length
 
-    def _costs(self, demands: list[int], wanted: FloatArray, noise: float) -> dict[int, FloatArray]:
+    def _costs(
+        self, demands: list[int], expected_use: FloatArray, noise: float
+    ) -> dict[int, FloatArray]:
         """Return for each demand the costs of its options: qubit time, weighted by congestion.
 
-        `wanted` (pools,) is the expected use of the pools, and `noise` the largest random surcharge
-        on a period, as a fraction of its cost.
+        `expected_use` (pools,) is in qubits, and `noise` is the largest random surcharge on a
+        period, as a fraction of its cost.
         """
         # The weight of a pool is the cost of holding one of its qubits. It rises with the cube of
         # the utilisation, which steers demands away from the fullest pools.
-        utilisation = wanted / self.pool_size
+        utilisation = expected_use / self.pool_size
         pool_weight = (utilisation + BASE_UTILISATION * utilisation.max()) ** 3 / self.pool_size
 
         # One factor per period for all demands, so that their periods tend to agree.
@@ -281,27 +306,30 @@ class AdmissionSearch:
         }
 
     def _insert(self, j: int, cost: FloatArray, *, alternates: bool) -> None:
-        """Place a demand with its cheapest option that fits, if possible without further qubits."""
+        """Place a demand with its cheapest option that fits, if there is one."""
         # Only options whose mean use fits into the pools, up to rounding, can have starts.
         pools = self.pools[j]
-        available = self.view.capacity[pools] - self.busy[pools] + 1e-9
+        available = self.view.capacity[pools] - self.busy[pools] + ROUNDING
         by_cost = np.argsort(cost, kind="stable")
         may_fit = (self.option_use[j][by_cost] <= available).all(axis=1)
         order = by_cost[may_fit][:MAX_TRIED].tolist()
 
-        # First try the pools at their present sizes. Only if that fails may the insertion spend the
-        # spare qubits of a budget to enlarge them.
         if self._place_first_fit(j, order, alternates=alternates, may_spend=False):
             return
+
+        # Nothing fits the pools at their present sizes. A qubit budget may have spare qubits left
+        # to enlarge them, of which options with fewer lanes take fewer.
         if self.occupancy.spare:
-            # Options with fewer lanes take fewer of the budget's spare qubits.
             order.sort(key=lambda index: self.options[j][index].lanes)
             self._place_first_fit(j, order, alternates=alternates, may_spend=True)
 
     def _place_first_fit(
         self, j: int, order: list[int], *, alternates: bool, may_spend: bool
     ) -> bool:
-        """Place a demand with the first of these options that fits; return whether one did."""
+        """Place a demand with the first of these options that fits; return whether one did.
+
+        With `may_spend`, the spare qubits of a budget may enlarge the pools.
+        """
         occupancy = self.occupancy
         for index in order:
             option = self.options[j][index]
@@ -316,9 +344,10 @@ class AdmissionSearch:
             if not feasible:
                 continue
 
-            if is_strict or occupancy.cycle > MAX_ALTERNATING * option.period:
-                alternates = False
-            starts = occupancy.one_per_period(feasible, option.period, alternates=alternates)
+            can_alternate = not is_strict and occupancy.cycle <= MAX_ALTERNATING * option.period
+            starts = occupancy.one_per_period(
+                feasible, option.period, alternates=alternates and can_alternate
+            )
             self._reserve(j, Placement(index, starts))
             return True
         return False
@@ -330,12 +359,17 @@ class AdmissionSearch:
         self.busy[self.pools[j]] += use
         self.placed_use[j, self.pools[j]] = use
 
+    def _remove(self, j: int) -> None:
+        option, starts = self.placed.pop(j)
+        self.occupancy.release(self._holds[j, option], starts)
+        self.busy[self.pools[j]] -= self.option_use[j][option]
+
     def periods(self) -> list[int]:
         """Return a period for every demand of the instance, whether it is admitted or not."""
         periods = {j: self.options[j][option].period for j, (option, _) in self.placed.items()}
         cycle = math.lcm(*periods.values())
 
-        # A rejected demand takes a cheap option that lengthens the cycle little.
+        # A rejected demand takes the option with the least product of cost and resulting cycle.
         for j, options in self.options.items():
             if j not in periods:
                 cycles = [math.lcm(cycle, option.period) for option in options]
@@ -350,16 +384,31 @@ class AdmissionSearch:
         cycle = math.lcm(*self.periods())
         timetable = {}
         for j, placement in self.placed.items():
-            # The binary digits as characters, reversed so that index t is slot t.
-            digits = np.frombuffer(f"{placement.starts:b}".encode(), dtype=np.uint8)[::-1]
-            starts = np.flatnonzero(digits[:cycle] == ord("1")).tolist()
+            starts = _slots_of(placement.starts, cycle)
             protocol = self.options[j][placement.option].protocol(self.view.network)
-            timetable[j] = protocol, tuple(starts)
+            timetable[j] = protocol, starts
         return timetable
 
     def timetable(self) -> Timetable:
         """Return the instance with the chosen `periods`, and its `warm_start`."""
         return Timetable(self.view.instance._with_periods(self.periods()), self.warm_start())
+
+
+def _nominal_pool_sizes(view: View) -> IntArray:
+    """Return the qubits of each pool, but at least 1.
+
+    Under a *qubit budget* the sizes are not fixed: each node has a minimum, and the search places
+    the spare qubits. The nominal sizes are then those with the spare qubits spread evenly.
+    """
+    evenly_allocated = view.network.even  # `None` without spare qubits.
+    return np.maximum((evenly_allocated or view.network).capacity, 1)
+
+
+def _slots_of(bitset: int, end: int) -> tuple[int, ...]:
+    """Return the positions below `end` of the set bits: 0b100101 and 4 give (0, 2)."""
+    digits = np.frombuffer(f"{bitset:b}".encode(), dtype=np.uint8)
+    lowest_first = digits[::-1]
+    return tuple(np.flatnonzero(lowest_first[:end] == ord("1")).tolist())
 
 
 def _mean_use(option: Option, pools: int) -> FloatArray:

@@ -5,17 +5,10 @@ on another: `affinity` in total, and `max_link` for the costliest pair of GPUs. 
 the token counts, the distances, the load caps, and the pins that restrict experts to some GPUs.
 A solution `gpu_of` [layers, experts] gives the GPU of each expert.
 
-The search has two building blocks. A *start* is a new solution, constructed by graduated assignment
-(annealing) and taken to a local optimum by descent. A *round* is one iterated local search: it
-repeatedly perturbs a solution by a random *kick*, and descends again.
-
-`multi_start_search` runs one round on the best of several starts. If time is left, `further_rounds`
-continues with more rounds, either on the best solution or, in a *restart*, on a new start.
-
-The numbers of starts and kicks depend on the model's *size*, the number of slots in all its layers,
-and are multiplied by the factor `effort`.
-
-The constants, and the formulas for the amount of work, are tuning values.
+A *start* is a new solution, constructed by graduated assignment (annealing) and taken to a local
+optimum by descent. A *round* is one iterated local search: it repeatedly perturbs a solution by a
+random *kick*, and descends again. `multi_start_search` runs one round on the best of several
+starts, and `further_rounds` continues if time is left. The constants are tuning values.
 """
 
 import functools
@@ -26,7 +19,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.proofs.peaks import slot_weights
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
@@ -39,12 +32,18 @@ from planner.solvers.expert_placement.search.traffic.max_link import (
     norm_descent,
 )
 
+# Starts. A model's *size* is the number of slots in all its layers. The numbers of starts and kicks
+# depend on it, and are multiplied by a factor `effort`.
 SWEEPS = 60
 """Annealing sweeps of a start."""
+START_WORK = 8000
+"""Limit on starts times size."""
+SLOTS_PER_START = 8
+"""A model gets at most one start for this many slots, since a tiny one needs only a few."""
+
+# Rounds. A *restart* is a further round on a new start instead of the best solution.
 FEW_SWEEPS = 6
 """Sweeps for restarts of a small model, where long annealing finds the same few local optima."""
-START_WORK = 8000
-"""Limit on starts times size, at `effort` 1."""
 RESTART_EFFORT = 0.5
 """The `effort` for the starts of a restart."""
 SMALL_ROUND_EFFORT = 0.35
@@ -54,19 +53,27 @@ FIRST_ROUND_TIME_SHARE = 1 / 3
 AGREEING_RESTARTS = 4
 """Restarts that must end at the best cost for the search to end before its time limit."""
 
+# A round for `affinity`.
 KICKS = 4000
-"""Maximum number of kicks in a round for `affinity`; a quarter as many under a load cap."""
+"""Maximum number of kicks."""
+KICKS_UNDER_CAP = 1000
+"""Maximum number of kicks under a load cap."""
+SLOT_PAIRS_PER_KICK = 4
+"""A model gets at most size^2 / this many kicks."""
 MAX_HEAT = 0.5
-"""Highest initial temperature of such a round, relative to the mean change in cost of a kick."""
+"""Highest initial temperature, relative to the mean change in cost of a kick."""
 RECOVERY_KICKS = 80
 """Kicks per GPU and layer that a round needs to recover from accepting worse solutions."""
 
+# The search for `max_link`.
 LINK_KICKS = 200
-"""Maximum number of kicks in a round for `max_link`."""
+"""Maximum number of kicks in a round."""
 LINK_KICK_WORK = 1e5
 """Limit on those kicks times size."""
+SLOT_PAIRS_PER_LINK_KICK = 12
+"""A round has at most size^2 / this many kicks."""
 NORM_DESCENT_SWEEPS = 10
-"""Maximum number of sweeps for each norm in the descent for `max_link`."""
+"""Maximum number of sweeps for each norm in the descent on p-norms."""
 NORM_DESCENT_WORK = 30_000
 """Limit on those sweeps times size."""
 
@@ -93,9 +100,7 @@ def further_rounds(view: View, chain: LayerChain, best: IntArray, run: Run) -> I
     rng = run.rng("further")
     cost_of = _objective(view, chain)
 
-    # A model counts as small if a full round has at least half of the kicks that it needs to
-    # recover from accepting worse solutions.
-    is_small = RECOVERY_KICKS * view.layers * view.gpus <= 2 * KICKS
+    is_small = _is_small(view)
     sweeps = FEW_SWEEPS if is_small else SWEEPS
     round_effort = SMALL_ROUND_EFFORT if is_small else 1.0
 
@@ -125,6 +130,21 @@ def further_rounds(view: View, chain: LayerChain, best: IntArray, run: Run) -> I
             return
 
 
+def _size(view: View) -> int:
+    """Return the number of slots in all layers."""
+    return view.layers * view.width
+
+
+def _kicks_to_recover(view: View) -> int:
+    """Return the kicks that a round needs to recover from accepting worse solutions."""
+    return RECOVERY_KICKS * view.layers * view.gpus
+
+
+def _is_small(view: View) -> bool:
+    """Return whether a full round has at least half of the kicks that it needs to recover."""
+    return _kicks_to_recover(view) / 2 <= KICKS
+
+
 def _objective(view: View, chain: LayerChain) -> Callable[[IntArray], float]:
     """Return the function that computes the instance's objective of a solution."""
     if view.fields.objective == "affinity":
@@ -145,28 +165,29 @@ def _best_start(
 
     A layer that cannot be repaired for the load cap is taken from the solution `feasible`.
     """
-    size = view.layers * view.width
+    size = _size(view)
     has_equal_nodes = np.ptp(np.bincount(view.node)) == 0
     is_hierarchical = 1 < view.nodes < view.gpus and has_equal_nodes
 
-    # With nodes or pins there are two kinds of start, and each gets at least one attempt. Beyond
-    # that, `START_WORK` limits the attempts on a large model, and a tiny model needs only a few.
-    min_starts = 2 if is_hierarchical or chain.allowed is not None else 1
-    attempts = max(round(effort * min(START_WORK / size, size / 8)), min_starts)
+    # Two kinds of start take turns below. If they differ, each gets at least one attempt.
+    has_two_kinds = is_hierarchical or chain.allowed is not None
+    attempts = round(effort * min(START_WORK / size, size / SLOTS_PER_START))
+    attempts = max(attempts, 2 if has_two_kinds else 1)
 
     starts: list[IntArray] = []
     for attempt in range(attempts):
         if starts and run.stopping():
             break
 
-        # Odd attempts anneal the whole problem, with its pins. Even attempts ignore the pins and,
-        # where there are equal nodes, assign the experts to nodes before GPUs.
-        if attempt % 2 == 1:
-            gpu_of = chain.anneal(sweeps, rng, run)
-        elif is_hierarchical:
+        # The first kind ignores the pins, and assigns the experts to nodes first where it can. The
+        # second kind anneals the problem as it is.
+        is_first_kind = attempt % 2 == 0
+        if is_first_kind and is_hierarchical:
             gpu_of = _hierarchical_start(view, chain, sweeps, rng, run)
-        else:
+        elif is_first_kind:
             gpu_of = replace(chain, allowed=None).anneal(sweeps, rng, run)
+        else:
+            gpu_of = chain.anneal(sweeps, rng, run)
 
         if chain.allowed is not None:
             gpu_of = _repair_pins(view, chain, gpu_of)
@@ -191,15 +212,15 @@ def _run_round(
     run: Run,
 ) -> IntArray:
     """Return a solution of no higher cost after one round. `gpu_of` may be overwritten."""
-    size = view.layers * view.width
+    size = _size(view)
     if view.fields.objective == "max_link":
-        kicks = int(effort * min(size**2 / 12, LINK_KICKS, LINK_KICK_WORK / size))
-        return iterate_norm_descent(chain, gpu_of, kicks, rng, run)
+        full_kicks = min(size**2 / SLOT_PAIRS_PER_LINK_KICK, LINK_KICKS, LINK_KICK_WORK / size)
+        return iterate_norm_descent(chain, gpu_of, int(effort * full_kicks), rng, run)
 
-    max_kicks = KICKS // 4 if chain.caps else KICKS
-    kicks = int(effort * min(size**2 / 4, max_kicks))
-    # Accepting losses pays only if every GPU of every layer gets enough kicks to recover.
-    heat = MAX_HEAT * min(kicks / (RECOVERY_KICKS * view.layers * view.gpus), 1)
+    max_kicks = KICKS_UNDER_CAP if chain.caps else KICKS
+    kicks = int(effort * min(size**2 / SLOT_PAIRS_PER_KICK, max_kicks))
+    # Accepting losses pays only if there are enough kicks to recover, so a short round is colder.
+    heat = MAX_HEAT * min(kicks / _kicks_to_recover(view), 1)
     chain.iterated_local_search(gpu_of, kicks, heat, rng, run)
     return gpu_of
 
@@ -245,11 +266,21 @@ def _hierarchical_start(
     layer = np.arange(view.layers)[:, None]
     gpu_of = np.empty_like(node_of)
     for node in range(view.nodes):
-        # Select the node's m experts [layers, m] and the tokens [layers - 1, m, m] between them.
         _, flat_experts = np.nonzero(node_of == node)
-        experts = flat_experts.reshape(view.layers, -1)
-        counts = chain.counts[layer[:-1, None], experts[:-1, :, None], experts[1:, None]]
+        experts = flat_experts.reshape(view.layers, -1)  # The node's experts in each layer.
+        counts = _counts_among(chain, experts)
 
         gpu_in_node = LayerChain.uniform(counts, gpus_per_node).anneal(sweeps, rng, run)
         gpu_of[layer, experts] = node * gpus_per_node + gpu_in_node
     return gpu_of
+
+
+def _counts_among(chain: LayerChain, experts: IntArray) -> FloatArray:
+    """Return the tokens [layers - 1, m, m] between some `experts` [layers, m] of adjacent layers.
+
+    Entry [l, i, j] is `chain.counts[l, experts[l, i], experts[l + 1, j]]`.
+    """
+    layer = np.arange(len(experts) - 1)[:, None, None]
+    senders = experts[:-1, :, None]
+    receivers = experts[1:, None, :]
+    return chain.counts[layer, senders, receivers]

@@ -7,21 +7,15 @@ Two reactions are modelled:
 - On a WAN, the ingress divides a demand among its surviving paths.
 
 `failover` serves studies of failures. `running_plan` and `renumbered` adapt an earlier plan to a
-changed instance.
-
-On a fabric, `listed` first converts a plan to an `ExplicitPlan`, or returns it unchanged if it
-cannot. An explicit plan has one row per subflow, with its spine and with the lanes (the numbers of
-the parallel links) that it takes up and down. The plan uses ECMP only if its `queue_pairs`, the
-number of connections that are hashed separately, is above 0. ECMP then carries the rows with the
-spine `HASHED`, and also those that are pinned to a failed link. `pinned_part` removes the `HASHED`
-rows and resets `queue_pairs` to 0.
+changed instance. On a fabric, all three work on an `ExplicitPlan`, which has a row for each subflow
+with its spine, or with the spine `HASHED` if the subflow is left to ECMP.
 """
 
 import functools
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.readable import counted
 from planner.models.flow_splitting.evaluate import evaluate
@@ -53,24 +47,39 @@ def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
         return plan
 
     if uses_ecmp(plan):
-        # A plan that hashes some flows needs its queue pairs, and so falls back by itself.
         if (plan.spine == HASHED).any():
-            return plan
-        # This plan pins every flow, and has queue pairs only for the flows on failed links. Those
-        # links may have been repaired since, so the plan is evaluated again without queue pairs.
-        plan = plan.model_copy(update={"queue_pairs": 0})
+            return plan  # It needs ECMP in any case, so it falls back by itself.
+        # It uses ECMP only for links that had failed, and these may have been repaired since.
+        plan = _without_ecmp(plan)
 
     # Falling back helps only if failed links are the plan's sole defect.
     violations = {violation.code for violation in evaluate(instance, plan).violations}
     if violations != {"link-absent"}:
         return plan
 
-    explicit = listed(instance, plan)
-    if explicit.kind != "explicit":
-        return plan
-    # Setting `queue_pairs` turns the fallback on. The plan gets the most that are worth trying.
+    explicit = _as_explicit(instance, plan)
+    return plan if explicit is None else _with_ecmp(instance, explicit)
+
+
+def _as_explicit(instance: FlowSplitting, plan: FlowPlan) -> ExplicitPlan | None:
+    """Return a plan as one of the kind `explicit`, or `None` if it cannot be converted."""
+    converted = listed(instance, plan)
+    return converted if converted.kind == "explicit" else None
+
+
+def _with_ecmp(instance: FlowSplitting, plan: ExplicitPlan) -> ExplicitPlan:
+    """Turn ECMP on, so that it carries the rows that are `HASHED` or pinned to a failed link.
+
+    A plan uses ECMP if it has `queue_pairs`, the number of parts of a connection that are hashed
+    separately. It gets the most that are worth trying.
+    """
     queue_pair_counts, _ = usable_counts(instance)
-    return explicit.model_copy(update={"queue_pairs": max(queue_pair_counts)})
+    return plan.model_copy(update={"queue_pairs": max(queue_pair_counts)})
+
+
+def _without_ecmp(plan: ExplicitPlan) -> ExplicitPlan:
+    """Turn ECMP off, so that a row on a failed link is a violation."""
+    return plan.model_copy(update={"queue_pairs": 0})
 
 
 def failover(instance: FlowSplitting, plan: FlowPlan) -> Failover | None:
@@ -83,7 +92,7 @@ def failover(instance: FlowSplitting, plan: FlowPlan) -> Failover | None:
     # (not on InfiniBand, for example), and if the plan pins at least one flow.
     if not view.per_target or instance.why_not_hashed(view) is not None:
         return None
-    explicit = listed(instance, plan)
+    explicit = listed(instance, plan)  # Converts to an `ExplicitPlan` where that is possible.
     if not isinstance(explicit, ExplicitPlan) or (explicit.spine == HASHED).all():
         return None
 
@@ -98,11 +107,10 @@ def failover(instance: FlowSplitting, plan: FlowPlan) -> Failover | None:
 def renumbered(earlier: FlowSplitting, plan: FlowPlan, instance: FlowSplitting) -> FlowPlan:
     """Translate a plan for `earlier` to `instance`, in which NIC ports have failed or recovered.
 
-    On a fabric of parallel networks (planes), a NIC has a port in each. If `view.is_striped`, each
-    flow is divided into one stripe per working port, and plans number every stripe as a flow of its
-    own. A change of ports therefore shifts these numbers, but the switches' tables stay valid. The
-    plan is translated through the tables, provided that the workload and the shape of the fabric
-    are the same. In any other case it is returned unchanged.
+    A striped flow is divided equally among the working ports of its NIC, one in each parallel
+    network (plane). Plans number every stripe as a flow of its own, so a failed port shifts the
+    numbers of the later flows. The switches' tables stay valid, and the plan is translated through
+    them. It is returned unchanged if the workload or the shape of the fabric has changed too.
     """
     if not (instance.view.is_striped and instance.view.per_target and earlier.view.is_striped):
         return plan
@@ -111,8 +119,8 @@ def renumbered(earlier: FlowSplitting, plan: FlowPlan, instance: FlowSplitting) 
 
     assert earlier.view.fabric is not None
     assert instance.view.fabric is not None
-    explicit = listed(earlier, plan)
-    if explicit.kind != "explicit" or earlier.view.fabric.up.shape != instance.view.fabric.up.shape:
+    explicit = _as_explicit(earlier, plan)
+    if explicit is None or earlier.view.fabric.up.shape != instance.view.fabric.up.shape:
         return plan
 
     queue_pairs = explicit.queue_pairs or 1
@@ -137,15 +145,18 @@ def _fall_back_to_ecmp(
 
 def _look_up_routes(old: View, pinned: ExplicitPlan, new: View, queue_pairs: int) -> ExplicitPlan:
     """Route the flows of `new` by the tables that `pinned` defines on `old`, or else by ECMP."""
-    table_keys, pinned_row_of_key = np.unique(_table_keys(old, pinned), return_index=True)
+    # The table maps each key to the first row of `pinned` that has it.
+    table_keys, table_rows = np.unique(_table_keys(old, pinned), return_index=True)
 
-    # Start from plain ECMP. For each flow with a table entry, find a row of `pinned` with that key.
+    # Start from plain ECMP, and look up each flow in the table.
     plan = all_hashed(new, queue_pairs)
     flow_keys = _table_keys(new, plan)
     has_entry = np.isin(flow_keys, table_keys)
-    pinned_row = pinned_row_of_key[np.searchsorted(table_keys, flow_keys[has_entry])]
+    entry = np.searchsorted(table_keys, flow_keys[has_entry])
+    pinned_row = table_rows[entry]
 
-    # Copy the path of that row. Without parallel links, the columns of lanes are empty.
+    # Copy the path of that row: its spine, and which of the parallel links (lanes) it takes up and
+    # down. Without parallel links, the columns of lanes are empty.
     columns = {}
     for name in ("spine", "up_lane", "down_lane"):
         if len(getattr(plan, name)) and len(getattr(pinned, name)):
@@ -155,18 +166,18 @@ def _look_up_routes(old: View, pinned: ExplicitPlan, new: View, queue_pairs: int
 
 
 def _by_row(plan: ExplicitPlan, values: list[IntArray]) -> IntArray:
-    """Return value[row of the plan], from values[step][flow]."""
+    """Return, for each row of the plan, `values[step][flow]` of its step and flow."""
     first_of_step = np.cumsum([0, *map(len, values)])
     return np.asarray(np.concatenate(values)[first_of_step[plan.step] + plan.flow])
 
 
 def _table_keys(view: View, plan: ExplicitPlan) -> IntArray:
-    """Return, for each row, a number for its table entry: the pair of source leaf and target."""
+    """Return, for each row, a number for its table entry: the source leaf and the target NIC."""
     fabric = view.fabric
     assert fabric is not None
-    target = _by_row(plan, [targets(Routes(fabric, step.flows)) for step in view.steps])
+    target_nic = _by_row(plan, [targets(Routes(fabric, step.flows)) for step in view.steps])
     source_leaf = _by_row(plan, [step.flows.source for step in view.steps])
-    return target * fabric.leaves + source_leaf
+    return target_nic * fabric.leaves + source_leaf
 
 
 def _with_busiest_lanes_failed(intact: View, failed: View, plan: ExplicitPlan) -> ExplicitPlan:
@@ -180,10 +191,10 @@ def _with_busiest_lanes_failed(intact: View, failed: View, plan: ExplicitPlan) -
     if not len(plan.up_lane):
         return plan
 
-    source = _by_row(plan, [step.flows.source for step in intact.steps])
-    target = _by_row(plan, [step.flows.target for step in intact.steps])
-    uplink = source, plan.spine, plan.up_lane
-    downlink = target, plan.spine, plan.down_lane
+    source_leaf = _by_row(plan, [step.flows.source for step in intact.steps])
+    target_leaf = _by_row(plan, [step.flows.target for step in intact.steps])
+    uplink = source_leaf, plan.spine, plan.up_lane
+    downlink = target_leaf, plan.spine, plan.down_lane
 
     # Load[leaf, spine, lane] in both directions. Lanes that were absent before get an infinite
     # load, so that they keep the highest numbers.
@@ -192,13 +203,17 @@ def _with_busiest_lanes_failed(intact: View, failed: View, plan: ExplicitPlan) -
     np.add.at(load, uplink, traffic)
     np.add.at(load, downlink, traffic)
 
-    # A lane's new number is its rank by load. Between a leaf and a spine that lost no lane, all
-    # loads are made equal, so that the stable sort keeps the numbers.
+    # A leaf and a spine that lost no lane keep their numbering, which equal loads ensure.
     has_lost_no_lane = failed.fabric.up_total == intact.fabric.up_total  # By [leaf, spine].
     load[has_lost_no_lane] = 0.0
-    emptiest_first = np.argsort(load, kind="stable")
-    new_lane = np.argsort(emptiest_first)  # By [leaf, spine, old lane].
+
+    new_lane = _ranks(load)  # By [leaf, spine, old lane].
     return plan.model_copy(update={"up_lane": new_lane[uplink], "down_lane": new_lane[downlink]})
+
+
+def _ranks(values: FloatArray) -> IntArray:
+    """Return ascending ranks along the last axis, with ties in order: [7, 0, 7] gives [1, 0, 2]."""
+    return np.argsort(np.argsort(values, kind="stable"))
 
 
 def _rescale_over_surviving_paths(
@@ -209,29 +224,40 @@ def _rescale_over_surviving_paths(
     assert network is not None
     flows = failed.view.steps[0].flows
 
-    # Each network numbers only its working arcs, so the two are matched by the original numbers.
-    # An arc's position in the ascending `working_arcs` is its number in the failed network. That
-    # position is meaningless for a failed arc, but the paths that own such arcs are discarded.
-    working_arcs = _original_arc_numbers(failed)
-    planned_arcs = _original_arc_numbers(intact)[plan.arcs]
-    paths = Paths(plan.path_start, np.searchsorted(working_arcs, planned_arcs))
-    broken = paths.owner[~np.isin(planned_arcs, working_arcs)]
-    surviving = np.setdiff1d(np.arange(len(paths)), broken)
-
     # A demand is divided among its surviving paths in their planned proportions.
+    surviving, surviving_paths = _surviving_paths(intact, plan, failed)
     flow = plan.flow[surviving]
     surviving_size = sum_by(flow, plan.size[surviving], len(flows))
     size = plan.size[surviving] * flows.size[flow] / surviving_size[flow]
 
-    # A demand without a surviving path takes a shortest path by OSPF's costs, 1 / rate.
+    # A demand without a surviving path takes a shortest path by OSPF's costs, 1 / rate. There is
+    # one tree of shortest paths for each distinct source.
     stranded = np.setdiff1d(flows.crosses, flow)
-    sources, tree = np.unique(flows.source[stranded], return_inverse=True)
+    sources, tree_of_demand = np.unique(flows.source[stranded], return_inverse=True)
     _, trees = shortest_trees(network, sources, 1 / network.rate)
-    path_end = tree * network.nodes + flows.target[stranded]  # Flat index of [tree, node].
+    path_end = tree_of_demand * network.nodes + flows.target[stranded]  # Flattens [tree, node].
     shortest_paths = trees.paths(path_end)
 
-    all_paths = concatenate_paths([paths.take(surviving), shortest_paths])
+    all_paths = concatenate_paths([surviving_paths, shortest_paths])
     return failed, all_paths.plan(np.append(flow, stranded), np.append(size, flows.size[stranded]))
+
+
+def _surviving_paths(
+    intact: FlowSplitting, plan: ExplicitPathsPlan, failed: FlowSplitting
+) -> tuple[IntArray, Paths]:
+    """Return the indices of the paths without a failed arc, and these paths as `failed` has them.
+
+    A network numbers only its working arcs. If arcs 2 and 3 of six fail, the working arcs are
+    [0, 1, 4, 5], and the path (0, 4) becomes (0, 2).
+    """
+    working_arcs = _original_arc_numbers(failed)
+    planned_arcs = _original_arc_numbers(intact)[plan.arcs]
+    paths = Paths(plan.path_start, np.searchsorted(working_arcs, planned_arcs))
+
+    has_failed = ~np.isin(planned_arcs, working_arcs)
+    broken = paths.owner[has_failed]
+    surviving = np.setdiff1d(np.arange(len(paths)), broken)
+    return surviving, paths.take(surviving)
 
 
 def _original_arc_numbers(instance: FlowSplitting) -> IntArray:
