@@ -9,23 +9,15 @@ hooks of `base.instance.Instance`:
 3. To evaluate a given plan, `_prepared_as` restores the choices of its result, since a timetable
    has a meaning only with its own slot and periods.
 
-The timing is the length of a time slot, and the length of each generation (an attempt to entangle
-a link). The field `hardware.link_success` decides the latter:
-
-- A number gives all generations this success probability.
-- With `fitted`, each generation is as long as its demand's rate and period require.
-- With `uniform` or `auto`, the timing is still open. `_prepared` replaces `auto` by `fitted` where
-  that applies, and otherwise chooses a number.
-
-`_is_fitted` says that `link_success` is `fitted`, or is an `auto` that will become `fitted`.
-
-`_with_fields` and `_with_chosen` return a copy with other values of top-level or nested fields.
+The *timing* is the length of a time slot, and the length of each generation (an attempt to entangle
+a link). Generations are either *uniform*, with one success probability for all, or *fitted*, each
+as long as its demand requires. `hardware.link_success` is that probability, or the word `fitted`.
 """
 
 import functools
 import math
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any, NamedTuple, Self, cast
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Literal, NamedTuple, Self, cast
 
 from pydantic import PrivateAttr
 
@@ -43,6 +35,9 @@ from planner.models.entanglement_scheduling.view import View, compile_view, coun
 
 WarmStart = dict[int, tuple[Protocol, tuple[int, ...]]]
 """The protocol and the starts of each admitted demand."""
+
+_OPEN_TIMINGS = ("auto", "uniform")
+"""The values of `link_success` that the planner has yet to replace by a probability or `fitted`."""
 
 
 class Timetable(NamedTuple):
@@ -101,26 +96,28 @@ class EntanglementScheduling(Fields):
         return former.with_corrections(self._with_meaning_of_rates())
 
     def _with_meaning_of_rates(self) -> Self:
-        """Return the instance with a default for `limits.rates`, and an objective that suits it.
-
-        Under `protocols.fidelity: decohered`, rates count delivered pairs. Otherwise they count
-        attempts, and `scheduled` rounds fractional periods down, so that no rate is missed.
-        """
-        has_protocols = self.workload.kind in ("demands", "random")
+        """Return the instance with a default for `limits.rates`, and an objective that suits it."""
         update: dict[str, Any] = {}
-
-        rates = self.limits.rates
-        if rates is None and has_protocols and self.protocols.fidelity == "decohered":
-            rates = "delivered"
-        elif rates is None and has_fractional_periods(self):
-            rates = "scheduled"
+        rates = self.limits.rates or self._default_meaning_of_rates()
         if rates != self.limits.rates:
             update["limits"] = self.limits.model_copy(update={"rates": rates})
 
         # Goodput counts successful attempts, which throughput does too if rates count pairs.
-        if has_protocols and rates == "delivered" and self.objective == "goodput":
+        if self._has_protocols and rates == "delivered" and self.objective == "goodput":
             update["objective"] = "throughput"
         return self.model_copy(update=update) if update else self
+
+    def _default_meaning_of_rates(self) -> Literal["delivered", "scheduled"] | None:
+        """Return the default of `limits.rates`. Unless it is `delivered`, rates count attempts."""
+        if self._has_protocols and self.protocols.fidelity == "decohered":
+            return "delivered"
+        if has_fractional_periods(self):
+            return "scheduled"  # This rounds the periods down, so that no rate is missed.
+        return None
+
+    @property
+    def _has_protocols(self) -> bool:
+        return self.workload.kind in ("demands", "random")
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
         """Yield notes on fields of the `given` input that do not act as their names suggest."""
@@ -150,21 +147,26 @@ class EntanglementScheduling(Fields):
         if self._has_cached_view and self._has_open_timing:
             return cast("Self", self.view.instance)  # Building the view has made the choices.
 
-        # With given periods, fitted generations need no search. If `link_success` is `fitted`
-        # already, as in a stored result, nothing is left to choose. Otherwise the search would have
-        # decided whether protocols may take further routes and distil (`widened`), so allow that.
-        has_periods = self.limits.periods is not None
-        if self._is_fitted and has_periods:
-            if not self._has_open_timing:
-                return self
-            fitted = self._with_chosen("hardware", link_success="fitted")
-            return fitted._with_chosen("protocols", widened=True)
-
-        # A rate of attempts implies its period, but a rate of delivered pairs leaves a choice.
-        needs_periods = self.limits.rates == "delivered" and not has_periods
-        if needs_periods or self._is_fitted or self._has_open_timing:
+        uses_fitted_generations = self._is_fitted  # `link_success` is or will become `fitted`.
+        if uses_fitted_generations and self.limits.periods is not None:
+            return self._fitted_to_given_periods()
+        if uses_fitted_generations or self._has_open_periods or self._has_open_timing:
             return self._prepared_by_solver(is_over)
         return self
+
+    def _fitted_to_given_periods(self) -> Self:
+        """Settle on fitted generations without a search, since their periods are known."""
+        if self.hardware.link_success == "fitted":
+            return self  # Nothing is left to choose, as in a stored result.
+
+        # No search decides whether protocols need further routes and distillation, so allow them.
+        fitted = self._with_chosen("hardware", link_success="fitted")
+        return fitted._with_chosen("protocols", widened=True)
+
+    @property
+    def _has_open_periods(self) -> bool:
+        """Whether the rates leave the periods to the planner; a rate of attempts implies one."""
+        return self.limits.rates == "delivered" and self.limits.periods is None
 
     @property
     def _has_cached_view(self) -> bool:
@@ -173,19 +175,16 @@ class EntanglementScheduling(Fields):
     @property
     def _has_open_timing(self) -> bool:
         """Whether `hardware.link_success` still leaves the length of generations to the planner."""
-        return self.hardware.link_success in ("auto", "uniform")
+        return self.hardware.link_success in _OPEN_TIMINGS
 
     def _with_uniform_timing(self) -> Self:
         return self._with_chosen("hardware", link_success="uniform")
 
     def _for_search(self, method: str) -> Self:
-        """Return an instance whose periods will be chosen for a search method.
-
-        An instance that has its periods already is returned as it is. The exception is the method
-        `strict`, whose periods must suit a schedule without jitter, so it always gets a new copy.
-        """
+        """Return an instance whose periods will be chosen for a search method, if they are open."""
         has_periods = self._has_cached_view or self.limits.periods is not None
-        if has_periods and method != "strict":
+        needs_own_periods = method == "strict"  # They must suit a schedule without jitter.
+        if has_periods and not needs_own_periods:
             return self
 
         copy = self._with_fields(mode=self.mode)  # The copy has no cached view.
@@ -195,61 +194,78 @@ class EntanglementScheduling(Fields):
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
         """Yield the instances that a plan without a result may be made for, the likeliest first.
 
-        A timetable counts in the slots of the timing for which it was made. Where the other methods
-        fit their generations, `published` and `operations` use a uniform timing, and `strict`
-        chooses its own slot and periods.
+        A timetable counts in the slots of its own timing, and that depends on the search method.
         """
         yield self
-        if self._is_fitted and self._has_open_timing and isinstance(plan, EntanglementPlan):
-            yield from (self._with_uniform_timing(), self._for_search("strict"))
+
+        defaults_to_fitted = self._is_fitted and self._has_open_timing
+        if defaults_to_fitted and isinstance(plan, EntanglementPlan):
+            uniform = self._with_uniform_timing()  # For the methods `published` and `operations`.
+            strict = self._for_search("strict")  # This method chooses its own slot and periods.
+            yield from (uniform, strict)
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Reuse the choices of a stored result if they suit this instance, or make new ones.
 
-        `stored` is the data of the result's instance. Each recursive call adopts one more choice:
-        the slot, the length of generations, the wider set of protocols, and finally the periods.
+        `stored` is the data of the result's instance. The method adopts the first choice that this
+        instance lacks, and calls itself on the copy for the others.
         """
-        # Reservations have no timetable, so the mode is the only choice to adopt.
+        # 1. The mode. Reservations have no timetable, so they need no other choice.
         if self._allows_reservations and "reservations" in (self.mode, stored.get("mode")):
             return self._with_fields(mode="reservations")
 
         stored_hardware = stored.get("hardware", {})
         stored_periods = stored.get("limits", {}).get("periods", ())
 
-        # A `fine_slot` lets the planner choose the slot, and the stored periods count in that slot.
-        if stored_periods and self.hardware.fine_slot and self.limits.periods is None:
-            if "slot" in stored_hardware:
-                stored_slot = Hardware(slot=stored_hardware["slot"]).slot
-            else:
-                stored_slot = Hardware().slot  # Stored data omits defaults.
-            if stored_slot != self.hardware.slot:
-                return self._with_chosen("hardware", slot=stored_slot)._prepared_as(stored)
+        # 2. The slot in which the stored periods count. A `fine_slot` leaves it to the planner.
+        has_open_slot = self.hardware.fine_slot and self.limits.periods is None
+        if stored_periods and has_open_slot:
+            slot = _stored_slot(stored_hardware)
+            if slot != self.hardware.slot:
+                return self._with_chosen("hardware", slot=slot)._prepared_as(stored)
 
-        # Adopt the length of generations, or search again if the stored one cannot be used.
+        # 3. The length of generations.
         if self._has_open_timing:
             link_success = stored_hardware.get("link_success")
-            # Only the result of a timetable stores a decided `link_success`.
-            is_undecided = link_success in (None, "auto", "uniform")
-            is_unsupported = link_success == "fitted" and not self._allows_fitting
-            if is_undecided or is_unsupported:
+            if not self._can_adopt_timing(link_success):
                 return self._prepared()
             return self._with_chosen("hardware", link_success=link_success)._prepared_as(stored)
 
+        # 4. Whether protocols may take further routes and distil.
         if stored.get("protocols", {}).get("widened") and not self.protocols.widened:
             return self._with_chosen("protocols", widened=True)._prepared_as(stored)
 
-        # Adopt the periods if there is one per demand, and their hyperperiod is within the limit.
-        needs_periods = self.limits.rates == "delivered" and self.limits.periods is None
-        periods_fit = (
-            len(stored_periods) == count_demands(self)
-            and math.lcm(*stored_periods) <= self.limits.hyperperiod
-        )
-        if needs_periods and periods_fit:
+        # 5. The periods.
+        periods_fit = self._can_adopt_periods(stored_periods)
+        if self._has_open_periods and periods_fit:
             return self._with_periods(stored_periods)
         return self._prepared()
 
+    def _can_adopt_timing(self, link_success: object) -> bool:
+        """Return whether a stored `link_success` is a choice that this instance allows."""
+        if link_success is None or link_success in _OPEN_TIMINGS:
+            return False  # The result has made no choice.
+        if link_success == "fitted":
+            return self._allows_fitting
+        return True
+
+    def _can_adopt_periods(self, periods: Sequence[int]) -> bool:
+        """Return whether there is one period per demand, and their hyperperiod is within limits."""
+        return len(periods) == count_demands(self) and math.lcm(*periods) <= self.limits.hyperperiod
+
     def cross_check(self) -> Iterator[Issue]:
         """Yield the input errors that involve several fields; see `validation`."""
-        # With an open timing, `self.view` would start the search for one.
         has_open_timing = self._has_open_timing
-        yield from find_issues(self, lambda: compile_view(self) if has_open_timing else self.view)
+
+        def get_view() -> View:
+            # With an open timing, `self.view` would start the search for one.
+            return compile_view(self) if has_open_timing else self.view
+
+        yield from find_issues(self, get_view)
+
+
+def _stored_slot(hardware: Mapping[str, Any]) -> float:
+    """Return the slot in seconds of stored `hardware` data, which omits defaults."""
+    if "slot" in hardware:
+        return Hardware(slot=hardware["slot"]).slot
+    return Hardware().slot

@@ -12,13 +12,7 @@ one peak for each step of the recording. The stages are:
 4. `finish_answer`: the price of and limits on *moves*, which are the replicas that GPUs have to
    fetch given the current placement, and the replicas' shares of the tokens.
 
-Most of the search works on `Subproblems`, a batch of independent packing problems. There is one for
-each layer or, if groups of experts must stay on nodes, one for each node of each layer. A variable
-named `local` is a placement of that batch, in which each problem numbers its own experts from 0.
-
-A *replica rule* (`view.planning_rule`) is a serving engine's way to choose among replicas, which
-makes shares unequal. *Pins* (`view.allowed`) restrict experts to some GPUs. The constants and the
-lengths of searches are tuning values.
+The constants are tuning values.
 """
 
 from dataclasses import replace
@@ -65,21 +59,29 @@ from planner.solvers.rebalancing.search import QUICK, THOROUGH, Effort
 
 ITERATIONS = 120
 """Iterations of the local search at `effort` 1."""
+ITERATIONS_PER_RESTART = 10
+"""A descent on the peaks of the steps gets at most one restart for this many iterations."""
+RESTART_WORK = 20
+"""Limit on restarts times slots, per iteration. At `effort` 1, over 2,400 slots leave none."""
 SEARCH_TIME_SHARE = 0.85
 """Share of a time limit for the search that precedes `finish_answer`."""
 SEARCH_TIME_SHARE_WITH_MOVES = 0.3
 """The same if moves count, since `finish_answer` then has a search of its own."""
 TOTAL_LOAD_TIME_SHARE = 0.3
 """Share of the search time for balancing the total loads, if each step has its own peak."""
+TOTAL_LOAD_DIVISOR = 5
+"""That balancing gets the iterations divided by this."""
 RULE_GAP = 1e-4
-"""Relative gap at which a large layer stops under a replica rule, where iterations are slow.
+"""Relative gap at which a large layer stops under a *replica rule*, where iterations are slow.
 
-It does not apply if the option `effort` is above 1.
+Such a rule is a serving engine's way to choose among replicas, and makes their shares unequal.
 """
 LARGE_LAYER_SLOTS = 32
 """Slots of a layer above which `RULE_GAP` applies."""
 GROUP_ASSIGNMENTS = 8
 """Number of assignments of groups to nodes that are packed, in order of their lower bounds."""
+REGROUPING_DIVISOR = 12
+"""Each of these packings gets the iterations divided by this."""
 MIN_REGROUPING_GAIN = 1e-4
 """An assignment of groups is packed only if its bound promises this relative gain."""
 CATCH_UP_ITERATIONS = 12
@@ -108,7 +110,7 @@ def solve(view: View, run: Run) -> Answer:
     initial = quick_placement(view, search_run)
     if view.price:
         # Moves have a price, and the longer search may leave no time for the descent that saves
-        # them. So finish the initial placement now, and report it; `run.better` recalls it below.
+        # them. So finish the initial placement now, and report it to the run.
         early_answer = finish_answer(view, initial, proof, run, QUICK)
         run.report("search", answer=early_answer, bound=proof.bound)
 
@@ -117,51 +119,54 @@ def solve(view: View, run: Run) -> Answer:
     else:
         best = improve_placement(view, initial, iterations, search_run)
 
-    # `best` has the lowest objective, and `placed` is what will be returned. They differ only under
-    # the option `steady`, which trades a little of the objective for lower peaks in the single
-    # steps. A run that is stopped early returns `best`.
-    placed = best
+    # The option `steady` trades a little of the objective for lower peaks in the single steps.
+    steadied = best
     if wants_steady and not search_run.stopping():
-        placed = reduce_step_peaks(view, best, initial, search_run)
+        steadied = reduce_step_peaks(view, best, initial, search_run)
+
+    # A run that is stopped early makes no such trade.
     stopped_by = search_run.stopping()
-    if stopped_by:
-        placed = best
+    placed = best if stopped_by else steadied
 
     answer = replace(finish_answer(view, placed, proof, run), stopped_by=stopped_by)
     if view.price:
-        answer = run.better(answer, proof.bound)  # The early answer may be the better one.
+        answer = run.better(answer, proof.bound)  # Takes the early answer if that is better.
 
     steadied_layers = int((placed != best).any(axis=(1, 2)).sum())
     if steadied_layers:
-        note = (
-            f"In {counted(steadied_layers, 'layer')} the peak was raised by up to "
-            f"{100 * STEADY_SLACK:g} % to reduce load variation between steps; the option "
-            "`steady=false` gives the smallest gap."
-        )
-        answer = replace(answer, notes=(*answer.notes, note))
+        answer = replace(answer, notes=(*answer.notes, _steady_note(steadied_layers)))
     return answer
+
+
+def _steady_note(layers: int) -> str:
+    return (
+        f"In {counted(layers, 'layer')} the peak was raised by up to "
+        f"{100 * STEADY_SLACK:g} % to reduce load variation between steps; the option "
+        "`steady=false` gives the smallest gap."
+    )
 
 
 def _short_descent_suffices(view: View, run: Run) -> bool:
     """Return whether one short descent on the peaks of the steps replaces the full search.
 
-    On a model that is too large for restarts, the thorough descents gain little that carries over
-    to future steps. They are therefore skipped at the default effort, unless the instance has
-    groups on nodes, a price or limit on moves, or a replica rule.
+    On a large model, the thorough descents gain little that carries over to future steps.
     """
-    if not run.budget.is_default_effort or effort(run) > 1:
+    wants_more_effort = not run.budget.is_default_effort or effort(run) > 1
+    if wants_more_effort:
         return False
-    if view.groups or view.counts_moves or view.planning_rule:
+
+    has_side_constraints = view.groups or view.counts_moves or view.planning_rule
+    if has_side_constraints:
         return False
-    return view.sums_steps and _restarts(view, ITERATIONS) == 0
+
+    is_large = _restarts(view, ITERATIONS) == 0
+    return view.sums_steps and is_large
 
 
 def _restarts(view: View, iterations: int) -> int:
-    """Return how often a descent restarts: small layers have poor local optima, and are cheap.
-
-    At `effort` 1 this is at most 12, and 0 for a model with over 2,400 slots.
-    """
-    return min(iterations // 10, 20 * iterations // (view.layers * view.width))
+    """Return how often a descent restarts: small layers have poor local optima, and are cheap."""
+    slots = view.layers * view.width
+    return min(iterations // ITERATIONS_PER_RESTART, RESTART_WORK * iterations // slots)
 
 
 def _steady_option(view: View, run: Run) -> bool:
@@ -231,38 +236,65 @@ def with_shares(view: View, placed: IntArray, proof: PeakCertificate, run: Run) 
 
 def quick_placement(view: View, run: Run) -> IntArray:
     """Return [L, G, c]: EPLB's placement, repaired for the constraints and improved by swaps."""
-    weights = view.profile.weights
-    eplb_placed = eplb_placement(view, weights)
+    eplb_placed = eplb_placement(view, view.profile.weights)
+
+    # The work is divided into independent packing problems: one for each layer or, if groups of
+    # experts must stay on nodes, for each node of each layer. In their placement `local`, each
+    # problem numbers its own experts from 0.
     all_layers = np.arange(view.layers)
     subproblems, local = Subproblems.of(view, all_layers, repair_pins(view, eplb_placed))
     batch = subproblems.batch
 
-    # EPLB may give an expert more replicas than there are GPUs, which no swap can repair.
-    highest_count = by_expert(local, batch.weights.shape[1]).max(axis=1)
-    over_replicated = np.flatnonzero(highest_count > batch.max_replicas)
+    _repack_over_replicated(batch, local)
+    placed = subproblems.to_layers(_few_swaps(batch, batch.repair(local)))
+    _try_other_starts(view, subproblems, placed)
+    _catch_up_with_eplb(view, placed, eplb_placed, run)
+    return placed
+
+
+def _few_swaps(batch: PackingBatch, local: IntArray, steps: int = 4) -> IntArray:
+    """Return a placement of the batch after a short descent by swaps."""
+    return descend(batch, local, rounds=3, steps=steps)
+
+
+def _repack_over_replicated(batch: PackingBatch, local: IntArray) -> None:
+    """Repack the problems in which an expert has too many replicas, which no swap can repair."""
+    expert_count = batch.weights.shape[1]
+    most_replicas = by_expert(local, expert_count).max(axis=1)
+    over_replicated = np.flatnonzero(most_replicas > batch.max_replicas)
     if len(over_replicated):
         local[over_replicated] = batch[over_replicated].greedy()
-    placed = subproblems.to_layers(descend(batch, batch.repair(local), rounds=3, steps=4))
 
-    # EPLB ignores speeds, pins and replica rules, so also try starts that allow for them.
-    if np.ptp(view.speed) > 0 or view.allowed is not None:
-        subproblems.keep_if_better(descend(batch, batch.greedy(), rounds=3, steps=4), placed)
+
+def _try_other_starts(view: View, subproblems: Subproblems, placed: IntArray) -> None:
+    """Improve `placed` in place from starts that allow for what EPLB ignores."""
+    batch = subproblems.batch
+    has_unequal_speeds = np.ptp(view.speed) > 0
+    has_pins = view.allowed is not None  # Pins restrict experts to some GPUs.
+    if has_unequal_speeds or has_pins:
+        subproblems.keep_if_better(_few_swaps(batch, batch.greedy()), placed)
+
+    # Under a replica rule, try the numbers of replicas that suit the rule.
     if batch.rule is not None:
         for replica_experts in replications(batch.rule, batch.weights, batch.gpus * batch.slots):
-            local = descend(batch, batch.pack(replica_experts), rounds=3, steps=batch.gpus)
+            local = _few_swaps(batch, batch.pack(replica_experts), steps=batch.gpus)
             subproblems.keep_if_better(local, placed)
 
-    # The repairs can make a layer worse than EPLB's, and such layers are searched further until
-    # they catch up. This placement is judged under the engine's replica rule. EPLB's is judged with
-    # equal shares, which an engine can use if it runs EPLB itself.
-    eplb_peaks = peaks(weights, eplb_placed, view.speed) * (1 + 1e-12)
+
+def _catch_up_with_eplb(view: View, placed: IntArray, eplb_placed: IntArray, run: Run) -> None:
+    """Improve in place the layers that the repairs have left worse than EPLB's."""
+    # EPLB is judged with equal shares, which an engine can use if it runs EPLB itself. `placed` is
+    # judged with the shares of the engine's replica rule.
+    weights = view.profile.weights
+    eplb_peaks = peaks(weights, eplb_placed, view.speed) * (1 + 1e-12)  # Allows for rounding.
     worse_layers = np.flatnonzero(split_peaks(view, weights, placed) > eplb_peaks)
-    if len(worse_layers):
-        subproblems, local = Subproblems.of(view, worse_layers, placed)
-        target = eplb_peaks[worse_layers].repeat(subproblems.per_layer)
-        local = iterated_local_search(subproblems.batch, local, target, CATCH_UP_ITERATIONS, run)
-        subproblems.keep_if_better(local, placed)
-    return placed
+    if not len(worse_layers):
+        return
+
+    subproblems, local = Subproblems.of(view, worse_layers, placed)
+    target = eplb_peaks[worse_layers].repeat(subproblems.per_layer)
+    local = iterated_local_search(subproblems.batch, local, target, CATCH_UP_ITERATIONS, run)
+    subproblems.keep_if_better(local, placed)
 
 
 def improve_placement(view: View, initial: IntArray, iterations: int, run: Run) -> IntArray:
@@ -271,11 +303,13 @@ def improve_placement(view: View, initial: IntArray, iterations: int, run: Run) 
         return _search_total_loads(view, initial, iterations, run)
 
     # A short search suffices: the variation between steps hides a slight imbalance of the totals.
-    start = _search_total_loads(view, initial, iterations // 5, run.part(TOTAL_LOAD_TIME_SHARE))
+    start = _search_total_loads(
+        view, initial, iterations // TOTAL_LOAD_DIVISOR, run.part(TOTAL_LOAD_TIME_SHARE)
+    )
 
-    # If moves count, `finish_answer` descends on the steps from the current placement, so no
-    # descent is needed here. That descent cannot move a group to another node, however.
-    if view.counts_moves and not view.groups:
+    # If moves count, `finish_answer` descends on the steps, but it leaves groups on their nodes.
+    later_descent_suffices = view.counts_moves and not view.groups
+    if later_descent_suffices:
         return start
     return minimise_step_load(view, [initial, start], run, restarts=_restarts(view, iterations))
 
@@ -286,13 +320,14 @@ def _search_total_loads(view: View, initial: IntArray, iterations: int, run: Run
     A layer stops once it is within the run's relative gap of its lower bound.
     """
     gap = run.budget.gap
-    if view.planning_rule and iterations <= ITERATIONS and view.width > LARGE_LAYER_SLOTS:
+    has_usual_effort = iterations <= ITERATIONS
+    if view.planning_rule and has_usual_effort and view.width > LARGE_LAYER_SLOTS:
         gap = max(gap, RULE_GAP)
     target = peak_bounds(view) * (1 + gap)
 
     placed = initial.copy()
     if view.groups:
-        _reassign_groups(view, placed, target, iterations // 12, run)
+        _reassign_groups(view, placed, target, iterations // REGROUPING_DIVISOR, run)
 
     subproblems, local = Subproblems.of(view, np.arange(view.layers), placed)
     subproblems.keep_if_better(subproblems.improve(local, target, iterations, run), placed)
@@ -336,13 +371,17 @@ def _promising_assignments(
         order = np.argsort(bounds, axis=1, kind="stable")[:, :GROUP_ASSIGNMENTS]
         return assignments[order], np.take_along_axis(bounds, order, axis=1)
 
-    # There are too many assignments to list. Find one by packing the groups' total loads onto the
-    # nodes, and let the layer's target stand in for its bound.
+    # There are too many assignments to list. Find one, and let the target stand in for its bound.
+    packed = _pack_groups_on_nodes(view, target, iterations, run)
+    return packed[:, None], target[:, None]
+
+
+def _pack_groups_on_nodes(view: View, target: FloatArray, iterations: int, run: Run) -> IntArray:
+    """Return [L, nodes, groups per node], by packing groups onto nodes like experts onto GPUs."""
     group_loads = view.profile.weights.reshape(view.layers, view.groups, -1).sum(axis=2)
     node_speed = np.tile(view.speed.reshape(view.nodes, -1).sum(axis=1), (view.layers, 1))
     batch = PackingBatch(group_loads, node_speed, view.groups // view.nodes, distinct=False)
-    packed = iterated_local_search(batch, batch.greedy(), target, iterations, run)
-    return packed[:, None], target[:, None]
+    return iterated_local_search(batch, batch.greedy(), target, iterations, run)
 
 
 def _feasible_node_experts(
@@ -358,10 +397,13 @@ def _feasible_node_experts(
     feasible_layers = []
     node_experts = []
     for layer, assignment in zip(layers.tolist(), assignments, strict=True):
-        allowed = pinned_group_mask(view, layer, assignment)
-        if repair_layer_pins(view, layer, placed[layer], allowed) is not None:
-            is_on_node = allowed.reshape(view.nodes, -1, view.experts).any(axis=1)
-            _, experts = np.nonzero(is_on_node)
-            feasible_layers.append(layer)
-            node_experts.append(experts.reshape(view.nodes, -1))
+        allowed = pinned_group_mask(view, layer, assignment)  # By [GPU, expert].
+        has_valid_placement = repair_layer_pins(view, layer, placed[layer], allowed) is not None
+        if not has_valid_placement:
+            continue
+
+        is_on_node = allowed.reshape(view.nodes, -1, view.experts).any(axis=1)
+        _, experts = np.nonzero(is_on_node)
+        feasible_layers.append(layer)
+        node_experts.append(experts.reshape(view.nodes, -1))
     return np.array(feasible_layers), np.array(node_experts)

@@ -9,11 +9,9 @@ For a given configuration (parallelism degrees), the `Arranger` does three thing
 - `initial_arrangements` takes stages from the clusters that can process the most layers, and tries
   several orders of these clusters.
 - `random_neighbour` changes an arrangement by one move, for hill climbing.
-- `places` turns an arrangement into GPU numbers. A stage takes consecutive GPUs, or is *spread*
-  over the nodes of its cluster, so that it can send through more NICs.
+- `places` turns an arrangement into GPU numbers.
 
-`tensor` is always a TP degree, which is the number of GPUs of one replica. A *block* is the fewest
-consecutive GPUs that split no parallel group, and a stage starts at a multiple of its block.
+`tensor` is always a TP degree, which is the number of GPUs of one replica.
 """
 
 from collections import Counter
@@ -87,12 +85,14 @@ class Arranger:
         self.degrees = degrees
         self.clusters = list(fastest_first)
         self.may_spread = may_spread
-        """Whether stages are spread over their cluster's nodes if that relieves its NICs."""
+        """Whether a stage may be *spread*: its blocks go to its cluster's nodes round-robin, so
+        that it can send through more NICs. Otherwise it takes consecutive GPUs."""
         self.replicas = degrees.data * degrees.context
 
         layouts = (degrees.layout(self.view.training, tensor, "none") for tensor in degrees.tensors)
         self._block = {layout.tensor: int(block_gpus(layout)) for layout in layouts}
-        """By TP degree, the fewest GPUs that split no TP, CP, EP or shard group."""
+        """By TP degree, the size of a *block*: the fewest consecutive GPUs that split no TP, CP,
+        EP or shard group. A stage starts at a multiple of its block."""
 
     def places(self, arrangement: Arrangement) -> list[Place] | None:
         """Return the stages on the next free GPUs of their clusters.
@@ -121,32 +121,12 @@ class Arranger:
         return self._spread(places) if self.may_spread else places
 
     def _spread(self, places: list[Place]) -> list[Place]:
-        """Spread the stages of each cluster in which that gives more NICs to a border stage.
-
-        A border stage is one whose neighbour in the pipeline lies in another cluster.
-        """
-        network = self.view.network
+        """Spread all stages of each cluster in which at least one stage gains by that."""
         to_spread = set()
         for pair in stage_pairs(places, is_interleaved=self.degrees.interleave > 1):
             for place, neighbour in (pair, pair[::-1]):
-                # Only pure stages are spread, and their first part is their only one.
-                cluster = place.parts[0].cluster
-                other_cluster = neighbour.parts[-1].cluster
-                if cluster == other_cluster:
-                    continue
-
-                block = self._block[place.tensor]
-                hop = network.hop((cluster, other_cluster))  # `None` without a link.
-                # A cluster's stages can be spread only if they are all pure and have one TP degree,
-                # and if blocks fit evenly into its nodes. `spreading_error` tests that.
-                if hop is None or spreading_error(self.view, places, cluster, block):
-                    continue
-
-                # The replicas that share the NICs of one node, without and with spreading.
-                before = network.sharing_replicas(place, cluster, hop.fabric)
-                after = network.sharing_replicas(place._replace(spread=block), cluster, hop.fabric)
-                if after < before:
-                    to_spread.add(cluster)
+                if self._gains_by_spreading(places, place, neighbour):
+                    to_spread.add(place.parts[0].cluster)
 
         spread_places = []
         for place in places:
@@ -155,6 +135,27 @@ class Arranger:
             spread_places.append(place)
         return spread_places
 
+    def _gains_by_spreading(self, places: list[Place], place: Place, neighbour: Place) -> bool:
+        """Return whether spreading gives a stage more NICs towards its neighbour's cluster."""
+        network = self.view.network
+        cluster = place.parts[0].cluster
+        other_cluster = neighbour.parts[-1].cluster
+        if cluster == other_cluster:
+            return False
+
+        hop = network.hop((cluster, other_cluster))
+        if hop is None:
+            return False  # The two clusters have no link.
+
+        block = self._block[place.tensor]
+        if spreading_error(self.view, places, cluster, block):
+            return False  # The cluster cannot be spread, for example because it has a mixed stage.
+
+        # The replicas that share the NICs of one node, without and with spreading.
+        before = network.sharing_replicas(place, cluster, hop.fabric)
+        after = network.sharing_replicas(place._replace(spread=block), cluster, hop.fabric)
+        return after < before
+
     def initial_arrangements(self, seconds: float) -> list[Arrangement]:
         """Return distinct greedy arrangements, for an expected iteration time of `seconds`."""
         arrangements: list[Arrangement] = []
@@ -162,60 +163,76 @@ class Arranger:
             arrangements += self._with_common_tensor(tensor, seconds)
         # A configuration has several TP degrees if its stages may differ in theirs. The
         # combinations of these are enumerated only for a few clusters.
-        if len(self.degrees.tensors) > 1 and len(self.clusters) <= parameters.MAX_PERMUTED_CLUSTERS:
+        if len(self.degrees.tensors) > 1 and self._has_few_clusters:
             arrangements += self._with_tensor_per_cluster()
 
         complete = (stages for stages in arrangements if len(stages) == self.degrees.stages)
         return list(dict.fromkeys(complete))
 
+    @property
+    def _has_few_clusters(self) -> bool:
+        return len(self.clusters) <= parameters.MAX_PERMUTED_CLUSTERS
+
     def _with_common_tensor(self, tensor: int, seconds: float) -> Iterator[Arrangement]:
         """Yield arrangements with one TP degree; some may have too few stages."""
-        stages = self.degrees.stages
+        stage_count = self.degrees.stages
         if len(self.clusters) == 1:
-            yield (self._pure_stage(tensor, self.clusters[0]),) * stages
+            yield (self._pure_stage(tensor, self.clusters[0]),) * stage_count
             return
 
         capacity, sync_time = {}, {}
         for cluster in self.clusters:
             capacity[cluster], sync_time[cluster] = self._layer_capacity(tensor, cluster, seconds)
         by_capacity = sorted(self.clusters, key=lambda cluster: -capacity[cluster])
-        mixing_options = (False, True) if self.view.may_mix else (False,)
+
+        # Clusters that synchronise slowly suit the last stages. These end their backward passes
+        # first, and can synchronise while the others still compute.
+        by_sync = sorted(self.clusters, key=lambda cluster: sync_time[cluster])
 
         # If some clusters cannot reach each other, fill the clusters along connected routes.
         for route in self._routes(by_capacity):
-            for may_mix in mixing_options:
-                yield tuple(self.available_stages(tensor, route, may_mix)[:stages])
+            for stages in self._fillings(tensor, route):
+                yield tuple(stages[:stage_count])
 
-        # A *supply* lists all stages that the clusters can hold, beginning with the cluster whose
-        # stages can process the most layers. So its first `stages` entries are the greedy choice.
-        # There is one supply of pure stages and, if mixing is allowed, one with mixed stages too.
-        supplies = [self.available_stages(tensor, by_capacity, mixes) for mixes in mixing_options]
+        choices = self._greedy_choices(tensor, by_capacity)
+        yield from self._in_several_orders(choices, [by_sync, by_capacity])
+
+        # Give every stage the same mix of clusters. Each replica's whole pipeline then lies in one
+        # cluster, so that no activations are sent between clusters.
+        if self.view.may_mix:
+            gpus_per_stage = self._usable_gpus() // stage_count
+            yield (self._mixed_stage(tensor, by_capacity, gpus_per_stage),) * stage_count
+
+    def _fillings(self, tensor: int, order: Sequence[int]) -> list[list[Allocation]]:
+        """Return all stages that the clusters can hold: pure ones, then also mixed if allowed."""
+        fillings = [self.available_stages(tensor, order, may_mix=False)]
+        if self.view.may_mix:
+            fillings.append(self.available_stages(tensor, order, may_mix=True))
+        return fillings
+
+    def _greedy_choices(self, tensor: int, best_first: Sequence[int]) -> list[list[Allocation]]:
+        """Return the stages of one pipeline from each filling, with the best stage first."""
+        fillings = self._fillings(tensor, best_first)
         if self.view.search.every_cluster:
-            supplies = [_one_of_each_first(supply) for supply in supplies]
+            fillings = [_one_of_each_first(stages) for stages in fillings]
+        return [stages[: self.degrees.stages] for stages in fillings]
 
-        # Put the first `stages` entries of each supply into several orders. `by_sync` puts the
-        # clusters that synchronise slowly last: the last stages end their backward passes first,
-        # and can synchronise while the others still compute.
-        by_sync = sorted(self.clusters, key=lambda cluster: sync_time[cluster])
-        orders: list[Sequence[int]] = [by_sync, by_capacity]
-        tries_all_orders = len(self.clusters) <= parameters.MAX_PERMUTED_CLUSTERS
-        if tries_all_orders:
+    def _in_several_orders(
+        self, choices: list[list[Allocation]], promising_orders: list[Sequence[int]]
+    ) -> Iterator[Arrangement]:
+        """Yield each choice of stages sorted by orders of the clusters; by all, if they are few."""
+        orders = list(promising_orders)
+        if self._has_few_clusters:
             orders += permutations(self.clusters)
         for order in dict.fromkeys(map(tuple, orders)):
-            for supply in supplies:
-                yield _sort_by_cluster(supply[:stages], order)
+            for stages in choices:
+                yield _sort_by_cluster(stages, order)
 
-        if not tries_all_orders:
-            # The last stage has the output layer, which may cost as much as several layers. So
-            # also try the supply with its best stage moved to the end.
-            for supply in supplies:
-                yield (*supply[1:stages], *supply[:1])
-
-        # Finally, give every stage the same mix of clusters. Each replica's whole pipeline then
-        # lies in one cluster, so that no activations are sent between clusters.
-        if self.view.may_mix:
-            gpus_per_stage = self._usable_gpus() // stages
-            yield (self._mixed_stage(tensor, by_capacity, gpus_per_stage),) * stages
+        # The last stage has the output layer, which may cost as much as several layers. So if not
+        # all orders were tried, also move the best stage to the end.
+        if not self._has_few_clusters:
+            for stages in choices:
+                yield (*stages[1:], *stages[:1])
 
     def _routes(self, best_first: Sequence[int]) -> Iterator[list[int]]:
         """Yield greedy paths of connected clusters, unless all clusters reach each other."""
@@ -276,10 +293,10 @@ class Arranger:
         if stage is None:
             return 0.0, np.inf
 
-        # `stage.parts` is [recomputation, cluster, part of the model, metric]. Take the first
-        # recomputation and the stage's only cluster. The parts before `OVERHEAD` are the kinds of
-        # layer, such as dense and MoE, and their mean stands for one layer.
-        layer = stage.parts[0, 0, :OVERHEAD].mean(axis=0)
+        # Take the costs [part of the model, metric] of the first recomputation in the only cluster.
+        # The rows before `OVERHEAD` are the kinds of layer, such as dense and MoE.
+        part_costs = stage.parts[0, 0]
+        layer = part_costs[:OVERHEAD].mean(axis=0)
 
         # A layer computes once per micro-batch, and synchronises its gradients once per iteration.
         # The tuning value `SYNC_WEIGHT` exceeds 1, which penalises clusters with slow networks.
@@ -330,18 +347,13 @@ class Arranger:
             target = rng.integers(len(runs) + 1)
             source = rng.integers(len(runs))
             runs.insert(target, [runs[source].pop()])
-
-        # To replace stages is to drop some, and then to add as many.
-        if move in ("drop", "replace"):
-            run = runs[rng.integers(len(runs))]
-            if rng.random() < parameters.SINGLE_DROP_PROBABILITY:
-                del run[0]
-            else:
-                run.clear()
-        if move in ("add", "replace"):
-            dropped = len(arrangement) - sum(map(len, runs))
-            self._add_stages(runs, max(dropped, 1), rng)
-
+        elif move == "drop":
+            _drop_stages(runs, rng)
+        elif move == "add":
+            self._add_stages(runs, 1, rng)
+        elif move == "replace":
+            dropped = _drop_stages(runs, rng)
+            self._add_stages(runs, dropped, rng)
         return tuple(chain.from_iterable(runs))
 
     def _add_stages(
@@ -374,10 +386,18 @@ class Arranger:
         runs.insert(position, [new_stage] * count)
 
 
-def _one_of_each_first(supply: list[Allocation]) -> list[Allocation]:
-    """Move one stage of each allocation to the front, so that a short prefix has every cluster."""
-    distinct = list(dict.fromkeys(supply))
-    repetitions = Counter(supply) - Counter(distinct)
+def _drop_stages(runs: list[list[Allocation]], rng: "np.random.Generator") -> int:
+    """Remove one stage, or all stages, of a random run, and return how many."""
+    run = runs[rng.integers(len(runs))]
+    count = 1 if rng.random() < parameters.SINGLE_DROP_PROBABILITY else len(run)
+    del run[:count]
+    return count
+
+
+def _one_of_each_first(stages: list[Allocation]) -> list[Allocation]:
+    """Reorder stages so that a short prefix has every cluster: AAABB becomes ABAAB."""
+    distinct = list(dict.fromkeys(stages))
+    repetitions = Counter(stages) - Counter(distinct)
     return distinct + list(repetitions.elements())
 
 
