@@ -3,15 +3,12 @@
 A matrix product takes its FLOP divided by a calibrated share of the GPU's peak. Every other kernel
 takes its memory traffic divided by the memory bandwidth. The backward pass takes twice as long as
 the forward pass, except that a frozen matrix needs no weight gradient. `layer_kernels` is the main
-function; communication is added in `passes`. For a dense layer and a released calibration the terms
-are those of `compute`.
+function.
 
-All times are seconds per micro-batch. `setting.fit` holds the calibration constants, which
-`Calibration` explains, and `widths` the dimensions of the layer. "Dense" weights are all but those
-of routed experts. The attention "core" is softmax(Q K^T) V, and an adapter is a LoRA adapter.
-`setting.group_tokens` counts the tokens of a tensor-parallel group, and `setting.gpu_tokens` those
-in one GPU's norms and residuals. "Eager" kernels are PyTorch's unfused ones.
-Values may be arrays; `only_if(condition, value)` is `value` where the condition holds, else 0.
+All times are seconds per micro-batch, and may be arrays. `setting.fit` holds the calibration
+constants, and `widths` the dimensions of the layer. `setting.group_tokens` counts the tokens of a
+tensor-parallel group, and `setting.gpu_tokens` those in one GPU's norms and residuals, which are
+fewer under sequence parallelism.
 """
 
 from typing import NamedTuple
@@ -26,7 +23,8 @@ from planner.models.costs.layout import Values, only_if
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import Attention, Experts, Widths
 
-# Counted from the operations of transformers 5.27, peft 0.22 and TRL 1.20.
+# Counted from the operations of transformers 5.27, peft 0.22 and TRL 1.20. "Eager" kernels are
+# PyTorch's unfused ones, and an adapter is a LoRA adapter.
 EAGER_ROTARY_SHARE = 1 / 2
 """Share of `eager_bytes` per element of the rotary embedding, which stays in 16 bits."""
 EAGER_GATE_SHARE = 1 / 8
@@ -47,15 +45,18 @@ AUTOCAST_BYTES = 4 + 2
 """Bytes read and written to cast a 32-bit weight, or its gradient."""
 NEWTON_SCHULZ_FLOP = 5 * 5
 """Muon's FLOP per parameter and row: five steps of 4 m^2 n + 2 m^3, for a typical n = 2 m."""
+USUAL_NORMS = 2
+"""Norms of a usual layer, one for attention and one for the MLP. Constants that are calibrated per
+layer are scaled by a layer's norms over this number."""
 
 
 class Kernels(NamedTuple):
     """Seconds of the GPU in the forward pass of a layer."""
 
     products: Values
-    """Matrix products with the dense weights."""
+    """Matrix products with the dense weights, which are all but those of routed experts."""
     core: Values
-    """Scores and weighted values of attention."""
+    """The core of attention, softmax(Q K^T) V."""
     norms: Values
     """Norms, residual additions and dropout."""
     inner: Values
@@ -116,10 +117,9 @@ def layer_kernels(setting: Setting, widths: Widths) -> Kernels:
     fit = setting.fit
     bandwidth = setting.device.memory_bandwidth
 
-    # `token_bytes` and `kernel_time` are given for a usual layer, which has two norms.
-    norm_elements = setting.gpu_tokens * widths.hidden * widths.norms / 2
+    norm_elements = setting.gpu_tokens * widths.hidden * widths.norms / USUAL_NORMS
     norm_traffic = fit.token_bytes * norm_elements + _eager_traffic(setting, widths)
-    fixed = fit.kernel_time * widths.norms / 2
+    fixed = fit.kernel_time * widths.norms / USUAL_NORMS
 
     core = 0.0
     if widths.attention:
@@ -149,20 +149,30 @@ def layer_kernels(setting: Setting, widths: Widths) -> Kernels:
 
 
 def backward_seconds(setting: Setting, widths: Widths, forward: Kernels) -> Values:
-    """Return the seconds of one GPU in the backward pass of a layer, without recomputation."""
-    recipe = setting.layout.recipe
-    if recipe.adapter is None:
+    """Return the seconds of one GPU in the backward pass of a layer, without recomputation.
+
+    Each product of the forward pass becomes two: for the input gradient and the weight gradient.
+    """
+    if setting.layout.recipe.adapter is None:
         return 2 * forward.total
 
-    # Frozen products and the adapters' memory traffic cost the same in both passes.
-    not_doubled = forward.products + forward.experts + forward.adapters
+    # With adapters, count the products and the adapters' kernels only once, since the weights are
+    # frozen. Then add the few weight gradients that remain.
+    counted_once = forward.products + forward.experts + forward.adapters
+    return 2 * forward.total - counted_once + _adapter_gradient_seconds(setting, widths, forward)
 
-    weight_gradients = _adapter_product_seconds(setting, widths)
-    if experts := widths.experts:
-        # An expert's weight to which its adapter is added gets a whole gradient.
-        merged_share = merged_parameters(widths, recipe) / (experts.total * experts.parameters)
-        weight_gradients = weight_gradients + merged_share * forward.experts
-    return 2 * forward.total - not_doubled + weight_gradients
+
+def _adapter_gradient_seconds(setting: Setting, widths: Widths, forward: Kernels) -> Values:
+    """Return the seconds of the weight gradients of a layer whose own weights are frozen."""
+    dense_adapters = _adapter_product_seconds(setting, widths)
+    experts = widths.experts
+    if not experts:
+        return dense_adapters
+
+    # An expert's adapter is added to (merged with) its matrix, and that sum gets a whole gradient.
+    merged = merged_parameters(widths, setting.layout.recipe)
+    merged_share = merged / (experts.total * experts.parameters)
+    return dense_adapters + merged_share * forward.experts
 
 
 def _adapter_product_seconds(setting: Setting, widths: Widths) -> Values:
@@ -174,19 +184,27 @@ def _adapter_product_seconds(setting: Setting, widths: Widths) -> Values:
 def _adapter_seconds(setting: Setting, widths: Widths) -> Values:
     """Return the seconds of the adapters' products and memory traffic."""
     recipe = setting.layout.recipe
-    has_dropout = recipe.adapter and recipe.adapter.dropout
-    per_element = setting.fit.adapter_bytes * (1.0 if has_dropout else NO_DROPOUT_SHARE)
-
-    # `adapter_bytes` is for the 32-bit adapters of peft, which need casts. Adapters that are stored
-    # in 16 bits, as by TRL on a quantised model, move fewer bytes. FSDP2 also computes with 16-bit
-    # adapters, but gets no such discount: its own work per parameter is not priced, and no measured
-    # run shows it to be faster than DDP.
-    if recipe.parameter_bytes < 4:
-        per_element = per_element * BF16_ADAPTER_SHARE
-
+    per_element = _traffic_per_adapter_element(setting)
     traffic = per_element * setting.gpu_tokens * adapted_width(widths, recipe)
     traffic = traffic + MERGE_BYTES * merged_parameters(widths, recipe)
     return _adapter_product_seconds(setting, widths) + traffic / setting.device.memory_bandwidth
+
+
+def _traffic_per_adapter_element(setting: Setting) -> Values:
+    """Return the bytes of memory traffic per activation element that passes an adapter."""
+    recipe = setting.layout.recipe
+    traffic = setting.fit.adapter_bytes  # Calibrated for 32-bit adapters with dropout.
+
+    has_dropout = recipe.adapter and recipe.adapter.dropout
+    if not has_dropout:
+        traffic = traffic * NO_DROPOUT_SHARE
+
+    # What counts is how adapters are stored. FSDP2 only computes in 16 bits, and no measured run
+    # shows that to be faster.
+    is_stored_in_16_bits = recipe.parameter_bytes < 4
+    if is_stored_in_16_bits:
+        traffic = traffic * BF16_ADAPTER_SHARE
+    return traffic
 
 
 def _eager_traffic(setting: Setting, widths: Widths) -> Values:
@@ -216,9 +234,9 @@ def _dense_product_seconds(setting: Setting, widths: Widths) -> Values:
     """Return the seconds of the matrix products with the dense weights."""
     layout = setting.layout
 
-    # `product_seconds` divides the work among all `tensor` GPUs. Keys and values are divided only
-    # by whole heads, and the work of replicated matrices only by sequence parallelism, so their
-    # parameters are scaled up by the number of GPUs that repeat the same work.
+    # `product_seconds` divides all work by `tensor`, so work that is repeated is scaled up. Keys
+    # and values are divided only by whole heads: with 2 heads on 8 GPUs, their parameters count
+    # 4 times. The work of replicated matrices is divided only by sequence parallelism.
     key_value = widths.key_value * layout.tensor / setting.key_value_split(widths)
     replicated = widths.replicated * layout.tensor / layout.sequence_split
     arithmetic = product_seconds(setting, widths.hidden, widths.divided + key_value + replicated)
@@ -242,8 +260,9 @@ def _core_seconds(setting: Setting, attention: Attention, hidden: int) -> Values
         score_traffic = fit.score_bytes * queries * attention.heads * setting.sequence
         return products + score_traffic / setting.device.memory_bandwidth
 
-    # The kernel's start-up counts as `attention_keys` more keys, in each step of a context ring.
-    keys = attention.seen(setting.sequence) + fit.attention_keys * layout.context
+    # The kernel's start-up costs as much as some more keys. It starts once per context rank.
+    startup_keys = fit.attention_keys * layout.context
+    keys = attention.seen(setting.sequence) + startup_keys
     softmax_flop = fit.softmax_flop * attention.heads
     return queries * keys * (attention.flop_per_key + softmax_flop) / (rate * fit.attention_speed)
 
@@ -269,7 +288,8 @@ def _expert_product_seconds(setting: Setting, experts: Experts) -> Values:
     """Return the seconds of the matrix products with the routed experts, under even routing."""
     fit = setting.fit
     layout = setting.layout
-    rate = matrix_rate(setting, experts.token, layout.expert_tensor) * precision_gain(setting)
+    input_width = experts.token
+    rate = matrix_rate(setting, input_width, layout.expert_tensor) * precision_gain(setting)
     flop = 2 * setting.gpu_tokens * experts.per_token * experts.parameters
 
     # The more experts a GPU has, the fewer tokens share the traffic of each weight.
@@ -291,11 +311,13 @@ def _routing_seconds(setting: Setting, experts: Experts) -> Values:
     """Return the seconds of sorting tokens by expert, and of waiting for the host meanwhile."""
     fit = setting.fit
     layout = setting.layout
-    elements = setting.gpu_tokens * experts.per_token * experts.token
+    input_width = experts.token
+    elements = setting.gpu_tokens * experts.per_token * input_width
 
     # If a GPU has more than one expert, `alltoall` sorts the arriving tokens again, by expert. It
     # does so for the tokens of the whole expert-tensor group.
-    sorts_again = (layout.recipe.dispatcher == "alltoall") & (layout.expert < experts.total)
+    has_several_experts = layout.expert < experts.total
+    sorts_again = (layout.recipe.dispatcher == "alltoall") & has_several_experts
     second_sort = only_if(sorts_again, fit.alltoall_bytes * layout.expert_tensor)
     sorting = (fit.routing_bytes + second_sort) * elements / setting.device.memory_bandwidth
 
@@ -319,7 +341,7 @@ def host_seconds(setting: Setting, widths: Widths) -> Values:
     """Return the seconds in which the host launches the forward pass of a layer."""
     fit = setting.fit
     layout = setting.layout
-    kernels = fit.launch_time * widths.norms / 2  # `launch_time` is for a layer with two norms.
+    kernels = fit.launch_time * widths.norms / USUAL_NORMS
     collectives = only_if(layout.tensor > 1, fit.collective_launch)
     context_steps = (layout.context - 1) * fit.context_launch if widths.attention else 0.0
     experts = fit.expert_launch if widths.experts else 0.0
@@ -348,7 +370,8 @@ def muon_seconds(setting: Setting, widths: Widths) -> Values:
         # A sharded optimizer divides the experts among all GPUs that share the dense state.
         # Otherwise a GPU updates all the expert weights that it computes with.
         gpus = layout.optimizer_shards * layout.tensor if layout.zero_stage else layout.expert_gpus
-        shorter_side = min(experts.width, experts.token)
+        input_width = experts.token
+        shorter_side = min(experts.width, input_width)
         work = work + experts.total * experts.parameters / gpus * shorter_side
     return NEWTON_SCHULZ_FLOP * work / matrix_rate(setting, widths.hidden, 1)
 

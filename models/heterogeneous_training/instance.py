@@ -2,15 +2,14 @@
 
 Two settings can be left to the planner, which then solves *variants* of the instance:
 
-- FlashAttention, where only some GPUs can run it. One variant uses it and leaves the old GPUs idle;
-  the other uses all GPUs without it.
+- FlashAttention, where some GPUs are *old* (such as the V100) and cannot run it. One variant uses
+  it and leaves the old GPUs idle; the other uses all GPUs without it. The field `attention_by_gpu`
+  asks for both variants, and `flash_attention` says which one an instance is.
 - The expert load of a mixture of experts: the multiple of the mean load for which a GPU keeps
-  memory. The values of `EXPERT_LOADS` are tried in order, until a plan fits.
+  memory. The values of `EXPERT_LOADS` are tried in order until a plan fits, and
+  `chosen_expert_load` says which one an instance has.
 
-*Old* GPUs are those without bf16 and FlashAttention, such as the V100. A stage is *spread* if its
-replicas lie on as many nodes as possible, so that it can send through more NICs.
-
-The private methods without a caller here are hooks of `Instance`, whose docstrings say more.
+The private methods without a caller here are hooks, which the loader and the solvers call.
 """
 
 import functools
@@ -31,6 +30,9 @@ from planner.models.heterogeneous_training.search_space.families import count_fa
 from planner.models.heterogeneous_training.search_space.placements import has_nic_bound_links
 from planner.models.heterogeneous_training.validation.issues import find_issues, issue
 from planner.models.heterogeneous_training.view import View
+
+_EVEN_LOAD = 1.0
+"""The expert load if tokens are routed evenly."""
 
 
 class HeterogeneousTraining(Fields):
@@ -80,37 +82,48 @@ class HeterogeneousTraining(Fields):
         if (training := self.training) is not None:
             update: dict[str, Any] = self._attention_on_old_gpus(training)
             if self._has_expert_parallelism and training.chosen_expert_load is None:
-                update["chosen_expert_load"] = 1.0
+                update["chosen_expert_load"] = _EVEN_LOAD
             if update:
                 changes["training"] = training.model_copy(update=update)
 
-        # Spreading is on by default where NICs limit the links between clusters. Files of schema
-        # version 1 keep their search space, since not every export can write a spread plan.
-        is_spreading_open = self.search.spread_stages is None and self.schema_version > 1
-        if is_spreading_open and has_nic_bound_links(self):
+        if self.search.spread_stages is None and self._spreads_stages_by_default():
             changes["search"] = self.search.model_copy(update={"spread_stages": True})
 
         if self.limits.reserved is None:
-            # By default, the memory that PyTorch reserves must fit too. A user who raises
-            # `memory_share` has chosen a smaller safety margin, and does not get this limit.
-            is_usual = self.limits.memory_share <= Limits().memory_share
-            changes["limits"] = self.limits.model_copy(update={"reserved": is_usual})
+            is_limited = self._limits_reserved_memory_by_default()
+            changes["limits"] = self.limits.model_copy(update={"reserved": is_limited})
         return self.model_copy(update=changes) if changes else self
 
+    def _spreads_stages_by_default(self) -> bool:
+        """Return whether a stage may lie on as many nodes as possible, to use more NICs."""
+        if self.schema_version <= 1:
+            return False  # Such files keep their search space: some exports cannot spread stages.
+        return has_nic_bound_links(self)
+
+    def _limits_reserved_memory_by_default(self) -> bool:
+        """Return whether the memory that PyTorch reserves must fit, besides what it allocates."""
+        # A user who raises `memory_share` has chosen a smaller safety margin.
+        default_share = Limits().memory_share
+        return self.limits.memory_share <= default_share
+
     def _attention_on_old_gpus(self, training: Training) -> dict[str, bool]:
-        """Return the fields that turn FlashAttention off for old GPUs, unless the user set it."""
+        """Return the fields of `training` to change because there are old GPUs."""
         is_decided = training.attention_by_gpu is not None or not training.flash_attention
-        if is_decided or not needs_fp16(self.clusters):
+        if is_decided:
             return {}
+        has_old_gpus = needs_fp16(self.clusters)
+        if not has_old_gpus:
+            return {}
+
+        # The user wrote `flash_attention: true`. A stored instance omits that value, as it is the
+        # default, so the choice is recorded in the other field.
         if "flash_attention" in training.model_fields_set:
-            # The user has written `flash_attention: true`. That is the default, which a stored
-            # instance omits, so `attention_by_gpu: false` records that it was a choice.
             return {"attention_by_gpu": False}
 
-        fields = {"flash_attention": False}
-        if any(cluster.nodes and not needs_fp16([cluster]) for cluster in self.clusters):
-            fields["attention_by_gpu"] = True  # The newer GPUs are also tried alone, with it.
-        return fields
+        has_new_gpus = any(each.nodes and not needs_fp16([each]) for each in self.clusters)
+        if has_new_gpus:
+            return {"flash_attention": False, "attention_by_gpu": True}  # Solve both variants.
+        return {"flash_attention": False}
 
     @property
     def _has_expert_parallelism(self) -> bool:
@@ -146,39 +159,44 @@ class HeterogeneousTraining(Fields):
 
     @property
     def _shares_bounds_with_variants(self) -> bool:
-        # The variants differ in their attention kernel and their GPUs, so either may be faster.
+        """Whether one variant's bound holds for the other: no, as their kernels and GPUs differ."""
         return False
 
     @property
     def _is_last_resort(self) -> bool:
-        """Whether the old GPUs are so few that the variant without them is tried first."""
+        """Whether the old GPUs add so little that they are tried only if nothing else fits."""
         return has_few_old_gpus(self.clusters)
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Return the variant that a stored result was solved as."""
         job = stored.get("training", {})
         variant = self._with_flash_attention(job.get("flash_attention", True))
-        return variant._with_expert_load(job.get("chosen_expert_load", 1.0))
+        return variant._with_expert_load(job.get("chosen_expert_load", _EVEN_LOAD))
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
         """Yield the variants on which a given plan is evaluated, the preferred one first."""
         names = plan.clusters if isinstance(plan, PipelinePlan) else ()
         used = [each for each in self.clusters if each.name in names]
-        variant = self._with_flash_attention(not needs_fp16(used))
+        uses_old_gpus = needs_fp16(used)
+        variant = self._with_flash_attention(not uses_old_gpus)
         yield variant
 
-        # An expert load that a search chose is no reason to refuse a given plan, so the plan may
-        # also be evaluated at even routing, a load of 1.
-        even = variant._with_expert_load(1.0)
+        # An expert load that a search chose is no reason to refuse a given plan.
+        even = variant._with_expert_load(_EVEN_LOAD)
         had_higher_load = even is not variant
         if had_higher_load:
             yield even
 
     def _named_figures(self) -> dict[str, Any]:
-        """Return the clusters and the model, with values in place of names from the catalogue."""
+        """Return the clusters and the model, with values in place of names from the catalogue.
+
+        A NIC's `profile` and the model's `architecture` are such names, and so are removed.
+        """
         clusters = []
         for cluster in self.clusters:
             nics = tuple(nic.model_copy(update={"profile": None}) for nic in cluster.nics)
+
+            # Under cost model 2, the constants of the formulas depend on the framework too.
             calibration = cluster.calibration
             if self.cost_model == 2 and self.training is not None:
                 calibration = cluster.constants(self.training.effective_framework)
@@ -198,14 +216,16 @@ class HeterogeneousTraining(Fields):
         for name in ("prompt", "output"):
             yield f"job.{name}", "a training sample has `job.sequence` tokens"
 
+        # A user can write the options for experts in either section.
+        sections = ("job", "training")
         if self.model is not None and self.training is not None and not self.model.experts:
-            options = {"dispatcher", "overlap_experts"}
-            changed = options & self.training.model_dump(exclude_defaults=True).keys()
-            for part, name in product(("job", "training"), sorted(changed)):
-                yield f"{part}.{name}", "the model has no experts"
+            non_default = self.training.model_dump(exclude_defaults=True).keys()
+            changed = {"dispatcher", "overlap_experts"} & non_default
+            for section, name in product(sections, sorted(changed)):
+                yield f"{section}.{name}", "the model has no experts"
         if not self._has_expert_parallelism:
-            for part in ("job", "training"):
-                yield f"{part}.expert_load", "no experts are spread over GPUs"
+            for section in sections:
+                yield f"{section}.expert_load", "no experts are spread over GPUs"
 
     def summary(self) -> str:
         """Return one line: the hardware and the size of the job."""
@@ -229,6 +249,8 @@ class HeterogeneousTraining(Fields):
         if issues or not self.clusters:
             return
 
+        # A family is a choice of all degrees but the number of stages. Cost model 2, which prices
+        # whole layouts, has further degrees.
         view = View(self)
         count = count_families(view) if view.costs.prices_layouts else view.combinations
         limit = view.costs.max_families

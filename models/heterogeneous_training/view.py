@@ -3,17 +3,10 @@
 A `View` fills in the defaults of an instance, and caches what is derived from it. Evaluator, bounds
 and searches all read the instance through it. Clusters are referred to by their index.
 
-A *configuration* fixes the parallelism degrees and the number of stages. A *family* is a
-configuration whose number of stages is left open. "Trainer" is that of Hugging Face, which has only
-data parallelism. "Sailor" is a published planner whose closed formula can replace the simulation.
-
-A `Place` is the GPUs of one stage. With interleaving, a stage's layers form several *chunks*. An
-NVLink *domain* is a set of GPUs that NVLink joins, and `network.hop` is the path between the nodes
-of some clusters, or `None` without one. In hybrid sharding (HSDP), FSDP shards the state within
-each *shard group* of replicas, and replicates it between the groups.
-
-An instance has either `profiles` of measured layers, or a `model` whose costs are predicted. The
-field `cost_model` selects version 1 or 2 of the formulas for that prediction.
+An instance has either `profiles` of measured layers, or a `model` whose costs are predicted, by
+version 1 or 2 of the formulas (`cost_model`). A *configuration* fixes the parallelism degrees and
+the number of stages, and a `Place` is the GPUs of one stage. "Trainer" is that of Hugging Face,
+which has only data parallelism.
 """
 
 import functools
@@ -54,6 +47,10 @@ TRAINER_TOKENS = 65_536
 """Tokens up to which Trainer is offered micro-batches of more than 8 samples."""
 CONTEXT_TOKENS = 1_024
 """Minimum tokens of a sample per context-parallel rank, unless `search.context` is given."""
+_ROUNDING = 1e-12
+"""Relative tolerance of a memory limit."""
+_SAILOR_RESERVE, _SAILOR_RESERVE_WITH_TP = 2e9, 3e9
+"""Bytes of a GPU that Sailor keeps for the framework, without and with tensor parallelism."""
 
 
 class Configuration(NamedTuple):
@@ -111,7 +108,8 @@ class View(BaseView):
         """The bytes that a plan may allocate on a GPU of each cluster."""
 
         self.sailor_fits: dict[tuple[int, int, int, int], tuple[float, ...]] = {}
-        """Sailor's bandwidth curves; if there are any, its formula replaces the simulation."""
+        """The bandwidth curves of Sailor, a published planner. If there are any, its closed formula
+        replaces the simulation."""
         for fit in given.sailor_network:
             key = self.index[fit.sender], fit.senders, self.index[fit.receiver], fit.receivers
             self.sailor_fits[key] = fit.coefficients
@@ -126,8 +124,8 @@ class View(BaseView):
         recomputes = search.recompute or self._default_recomputes()
         self.recomputes = [each for each in RECOMPUTE if each in recomputes]
 
-        # By default, the optimizer state is sharded for a `model`, but not for `profiles`.
-        self.shardings = sorted(set(search.sharded_optimizer or [self.model is not None]))
+        is_sharded_by_default = self.model is not None
+        self.shardings = sorted(set(search.sharded_optimizer or [is_sharded_by_default]))
         """The allowed values of `Configuration.sharded`, which says whether ZeRO-1 is used."""
 
         self.may_mix = len(self.clusters) <= FEW_CLUSTERS
@@ -138,7 +136,7 @@ class View(BaseView):
         self._costs: dict[tuple[int, int, int, str], LayerCosts] = {}
         self._state_bytes: dict[tuple[int, bool], float] = {}
         self.table: Any = None
-        """The cache of `proofs.layouts.table.table_of`."""
+        """A cache that `proofs.layouts.table.table_of` fills."""
         self.best_alone: dict[frozenset[int], tuple[PipelinePlan, float]] = {}
         """The best plan found on some of the clusters alone, and its seconds."""
 
@@ -222,7 +220,7 @@ class View(BaseView):
         )
 
     def memory_limits(self, index: int) -> dict[str, float]:
-        """Return the bytes that a GPU of a cluster may allocate, by the field that limits them."""
+        """Return each limit on the bytes of a cluster's GPUs, by the input field that sets it."""
         capacity = self.clusters[index].gpu.memory
         limits = {"limits.memory_share": capacity * self.given.limits.memory_share}
         if self.costs.limits_reserved_memory:
@@ -232,23 +230,26 @@ class View(BaseView):
             if allocated > 0:
                 limits["limits.reserved"] = allocated
 
+        # Measured runs that ran out of memory give a limit too; it is infinite without any.
         return limits | {"measurements": capacity * self.corrections.common_share}
 
     def binding_memory_limit(self, place: Place, limit: float) -> str:
         """Return the field that limits the memory of a stage to `limit` bytes."""
-        smallest = min((part.cluster for part in place.parts), key=self.memory.__getitem__)
+        tightest_cluster = min((part.cluster for part in place.parts), key=self.memory.__getitem__)
         # Only a run that ran out of memory can put a stage's limit below that of its GPUs.
-        if limit < self.memory_limit(smallest, place.tensor):
+        if limit < self.memory_limit(tightest_cluster, place.tensor):
             return "measurements"
-        limits = self.memory_limits(smallest)
-        return min(limits, key=limits.__getitem__)
+
+        bytes_by_field = self.memory_limits(tightest_cluster)
+        return min(bytes_by_field, key=bytes_by_field.__getitem__)
 
     @property
     def _may_recompute_parts(self) -> bool:
         """Whether selective recomputation saves memory."""
         training = self.training
-        has_parts = bool(training.recompute_modules) or training.framework == "torchtitan"
-        return has_parts or not training.flash_attention
+        if training.recompute_modules or training.framework == "torchtitan":
+            return True  # The user or the framework selects the modules to recompute.
+        return not training.flash_attention  # With it, there are no attention scores to drop.
 
     @functools.cached_property
     def prices(self) -> PartCostModel:
@@ -272,16 +273,15 @@ class View(BaseView):
     def islands(self) -> list[set[int]]:
         """The connected components of the clusters; a plan lies in one of them."""
         components: list[set[int]] = []
-        for index in self.alive:  # Each cluster merges the components that it can reach.
-            joined = [
+        for index in self.alive:
+            # Merge the cluster with all components to which it has a network path (`hop`).
+            reached = [
                 component
                 for component in components
                 if any(self.network.hop((index, other)) for other in component)
             ]
-            components = [
-                *(component for component in components if component not in joined),
-                {index}.union(*joined),
-            ]
+            components = [component for component in components if component not in reached]
+            components.append({index}.union(*reached))
         return components
 
     @functools.cached_property
@@ -296,11 +296,13 @@ class View(BaseView):
     def blocks_sends(self, interleave: int) -> bool:
         """Return whether a stage waits for each of its sends and receives to end.
 
-        Plain 1F1B does so in today's frameworks. Extra warm-up passes are meant to hide transfers,
-        so an instance that allows them is taken to have a framework with non-blocking sends.
+        Plain 1F1B does so in today's frameworks.
         """
-        is_plain = interleave == 1 and not self.search.extra_warmup and not self.sailor_fits
-        return is_plain and self.costs.has_blocking_sends
+        if interleave != 1 or self.sailor_fits:
+            return False
+        if self.search.extra_warmup:
+            return False  # Extra warm-up passes hide transfers, so they imply non-blocking sends.
+        return self.costs.has_blocking_sends
 
     @functools.cached_property
     def shared_rings(self) -> SharedRings:
@@ -319,7 +321,7 @@ class View(BaseView):
             return self._shared_nics.sends(places, interleave, is_blocking=is_blocking)
         return self.network.sends(places, interleave)
 
-    def _ranges(self) -> list[list[Any]]:
+    def _family_choices(self) -> list[list[Any]]:
         """Return the values of each field of a `Configuration`, apart from `stages`."""
 
         def choices(name: str, values: list[Any]) -> list[tuple[Any, ...]]:
@@ -338,25 +340,21 @@ class View(BaseView):
     @property
     def combinations(self) -> int:
         """Number of `families`."""
-        return math.prod(map(len, self._ranges()))
+        return math.prod(map(len, self._family_choices()))
 
     def families(self) -> Iterator[Configuration]:
-        """Yield every combination of the ranges, with the number of stages left open."""
-        return itertools.starmap(Configuration, itertools.product(*self._ranges()))
+        """Yield every *family*: a configuration whose number of stages is left open."""
+        return itertools.starmap(Configuration, itertools.product(*self._family_choices()))
 
     def batches(self, data: IntOrArray, micro_batch: IntOrArray) -> IntOrArray:
         """Return the micro-batches of one pipeline in an iteration, for one layout or many."""
-        return -(-self.training.global_batch // (data * micro_batch))
+        return -(-self.training.global_batch // (data * micro_batch))  # Rounds up.
 
     def indivisible(self, data: int, micro_batch: int, interleave: int, stages: int) -> str | None:
         """Return why these degrees do not divide the batch or the layers, or `None`."""
         if not self.training.pad and self.training.global_batch % (data * micro_batch):
             return "DP x micro-batch size does not divide the global batch"
-
-        # Under cost model 2, the embedding and the loss may each fill a chunk on their own.
-        # The first and the last stage then need one layer fewer than they have chunks.
-        empty_chunks = 2 * (interleave - self.costs.least_layers(interleave))
-        if stages * interleave - empty_chunks > self.layers:
+        if self._fewest_layers(stages, interleave) > self.layers:
             return "there are fewer layers than stages times chunks"
 
         if interleave > 1 and (stages == 1 or self.batches(data, micro_batch) % stages):
@@ -365,13 +363,29 @@ class View(BaseView):
             return "TorchTitan needs at least as many micro-batches as stages"
         return None
 
+    def _fewest_layers(self, stages: int, interleave: int) -> int:
+        """Return the layers that a pipeline needs, if each stage has `interleave` chunks.
+
+        A chunk needs a layer, unless the cost model lets the embedding or the loss fill it alone.
+        Then 4 stages of 2 chunks need 6 layers instead of 8.
+        """
+        layers_of_end_stage = self.costs.least_layers(interleave)
+        saved_at_each_end = interleave - layers_of_end_stage
+        return stages * interleave - 2 * saved_at_each_end
+
+    def _fits_nodes(self, index: int, tensor: int) -> bool:
+        """Return whether TP groups align with a cluster's domains, the GPUs that NVLink joins."""
+        domain_gpus = self.clusters[index].gpus_per_domain
+        if domain_gpus % tensor == 0:
+            return True
+
+        # Otherwise a group must consist of whole domains, which need a network between them.
+        return tensor % domain_gpus == 0 and self.network.hop((index,)) is not None
+
     def cannot_run(self, index: int, tensor: int, micro_batch: int) -> str | None:
         """Return why a cluster cannot run this TP degree and micro-batch size, or `None`."""
         cluster = self.clusters[index]
-
-        # A TP group divides an NVLink domain, or else consists of whole domains with a network.
-        domain = cluster.gpus_per_domain
-        if domain % tensor and (tensor % domain or self.network.hop((index,)) is None):
+        if not self._fits_nodes(index, tensor):
             return f"TP groups of {tensor} do not fit evenly into the nodes of {cluster.name}"
 
         model = self.model
@@ -422,9 +436,9 @@ class View(BaseView):
 
     def memory_limit(self, index: int, tensor: int) -> float:
         """Return the bytes that a stage may use on a GPU, with a tolerance for rounding."""
-        limit = self.memory[index] * (1 + 1e-12)
-        if self.sailor_fits:  # Sailor keeps 2 or 3 GB for the framework.
-            limit -= 2e9 if tensor == 1 else 3e9
+        limit = self.memory[index] * (1 + _ROUNDING)
+        if self.sailor_fits:
+            limit -= _SAILOR_RESERVE if tensor == 1 else _SAILOR_RESERVE_WITH_TP
         return limit
 
 
@@ -439,28 +453,17 @@ class Ranges:
         assert view.model is not None
         search = view.search
         self._search = search
-        uses_trainer = view.training.uses_trainer
         powers_of_two = [2**power for power in range(view.gpus.bit_length())] or [1]
 
-        max_context = 1 if uses_trainer else max(view.model.sequence // CONTEXT_TOKENS, 1)
+        max_context = _max_default_context(view)
         default_contexts = [degree for degree in powers_of_two if degree <= max_context]
         self.contexts = sorted(set(search.context or default_contexts))
-
-        # The expert-parallel degree divides the number of experts.
-        experts = 1
-        if view.transformer.moe_layers and not uses_trainer:
-            experts = view.model.experts or 1
-        degrees = range(1, min(experts, max(view.gpus, 1)) + 1)
-        divisors = [degree for degree in degrees if experts % degree == 0]
-        self.experts = sorted(set(search.expert or divisors))
-
-        # By default, expert TP is 1 or equal to TP. All stages share it, so it is 1 if their TP
-        # degrees may differ.
-        follows_tensor = view.transformer.moe_layers and "tensor" not in search.per_stage
-        default_expert_tensors = [1, *view.tensors] if follows_tensor else [1]
-        self.expert_tensors = sorted(set(search.expert_tensor or default_expert_tensors))
+        self.experts = sorted(set(search.expert or _default_experts(view)))
+        self.expert_tensors = sorted(set(search.expert_tensor or _default_expert_tensors(view)))
+        self.shardings = _shardings(view)
 
         self.shard_groups = sorted(set(search.shard_group or powers_of_two))
+        """For hybrid sharding (HSDP), the numbers of replicas that may shard one copy."""
         domains = (view.clusters[index].gpus_per_domain for index in view.alive)
         self._smallest_domain = min(domains, default=1)
         self._needs_even_shards = bool(view.training.even_shards)
@@ -474,14 +477,6 @@ class Ranges:
         """The numbers of pieces in which the loss may be computed; `None` leaves it to the recipe.
         More pieces save the memory of the logits, but gather the output layer more often."""
 
-        self.shardings: list[Sharding]
-        if search.sharding is not None:
-            self.shardings = list(dict.fromkeys(search.sharding))
-        elif search.sharded_optimizer is not None:
-            self.shardings = ["optimizer" if sharded else "none" for sharded in view.shardings]
-        else:
-            self.shardings = list(offered_shardings(view.training))
-
     def offers_expert_tensor(self, expert_tensor: Values, tensor: Values) -> Values:
         """Return whether an expert TP degree is allowed with a TP degree."""
         if self._search.expert_tensor is not None:
@@ -492,12 +487,14 @@ class Ranges:
         """Return whether an HSDP shard group is allowed; by default it fills an NVLink domain."""
         if self._search.shard_group is not None:
             return True
-        group_gpus = shard_group * (self._min_tensor or tensor)
 
         # Even shards must divide the model's widths, which a domain of 6 or 72 GPUs rarely does.
-        # With a domain that is not a power of two, smaller groups are therefore allowed too.
-        if self._needs_even_shards and self._smallest_domain.bit_count() > 1:
+        # Such a domain need not be filled.
+        is_domain_irregular = self._smallest_domain.bit_count() > 1  # Not a power of two.
+        if self._needs_even_shards and is_domain_irregular:
             return True
+
+        group_gpus = shard_group * (self._min_tensor or tensor)
         return (shard_group > 1) & (group_gpus >= self._smallest_domain)
 
     def offers_full_sharding(self, replicas: Values) -> Values:
@@ -506,3 +503,41 @@ class Ranges:
             return True
         # This is `replicas in self.shard_groups`, in a form that also works for an array.
         return sum(replicas == size for size in self.shard_groups) > 0
+
+
+def _max_default_context(view: View) -> int:
+    """Return the highest context-parallel degree that is tried by default."""
+    assert view.model is not None
+    if view.training.uses_trainer:
+        return 1
+    return max(view.model.sequence // CONTEXT_TOKENS, 1)
+
+
+def _default_experts(view: View) -> list[int]:
+    """Return the expert-parallel degrees that divide the number of experts."""
+    assert view.model is not None
+    if not view.transformer.moe_layers or view.training.uses_trainer:
+        return [1]
+
+    experts = view.model.experts or 1
+    degrees = range(1, min(experts, max(view.gpus, 1)) + 1)
+    return [degree for degree in degrees if experts % degree == 0]
+
+
+def _default_expert_tensors(view: View) -> list[int]:
+    """Return the default degrees of expert TP, which is either 1 or equal to TP."""
+    if not view.transformer.moe_layers:
+        return [1]
+    if "tensor" in view.search.per_stage:
+        return [1]  # All stages share one expert TP, so it cannot follow their different TPs.
+    return [1, *view.tensors]
+
+
+def _shardings(view: View) -> list[Sharding]:
+    """Return the shardings that `search` lists in either field, or else the framework's."""
+    search = view.search
+    if search.sharding is not None:
+        return list(dict.fromkeys(search.sharding))
+    if search.sharded_optimizer is not None:
+        return ["optimizer" if sharded else "none" for sharded in view.shardings]
+    return list(offered_shardings(view.training))

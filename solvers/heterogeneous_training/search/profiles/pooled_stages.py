@@ -2,12 +2,8 @@
 
 With many clusters there are too many placements to enumerate. The relaxation therefore chooses for
 each stage only a *pool*, a set of similar clusters, and charges the lowest cost within that pool.
-Its optimum is a lower bound for every placement on real GPUs. Pools are formed by the speed of the
-GPUs (their *tier*, 0 being the fastest) and by *region* (clusters joined by fast links). They are
-nested, so a cluster can belong to several pools.
-
-The relaxation is solved for each *family*: a choice of all parallelism degrees except the number
-of stages. The search
+Its optimum is a lower bound for every placement on real GPUs. It is solved for each *family*: a
+choice of all parallelism degrees except the number of stages. The search
 
 1. *opens* each family, that is, tabulates lower bounds for the first stages of its pipelines
    (`PrefixBounds`), among them the `root_bound` for a whole pipeline;
@@ -15,11 +11,7 @@ of stages. The search
    returns its best pooled pipelines;
 3. assigns the replicas of these pipelines to clusters first-fit, and evaluates the resulting plans.
 
-It looks only for plans below `search.target`, the best time so far less the requested gap. On small
-instances an exact search follows, which starts from the bounds of the families. That search covers
-the *contiguous* placements, which visit each cluster at most once and take consecutive GPUs.
-
-Effort is counted in steps of about a microsecond, and all constants here are tuning values.
+It looks only for plans below `search.target`, the best time so far less the requested gap.
 """
 
 import contextlib
@@ -43,7 +35,11 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling impo
     bounds_factory,
     search_labels,
 )
-from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools, StageKind
+from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import (
+    Pool,
+    Pools,
+    StageKind,
+)
 from planner.models.heterogeneous_training.proofs.profiles.pooled.prefixes import PrefixBounds
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import family_groups, group_of
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
@@ -55,7 +51,7 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
     iteration_time,
 )
 
-# The limits of `suits_contiguous_search`.
+# All constants are tuning values. These two are the limits of `suits_contiguous_search`.
 _FEW_CLUSTERS = 4
 _FEW_GPUS = 64
 
@@ -71,6 +67,15 @@ _FIRST_CUTOFF_RATIO = 2.5  # To the lowest bound of the sample.
 _WIDTHS = (200, 3_000, 30_000)
 """The beam width of each later round: the partial pipelines that are kept per stage."""
 
+# Verification repeats this search, which therefore stays well within verification's limits.
+_VERIFIABLE_STEPS = MAX_STEPS / 2
+"""Limit on the whole search."""
+_UNTIMED_BEAM_STEPS = CHECK_STEPS / 2
+"""A further limit on the later rounds alone, if the run has no time limit."""
+
+_IMBALANCE_DIVISOR = 3
+"""The slowest stage is guessed to have 1 / this of a layer more than the mean."""
+
 
 @dataclass
 class _FamilyProgress:
@@ -80,7 +85,7 @@ class _FamilyProgress:
     bound: float
     """Lower bound on the family's iteration time, in seconds."""
     table_steps: int
-    """The effort of opening the family, which verification must repeat."""
+    """The effort of opening the family, in steps of about a microsecond."""
     label_steps: int = 0
     """The effort of the last beam search."""
     width: float = 0
@@ -90,8 +95,9 @@ class _FamilyProgress:
 def suits_contiguous_search(view: View) -> bool:
     """Return whether the exact search over contiguous placements should follow the pooled one.
 
-    Pools blur the differences between clusters and the details of 1F1B. The exact search does not,
-    but it only finishes with few clusters, and under Sailor's network model with few GPUs.
+    A contiguous placement visits each cluster at most once, and takes consecutive GPUs. Pools blur
+    the differences between clusters and the details of 1F1B. The exact search does not, but it only
+    finishes with few clusters, and under Sailor's network model with few GPUs.
     """
     if len(view.alive) > _FEW_CLUSTERS:
         return False
@@ -110,8 +116,7 @@ def solve_pooled_relaxation(search: ProfileSearch) -> None:
         return
 
     search.set_deadline(_SHARED_DEADLINE if suits_contiguous_search(view) else _SOLE_DEADLINE)
-    # Verification repeats this search and gives up after `MAX_STEPS`, so stay well below that.
-    effort = Effort(MAX_STEPS / 2, search.tick)
+    effort = Effort(_VERIFIABLE_STEPS, search.tick)
     make_prefixes = bounds_factory(pools)
 
     # Families that differ only in their DP degree may be bounded together. So each entry is a
@@ -136,9 +141,8 @@ def solve_pooled_relaxation(search: ProfileSearch) -> None:
 
         open_families(stride=1)
 
-        # Without a time limit, verification should take only `CHECK_STEPS`, a lower limit.
-        allowance = CHECK_STEPS / 2 if search.available_seconds is None else MAX_STEPS / 2
-        effort.max_steps = min(effort.max_steps, effort.steps + allowance)
+        if search.available_seconds is None:
+            effort.max_steps = min(effort.max_steps, effort.steps + _UNTIMED_BEAM_STEPS)
         for width in _WIDTHS:
             search.bound = _lowest_bound(search, opened)
             _beam_round(search, opened, width)
@@ -178,23 +182,24 @@ def _store_bounds(
 
 
 def _estimated_time(family: _FamilyProgress) -> float:
-    """Guess a family's best time from its bound: layers divide less evenly among more stages."""
-    prefixes = family.prefixes
+    """Guess a family's best time from its bound: layers divide less evenly among more stages.
 
-    # `supply` has the GPUs that one replica can get from each of several sets of clusters. Its
-    # largest entry stands for the number of stages. The guess is that the slowest stage has a
-    # third of a layer more than the mean, which is layers / stages.
-    gpus_per_pipeline = float(prefixes.supply.max())
-    imbalance = gpus_per_pipeline / (3 * prefixes.pools.view.layers)
+    With 24 layers on 8 stages, the mean is 3 layers. If the slowest stage has a third of a layer
+    more, the `imbalance` is 1/9.
+    """
+    prefixes = family.prefixes
+    layers = prefixes.pools.view.layers
+    stages = float(prefixes.supply.max())  # At most one for each GPU that a replica can have.
+    imbalance = stages / (_IMBALANCE_DIVISOR * layers)
     return prefixes.root_bound * (1 + imbalance)
 
 
 def _beam_round(
-    search: ProfileSearch, opened: list[_FamilyProgress], width: int, limit: float = math.inf
+    search: ProfileSearch, opened: list[_FamilyProgress], width: int, max_seconds: float = math.inf
 ) -> None:
-    """Search every family with one beam width, for plans below the target and `limit` seconds."""
+    """Search every family with one beam width, for plans below the target and `max_seconds`."""
     for family in sorted(opened, key=_estimated_time):
-        cutoff = min(search.target, limit)
+        cutoff = min(search.target, max_seconds)
         if family.width >= width or family.bound >= cutoff:
             continue
 
@@ -205,7 +210,7 @@ def _beam_round(
         family.label_steps = effort.steps - steps_before
 
         # No wider beam is needed if this one dropped nothing that could lead to a better pipeline,
-        # and `limit` did not hide any plans below the target.
+        # and `max_seconds` did not hide any plans below the target.
         was_exact = outcome.is_complete and cutoff == search.target
         family.width = math.inf if was_exact else width
         family.bound = max(family.bound, outcome.bound / (1 + TIE / 4))  # Rounded down.
@@ -222,6 +227,8 @@ def _place_and_submit(
     view = search.view
     pools = prefixes.pools
     kinds = [kind for kind, _ in pipeline.stages]
+
+    # Clusters of one region are joined by fast links, so they are filled one after another.
     by_region = sorted(
         pools.tier, key=lambda cluster: (pools.region[cluster], -view.clusters[cluster].gpus)
     )
@@ -249,19 +256,15 @@ def _assign_replicas(
     """Return the replicas of each stage by cluster; `None` if the GPUs do not suffice.
 
     `kinds` has each stage's pool and TP degree. A stage fills the slowest clusters of its pool
-    first, and those of one tier in the given `order`. If `is_striped`, it first takes only its
+    first, and equally fast ones in the given `order`. If `is_striped`, it first takes only its
     share of each cluster, so that all stages of the pool get about the same mix.
     """
     view = pools.view
     free_gpus = [cluster.gpus for cluster in view.clusters]
     replicas = [Counter[int]() for _ in kinds]
-    slowest_first = sorted(order, key=lambda cluster: -pools.tier[cluster])
+    slowest_first = sorted(order, key=lambda cluster: -pools.tier[cluster])  # Tier 0 is fastest.
 
-    # The stages with the least choice come first. `pool.rank` sorts a pool before the larger pools
-    # that include it, and within a pool the large TP degrees come first.
-    sequence = sorted(
-        range(len(kinds)), key=lambda stage: (*kinds[stage].pool.rank, -kinds[stage].tensor)
-    )
+    sequence = _least_choice_first(kinds)
     for position, stage in enumerate(sequence):
         pool, tensor, _recompute = kinds[stage]
         clusters = [
@@ -270,21 +273,16 @@ def _assign_replicas(
             if cluster in pool.members and not view.cannot_run(cluster, tensor, family.micro_batch)
         ]
 
-        # Each entry of `requirements` is one pass over the clusters, in which a cluster gives one
-        # replica for every so many free GPUs. Plain first-fit has one pass, at `tensor` GPUs.
-        #
-        # Striping adds a pass before it, which asks for the GPUs of one replica of every stage of
-        # this pool that is still to be placed. With 4 such stages of TP 2, that is 8 GPUs. So a
-        # cluster with 16 free GPUs gives this stage 2 replicas, and leaves 2 for each other stage.
-        requirements = [tensor]
+        # A pass over the clusters takes one replica for every so many free GPUs. Plain first-fit
+        # takes all that fit, and striping makes a more sparing pass before that.
+        passes = [tensor]
         if is_striped:
-            unplaced = (kinds[other] for other in sequence[position:])
-            stripe_gpus = sum(kind.tensor for kind in unplaced if kind.pool == pool)
-            requirements = [stripe_gpus, tensor]
+            unplaced = [kinds[other] for other in sequence[position:]]
+            passes = [_stripe_gpus(unplaced, pool), tensor]
 
-        for required_gpus, cluster in product(requirements, clusters):
+        for free_gpus_per_replica, cluster in product(passes, clusters):
             missing = family.data - replicas[stage].total()
-            count = min(missing, free_gpus[cluster] // required_gpus)
+            count = min(missing, free_gpus[cluster] // free_gpus_per_replica)
             # Fewer than all replicas make the stage span clusters, which `may_mix` must allow.
             if count == family.data or (count > 0 and view.may_mix):
                 replicas[stage][cluster] += count
@@ -300,32 +298,58 @@ def _assign_replicas(
     ]
 
 
+def _least_choice_first(kinds: list[StageKind]) -> list[int]:
+    """Order the stages: a pool before the pools that include it, then by falling TP degree."""
+    return sorted(
+        range(len(kinds)), key=lambda stage: (*kinds[stage].pool.rank, -kinds[stage].tensor)
+    )
+
+
+def _stripe_gpus(unplaced: list[StageKind], pool: Pool) -> int:
+    """Return the GPUs for one replica of every unplaced stage of a pool.
+
+    Four stages of TP 2 need 8 GPUs. A cluster with 16 free GPUs thus gives the first of them
+    2 replicas, and leaves 2 for each of the others.
+    """
+    return sum(kind.tensor for kind in unplaced if kind.pool == pool)
+
+
 def _number_gpus(
     view: View, family: Configuration, pipeline: PooledPipeline, replicas: list[Counter[int]]
 ) -> PipelinePlan:
     """Return the plan in which each stage has specific GPUs for its `replicas` in each cluster."""
     tensors = [kind.tensor for kind, _ in pipeline.stages]
-
-    # A TP group starts at a multiple of its size, which may leave gaps. If those make a cluster
-    # overflow in the order of the pipeline, the largest groups are numbered first instead.
     pipeline_order = list(range(len(tensors)))
-    largest_first = sorted(pipeline_order, key=lambda stage: -tensors[stage])
-    for sequence in (pipeline_order, largest_first):
-        next_gpu = [0] * len(view.clusters)
-        hosts = [list[Host]() for _ in tensors]
-        for stage in sequence:
-            for cluster, count in replicas[stage].items():
-                gap = -next_gpu[cluster] % tensors[stage]
-                first = next_gpu[cluster] + gap
-                next_gpu[cluster] = first + count * tensors[stage]
-                name = view.clusters[cluster].name
-                hosts[stage].append(Host(cluster=name, replicas=count, first_gpu=first))
+    hosts, fits = _aligned_hosts(view, tensors, replicas, pipeline_order)
 
-        if all(next_gpu[index] <= cluster.gpus for index, cluster in enumerate(view.clusters)):
-            break
+    # If the gaps between TP groups make a cluster overflow, number the largest groups first.
+    if not fits:
+        largest_first = sorted(pipeline_order, key=lambda stage: -tensors[stage])
+        hosts, _ = _aligned_hosts(view, tensors, replicas, largest_first)
 
     stages = tuple(
         Stage(hosts=tuple(stage_hosts), layers=layers, tensor=kind.tensor, recompute=kind.recompute)
         for stage_hosts, (kind, layers) in zip(hosts, pipeline.stages, strict=True)
     )
     return family.plan(stages)
+
+
+def _aligned_hosts(
+    view: View, tensors: list[int], replicas: list[Counter[int]], sequence: list[int]
+) -> tuple[list[list[Host]], bool]:
+    """Number the stages' GPUs in this `sequence`; return their hosts, and whether all fit.
+
+    A TP group starts at a multiple of its size, which may leave a gap before it.
+    """
+    next_gpu = [0] * len(view.clusters)
+    hosts = [list[Host]() for _ in tensors]
+    for stage in sequence:
+        for cluster, count in replicas[stage].items():
+            gap = -next_gpu[cluster] % tensors[stage]
+            first = next_gpu[cluster] + gap
+            next_gpu[cluster] = first + count * tensors[stage]
+            name = view.clusters[cluster].name
+            hosts[stage].append(Host(cluster=name, replicas=count, first_gpu=first))
+
+    fits = all(next_gpu[index] <= cluster.gpus for index, cluster in enumerate(view.clusters))
+    return hosts, fits
