@@ -249,7 +249,7 @@ class View(BaseView):
         training = self.training
         if training.recompute_modules or training.framework == "torchtitan":
             return True  # The user or the framework selects the modules to recompute.
-        return not training.flash_attention  # With it, there are no attention scores to drop.
+        return not training.flash_attention  # FlashAttention stores no attention scores.
 
     @functools.cached_property
     def prices(self) -> PartCostModel:

@@ -337,7 +337,7 @@ def _number_gpus(
 def _aligned_hosts(
     view: View, tensors: list[int], replicas: list[Counter[int]], sequence: list[int]
 ) -> tuple[list[list[Host]], bool]:
-    """Number the stages' GPUs in this `sequence`; return their hosts, and whether all fit.
+    """Return each stage's hosts, with GPUs numbered in this `sequence`, and whether all fit.
 
     A TP group starts at a multiple of its size, which may leave a gap before it.
     """
