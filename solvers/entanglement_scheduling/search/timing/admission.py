@@ -317,8 +317,8 @@ class AdmissionSearch:
         if self._place_first_fit(j, order, alternates=alternates, may_spend=False):
             return
 
-        # Nothing fits the pools at their present sizes. A qubit budget may have spare qubits left
-        # to enlarge them, of which options with fewer lanes take fewer.
+        # Nothing fits the pools at their present sizes. Under a qubit budget, spare qubits may
+        # enlarge them. Options with fewer lanes need fewer of these, so they come first.
         if self.occupancy.spare:
             order.sort(key=lambda index: self.options[j][index].lanes)
             self._place_first_fit(j, order, alternates=alternates, may_spend=True)

@@ -204,7 +204,10 @@ class Arranger:
             yield (self._mixed_stage(tensor, by_capacity, gpus_per_stage),) * stage_count
 
     def _fillings(self, tensor: int, order: Sequence[int]) -> list[list[Allocation]]:
-        """Return all stages that the clusters can hold: pure ones, then also mixed if allowed."""
+        """Return the *fillings* of the clusters: lists of all the stages that they can hold.
+
+        The first has only pure stages. If mixing is allowed, a second has mixed stages too.
+        """
         fillings = [self.available_stages(tensor, order, may_mix=False)]
         if self.view.may_mix:
             fillings.append(self.available_stages(tensor, order, may_mix=True))
@@ -220,7 +223,7 @@ class Arranger:
     def _in_several_orders(
         self, choices: list[list[Allocation]], promising_orders: list[Sequence[int]]
     ) -> Iterator[Arrangement]:
-        """Yield each choice of stages sorted by orders of the clusters; by all, if they are few."""
+        """Yield each choice of stages in the promising orders of clusters, or in all orders."""
         orders = list(promising_orders)
         if self._has_few_clusters:
             orders += permutations(self.clusters)

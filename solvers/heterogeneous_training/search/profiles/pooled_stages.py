@@ -67,7 +67,7 @@ _FIRST_CUTOFF_RATIO = 2.5  # To the lowest bound of the sample.
 _WIDTHS = (200, 3_000, 30_000)
 """The beam width of each later round: the partial pipelines that are kept per stage."""
 
-# Verification repeats this search, which therefore stays well within verification's limits.
+# Limits on effort. Verification repeats this search, so these are half of its own limits.
 _VERIFIABLE_STEPS = MAX_STEPS / 2
 """Limit on the whole search."""
 _UNTIMED_BEAM_STEPS = CHECK_STEPS / 2
