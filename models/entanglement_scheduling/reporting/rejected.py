@@ -5,11 +5,7 @@ are each tested by first-fit insertion into the free slots.
 
 The schedule repeats after the hyperperiod of H slots. It uses P pools of qubits, each of which is
 the communication or the storage qubits of one node. A demand runs one protocol in each of its
-periods, and the protocol's `Shape` says which pools it holds in which slots. A workload may instead
-consist of rigid tasks, which have no protocols because the input gives their shapes.
-
-If `view.counts_pairs`, a demand's rate counts delivered pairs, and the planner chooses its period.
-Otherwise the rate counts attempts, one per period, so a lower rate means a longer period.
+periods, and the protocol's `Shape` says which pools it holds in which slots.
 """
 
 import math
@@ -64,13 +60,14 @@ class InsertionProbe:
     view: View
     free: IntArray
     """(P, H): free qubits of each pool in each slot; every method leaves it unchanged."""
-    spec: DemandSpec
+    requested: DemandSpec
+    """The demand as the user gave it."""
     shapes: Sequence[Shape]
-    """Qubit reservations of the demand's usable protocols."""
+    """The shapes of the demand's protocols that would fit into an empty schedule."""
 
     def fits(self, shapes: Sequence[Shape], period: int | None = None) -> bool:
         """Return whether some shape fits into every period, by default the demand's own."""
-        period = self.spec.period if period is None else period
+        period = self.requested.period if period is None else period
 
         # The schedule and the demand together repeat after the least common multiple.
         free = self.free
@@ -81,51 +78,67 @@ class InsertionProbe:
             free = np.tile(free, slots // free.shape[1])
 
         attempts = (
-            find_starts(self.view, free, shape, period, self.spec.jitter) for shape in shapes
+            find_starts(self.view, free, shape, period, self.requested.jitter) for shape in shapes
         )
         return any(starts is not None for starts in attempts)
 
-    def admits(self, demand: DemandSpec, rules: Protocols | None = None) -> bool:
-        """Return whether the demand would fit if it or the rules were changed."""
+    def admits(self, variant: DemandSpec, rules: Protocols | None = None) -> bool:
+        """Return whether a variant of the demand fits, optionally with other protocol settings."""
         view = self.view
         rules = rules or view.instance.protocols
-        if view.is_rigid:  # A task keeps its shape; only its period can change.
-            return self.fits(view.shapes[view.demands.index(self.spec)], demand.period)
-
+        if view.is_rigid:
+            return self._rigid_task_fits(variant)
         if view.is_fitted:
-            # The time for which a link tries to generate a pair is fitted to the period, so each
-            # period has its own protocols. An option is a period with one of its protocols, and
-            # with the number of parallel copies (lanes) that the rate needs.
-            options = options_of(view.network, demand, rules, divisors_of(view.hyperperiod))
-            return any(
-                self.fits([option.shape.with_lanes(option.lanes)], option.period)
-                for option in options
-            )
-
+            return self._fits_with_fitted_protocols(variant, rules)
         if view.counts_pairs:
-            # As in a new solve, choose the period for the protocol that would serve the demand
-            # alone (`reference`). A divisor of the present hyperperiod is preferred.
-            if (reference := reference_for(view, demand, rules)) is None:
-                return False
-            period = cheapest_period(reference, np.array(divisors_of(view.hyperperiod)))
-            period = period or choose_periods([reference], view.instance.limits.hyperperiod)[0]
-            demand = replace(demand, period=period)
+            return self._fits_in_chosen_period(variant, rules)
+        return self._fits_in_own_period(variant, rules)
 
-        candidates = view.candidates_for(demand, rules)
-        return self.fits([candidate.shape for candidate in candidates], demand.period)
+    def _rigid_task_fits(self, variant: DemandSpec) -> bool:
+        """Test a rigid task, which has no protocols because the input gives its shape."""
+        index = self.view.demands.index(self.requested)
+        return self.fits(self.view.shapes[index], variant.period)
+
+    def _fits_with_fitted_protocols(self, variant: DemandSpec, rules: Protocols) -> bool:
+        """Test a demand whose links try to generate pairs for a time that depends on the period."""
+        # An option is a period, a protocol for it, and the parallel copies (lanes) that it needs.
+        periods = divisors_of(self.view.hyperperiod)
+        options = options_of(self.view.network, variant, rules, periods)
+        return any(
+            self.fits([option.shape.with_lanes(option.lanes)], option.period) for option in options
+        )
+
+    def _fits_in_chosen_period(self, variant: DemandSpec, rules: Protocols) -> bool:
+        """Test a demand whose rate counts delivered pairs, so the planner chooses its period."""
+        # The period is chosen for the protocol that would serve the demand if it were alone.
+        view = self.view
+        reference = reference_for(view, variant, rules)
+        if reference is None:
+            return False
+
+        # Prefer a period that leaves the hyperperiod as it is.
+        period = cheapest_period(reference, np.array(divisors_of(view.hyperperiod)))
+        if not period:
+            period = choose_periods([reference], view.instance.limits.hyperperiod)[0]
+        return self._fits_in_own_period(replace(variant, period=period), rules)
+
+    def _fits_in_own_period(self, variant: DemandSpec, rules: Protocols) -> bool:
+        """Test every candidate protocol of a demand in the period that the demand states."""
+        candidates = self.view.candidates_for(variant, rules)
+        return self.fits([candidate.shape for candidate in candidates], variant.period)
 
     def lower_rate(self) -> tuple[int | None, float | None]:
-        """Return a period and the highest lower rate at which the demand fits, if there is one.
-
-        The period is `None` if rates count delivered pairs, since it then does not set the rate.
-        """
+        """Return a period and the highest lower rate at which the demand fits, if there is one."""
         view = self.view
-        demand = self.spec
+        demand = self.requested
+
+        # A rate of delivered pairs does not determine a period, so only the rate is returned.
         if view.counts_pairs:
             if not self.shapes:  # `why_unserved` reports the attainable rate instead.
                 return None, None
             return None, highest_rate(demand, self.admits)
 
+        # Otherwise the rate counts attempts, one per period, so a lower rate is a longer period.
         for period in longer_periods(view, demand):
             if self.admits(replace(demand, period=period)):
                 return period, 1 / (period * view.slot)
@@ -135,8 +148,8 @@ class InsertionProbe:
         """Return the highest of the lower fidelities tried at which it would fit."""
         if self.view.is_rigid:
             return None
-        for fidelity in lower_fidelities(self.spec):
-            if self.admits(replace(self.spec, min_fidelity=fidelity)):
+        for fidelity in lower_fidelities(self.requested):
+            if self.admits(replace(self.requested, min_fidelity=fidelity)):
                 return fidelity
         return None
 
@@ -156,7 +169,7 @@ class InsertionProbe:
         if self.view.is_rigid:
             return ()
         settings = more_protocols(self.view.instance.protocols)
-        return tuple(text for text, rules in settings if self.admits(self.spec, rules))
+        return tuple(text for text, rules in settings if self.admits(self.requested, rules))
 
 
 REASONS = {
@@ -208,29 +221,28 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
     held = occupation(view, rows)
 
-    # Under a budget, analyse a copy of the view in which each node has a fixed number of qubits.
-    # The whole budget is divided among the nodes in proportion to what the plan uses there.
-    # `replace(view)` drops the cached protocols, so that they are searched again for these qubits.
-    fixed = view
     budget = view.instance.topology.qubit_budget
-    if budget:
-        used = with_allocation(view, rows).network.communication
-        fixed = replace(view).with_qubits(apportion(used, budget, used.astype(np.float64)))
+    if not budget:
+        return _analyse_rejections(view, held, rejected)
 
-    free = fixed.capacity[:, None] - held
-    oracle = ConflictOracle(fixed)
-    analysed = [_analyse_rejection(fixed, oracle, free, demand) for demand in rejected]
-    if budget:
-        return [_with_budget(view, held, rejection) for rejection in analysed]
-    return analysed
+    # With a budget, the planner divides a total of qubits among the nodes. Insertion needs pools of
+    # a known size, so the budget is first divided in proportion to what the plan uses at each node.
+    used = with_allocation(view, rows).network.communication
+    uncached = replace(view)  # The copy searches for protocols again, with the new qubits.
+    divided = uncached.with_qubits(apportion(used, budget, used.astype(np.float64)))
+    analysed = _analyse_rejections(divided, held, rejected)
+    return [_add_needed_budget(view, held, rejection) for rejection in analysed]
 
 
-def _with_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
-    """Add to a rejection the qubit budget that would admit its demand.
+def _analyse_rejections(view: View, held: IntArray, demands: list[int]) -> list[Rejection]:
+    """Analyse each demand on its own, beside a schedule that uses the qubits `held` (P, H)."""
+    free = view.capacity[:, None] - held
+    oracle = ConflictOracle(view)
+    return [_analyse_rejection(view, oracle, free, demand) for demand in demands]
 
-    The rejection was analysed with a fixed number of qubits at each node, whereas `view` may still
-    divide the budget freely. `held` (P, H) is the qubits that the schedule has in use.
-    """
+
+def _add_needed_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
+    """Add to a rejection the qubit budget that would admit its demand, if freely divided."""
     if not view.shapes[rejection.demand]:  # It has no protocol, however the budget is divided.
         return replace(rejection, message=why_unserved(view, rejection.demand))
     if rejection.fits:
@@ -266,21 +278,25 @@ def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
                 code="demand-rejected",
                 constraint=field,
                 where=view.described(rejection.demand),
-                message=rejection.message + _in_reservations(view, rejection.demand),
+                message=rejection.message + _reservation_advice(view, rejection.demand),
             )
         )
     return reasons
 
 
-def _in_reservations(view: View, demand: int) -> str:
-    """Return what standing reservations offer a demand that has no protocol in a timetable."""
+def _reservation_advice(view: View, demand: int) -> str:
+    """Return a sentence for a demand that has no protocol at all, and otherwise nothing.
+
+    The sentence says how the demand would fare under another kind of plan, standing reservations,
+    in which each demand keeps its own qubits all the time.
+    """
     if not view.instance._allows_reservations or not is_thorough(view):
         return ""
     if view.candidates_of(demand):
         return ""
 
-    # The zeros say that no memories are held yet, so the demand has the network to itself.
-    reason = reservations.rejection(view, demand, np.zeros_like(view.network.minimum))
+    no_qubits_held = np.zeros_like(view.network.minimum)
+    reason = reservations.rejection(view, demand, no_qubits_held)
     return f" {reason.message}"
 
 
@@ -351,15 +367,22 @@ def _message(view: View, demand: DemandSpec, rejection: Rejection) -> str:
 
     # One more qubit did not help in the fixed schedule. It may still help in a new solve, which
     # also changes protocols and periods, so suggest that.
+    setting = _setting_for_one_more_qubit(view, rejection.pool)
+    return f"{message} To test one more qubit, solve again with `--set '{setting}'`."
+
+
+def _setting_for_one_more_qubit(view: View, pool: int) -> str:
+    """Return the change of the input that enlarges a pool, such as `topology.storage_qubits=5`."""
     topology = view.instance.topology
-    field = pool_field(view, rejection.pool)
-    count = view.capacity[rejection.pool]
+    field = pool_field(view, pool)
+    qubits = view.capacity[pool]
     if field == "topology.qubit_budget":
-        count = topology.qubit_budget
+        qubits = topology.qubit_budget
     elif topology.kind == "graph":
-        # A graph lists its nodes, so the qubit can be added at the bottleneck's node alone.
-        field = f"topology.nodes[{view.pool_node[rejection.pool]}].{field.rpartition('.')[2]}"
-    return f"{message} To test one more qubit, solve again with `--set '{field}={count + 1}'`."
+        # A graph lists its nodes, so the qubit can be added at the pool's node alone.
+        _, _, attribute = field.rpartition(".")
+        field = f"topology.nodes[{view.pool_node[pool]}].{attribute}"
+    return f"{field}={qubits + 1}"
 
 
 def _one_more(view: View, pool: int) -> str:
@@ -389,8 +412,15 @@ def _describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str
     if not fixes:
         return ""
 
-    # Only strictly periodic starts are tried by `find_starts` under a positive jitter limit, and by
-    # `budget_to_admit` if a budget has spare qubits. A limit of zero allows no others anyway.
-    is_periodic = demand.jitter or view.network.spare
-    tried = "strictly periodic starts" if is_periodic else "all starts"
+    tried = "all starts" if _tries_all_starts(view, demand) else "strictly periodic starts"
     return f" With the other demands unchanged, it fits {' or '.join(fixes)} ({tried} were tried)."
+
+
+def _tries_all_starts(view: View, demand: DemandSpec) -> bool:
+    """Return whether the insertion tests try every start that a demand allows."""
+    if demand.jitter:
+        return False  # Under a positive jitter limit, they try only strictly periodic starts.
+
+    # The search for a sufficient qubit budget also tries only those.
+    has_budget_to_divide = view.network.spare > 0
+    return not has_budget_to_divide

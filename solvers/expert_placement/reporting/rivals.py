@@ -2,16 +2,12 @@
 
 The baselines are the current placement, the *contiguous* one (experts in index order), and EPLB,
 DeepSeek's Expert Parallelism Load Balancer. Hierarchical EPLB keeps each group of experts on one
-node, and global EPLB does not. `view.node_groups` is the model's number of groups if they could be
-kept on nodes, and `view.groups` is that number if the plan must keep them there. Each is 0 if not.
+node, and global EPLB does not.
 
 A *step* is a batch or time window of the recorded routing. For a fair test, the plan and EPLB are
 both made from the earlier steps, and scored on the last ones, which are *held out*. `test_view` is
 the view of the instance with that division: `profile` has the earlier steps, and `evaluation` the
 held-out ones, or `None` if there are none.
-
-A placement is an array [L, G, c] of expert ids, for L layers, G GPUs and c slots per GPU. Its
-`shares` give each slot's share of its expert's tokens; `None` means that replicas split evenly.
 """
 
 from collections.abc import Iterator
@@ -44,7 +40,9 @@ class Rival(NamedTuple):
 
     baseline: Baseline
     placed: IntArray
+    """The expert in each slot, as [L, G, c] for L layers, G GPUs and c slots per GPU."""
     shares: FloatArray | None
+    """Each slot's share of its expert's tokens; `None` means that replicas split them evenly."""
 
 
 class ScoredPlacement(NamedTuple):
@@ -72,22 +70,43 @@ def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
     yield engine_eplb(test_view)
 
     # If the engine's EPLB keeps groups on nodes but the plan need not, give EPLB that freedom too.
-    # Under `by_rank`, the engine's EPLB is the global one already.
-    if view.node_groups and not view.groups and view.fields.split != "by_rank":
+    plan_must_keep_groups = view.groups > 0
+    if _engine_is_hierarchical(view) and not plan_must_keep_groups:
         placed = eplb_placement(test_view, test_view.profile.loads)
         yield Rival(Baseline(name="global EPLB"), placed, None)
 
 
 def engine_eplb(view: View) -> Rival:
     """Return the placement that the serving engine's own EPLB would make from `view.profile`."""
-    # vLLM-Ascend's EPLB ignores groups, and its maps are dispatched by rank. SGLang and vLLM keep
-    # groups on nodes where they can, and split the tokens of their own maps evenly.
-    is_ascend = view.fields.split == "by_rank"
-    groups = 0 if is_ascend else view.node_groups
-    placed = eplb_placement(replace(view, groups=groups or view.groups), view.profile.loads)
+    if _engine_is_hierarchical(view):
+        return _hierarchical_eplb(view)
 
-    baseline = Baseline(name="hierarchical EPLB" if groups else "EPLB", short="EPLB", method="eplb")
-    return Rival(baseline, placed, shares_of(view, placed) if is_ascend else None)
+    placed = eplb_placement(view, view.profile.loads)
+    baseline = Baseline(name="EPLB", short="EPLB", method="eplb")
+    if _is_vllm_ascend(view):
+        return Rival(baseline, placed, shares_of(view, placed))
+
+    # SGLang and vLLM split tokens evenly among the replicas that their own EPLB places.
+    return Rival(baseline, placed, shares=None)
+
+
+def _hierarchical_eplb(view: View) -> Rival:
+    """Return EPLB's placement with every group of experts on one node, and evenly split tokens."""
+    with_groups_on_nodes = replace(view, groups=view.node_groups)
+    placed = eplb_placement(with_groups_on_nodes, view.profile.loads)
+    baseline = Baseline(name="hierarchical EPLB", short="EPLB", method="eplb")
+    return Rival(baseline, placed, shares=None)
+
+
+def _engine_is_hierarchical(view: View) -> bool:
+    """Return whether the engine uses hierarchical EPLB, as all but vLLM-Ascend do if they can."""
+    groups_divide_over_nodes = view.node_groups > 0
+    return groups_divide_over_nodes and not _is_vllm_ascend(view)
+
+
+def _is_vllm_ascend(view: View) -> bool:
+    """Return whether each rank uses one fixed replica of an expert, as in vLLM-Ascend."""
+    return view.fields.split == "by_rank"
 
 
 def baseline_placement(
@@ -97,11 +116,13 @@ def baseline_placement(
 
     `method` is the method that made the plan.
     """
-    if view.fields.balances:
+    has_load_objective = view.fields.balances
+    if has_load_objective:
         candidates = rivals(view, test_view, method)
         rival = next(rival for rival in candidates if rival.baseline.method == practice.method)
         return rival.placed, rival.shares
 
+    # The other objectives minimise traffic, and are not compared with EPLB.
     placed = contiguous(view) if view.current is None else view.current
     return placed, shares_of(view, placed)
 
@@ -109,16 +130,18 @@ def baseline_placement(
 def scored_placement(view: View, plan: Placement) -> ScoredPlacement:
     """Return the test view, with a placement that was made without its held-out steps.
 
-    A `step_load` plan is made from all steps, so it carries a second, trial placement for this
-    purpose. If no steps are held out, return `view` and the plan's own placement.
+    Under the objective `step_load`, the plan itself is made from all steps, so it carries a second
+    placement for this purpose. If no steps are held out, the plan's own placement is returned.
     """
     test_view, test_plan = scored_pair(view, plan) or (view, plan)
+
+    # Both views have the same GPUs and slots, so either can decode the placement.
     placed = test_plan.by_gpu(view)
     return ScoredPlacement(test_view, placed, shares_of(view, placed, test_plan.shares))
 
 
 def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) -> float:
-    """Return a figure of a placement, on the view's held-out steps if it has any.
+    """Return a metric of a placement, on the view's held-out steps if it has any.
 
     `name` is `layer_time` (seconds), `peak_activation` (active experts on the busiest GPU, summed
     over the layers), or `max_to_mean` (peak over mean load, both summed over layers and steps).

@@ -1,20 +1,15 @@
 """The search stages that certify a lower bound on the iteration time.
 
-There are two proofs, which both go through the configurations (choices of parallelism degrees):
+A *configuration* is a choice of parallelism degrees. There are two proofs that no configuration has
+a plan below a given number of seconds:
 
-- The *period bound* is a relaxation that tests whether the stages could process all layers within a
-  given time. A configuration is *open* at a time if this test cannot refute it there, and
-  `table.prune` returns the open ones. The test is either quick (`COARSE`) or tighter (`FINE`).
+- The *period bound* is a relaxation that tests whether the pipeline could process all layers in
+  that time. A configuration is *open* at a time if this test cannot refute it there.
 - The *exhaustion* is a branch and bound over the plans of the open configurations. It covers only
-  *contiguous* placements, in which stages take consecutive GPUs of one cluster after another. So
-  its bound counts only if the best plan has such a placement, which `search.best_in_scope` says.
+  *contiguous* placements, in which stages take consecutive GPUs of one cluster after another.
 
-A certificate stores only its value, so each function confirms that value by the test that
-verification will run.
-
-The `LayoutSearch` has a `shortlist` of the configurations with the lowest bounds, and
-`unlisted_bound` holds for all others. No bound needs to exceed the search's `target`, which is the
-best time less the permitted gap. Effort is counted in steps of about a microsecond.
+A certificate stores only the time, so each stage first confirms it by the test that verification
+will run. No bound needs to exceed `search.target`, which is the best time less the permitted gap.
 """
 
 import math
@@ -32,54 +27,90 @@ from planner.models.heterogeneous_training.search_space.families import Configur
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
 
+_PERIOD_BACKOFF_GROWTH = 4
+"""The factor by which the backoff grows each time that a period bound cannot be confirmed."""
+
 
 def certify_period_bound(search: LayoutSearch) -> None:
     """Certify the highest time that the period bound refutes for all configurations."""
-    table = search.table
-
-    # A *spread* stage has its replicas distributed over the nodes of its cluster, which may speed
-    # up its sends. The table's bounds allow for that only if this search may spread stages. So they
-    # miss some placements if the instance allows spread stages and this search does not.
-    covers_all_placements = search.may_spread or not search.view.search.spread_stages
-    if not covers_all_placements and not search.best_in_scope:
+    covers_all_placements = _period_bound_covers_all_placements(search)
+    if not covers_all_placements and not _best_is_contiguous(search):
         return  # The bound would not apply to the best plan.
 
-    # Find the lowest bound in the shortlist precisely. Each batch prunes the later ones.
-    value = min(search.unlisted_bound, search.target)
-    for batch in search.shortlist.doubling_batches(parameters.FIRST_BOUND_BATCH):
-        refined = table.prune(batch, value, search.tick, parameters.BOUND_PRECISION, FINE)
-        value = float(refined.bound.min(initial=value))
+    bound = _confirmed_period_bound(search, _estimated_period_bound(search))
+    if bound is None:
+        return
 
-    # Verification runs the test once, at the certified value. The bounds above came from tests at
-    # other times, and do not guarantee that this one refutes every configuration. So the value is
-    # lowered in growing steps until no configuration is open.
+    if bound == math.inf:  # No plan fits into memory, however it is placed.
+        search.certify(PeriodCertificate(value=None))
+    elif covers_all_placements:
+        search.certify(PeriodCertificate(value=bound))
+    else:
+        # A bound on contiguous placements alone is an exhaustion with nothing left to enumerate.
+        search.certify(ExhaustionCertificate(value=bound))
+    search.report("bound")
+
+
+def _period_bound_covers_all_placements(search: LayoutSearch) -> bool:
+    """Return whether the period bound of this search holds beyond contiguous placements.
+
+    Spreading a stage's replicas over the nodes of its cluster may speed up its sends. If the
+    instance allows that, the bound must take it into account.
+    """
+    instance_allows_spreading = search.view.search.spread_stages
+    bound_includes_spreading = search.may_spread
+    return bound_includes_spreading or not instance_allows_spreading
+
+
+def _best_is_contiguous(search: LayoutSearch) -> bool:
+    """Return whether the best plan has a contiguous placement, so that the exhaustion covers it."""
+    return search.best_in_scope
+
+
+def _estimated_period_bound(search: LayoutSearch) -> float:
+    """Return the lowest period bound of any configuration, or the target if that is lower."""
+    # Only the shortlist, which has the most promising configurations, is bounded precisely. All
+    # other configurations share `unlisted_bound`.
+    lowest = min(search.unlisted_bound, search.target)
+    for batch in search.shortlist.doubling_batches(parameters.FIRST_BOUND_BATCH):
+        # `prune` returns the configurations that are open at `lowest`, with refined bounds.
+        refined = search.table.prune(batch, lowest, search.tick, parameters.BOUND_PRECISION, FINE)
+        lowest = float(refined.bound.min(initial=lowest))
+    return lowest
+
+
+def _confirmed_period_bound(search: LayoutSearch, estimate: float) -> float | None:
+    """Return a time at which no configuration is open; `None` if none improves on `search.bound`.
+
+    The estimate came from tests at other times, whereas verification tests exactly the certified
+    time. So the estimate is tested itself, and is lowered in growing steps until it passes.
+    """
+    seconds = estimate
     backoff = parameters.BOUND_PRECISION
     still_open = Configurations.concatenate([])
-    while search.bound < value:
-        # First test the few that were open at the last value, as the likeliest to be open again.
-        # Only if none of them is open are all configurations tested.
-        for positions in (COARSE, FINE):
-            still_open = table.prune(still_open, value, search.tick, positions=positions)
+    while search.bound < seconds:
+        still_open = _some_open_configurations(search, seconds, try_first=still_open)
         if not len(still_open.bound):
-            still_open = table.open_configurations(value, search.tick)
+            return seconds
 
-        if not len(still_open.bound):
-            if value == math.inf:  # No plan fits into memory, whether it is spread or not.
-                search.certify(PeriodCertificate(value=None))
-            elif covers_all_placements:
-                search.certify(PeriodCertificate(value=value))
-            else:
-                # The bound holds only for contiguous placements, which is the scope of the
-                # exhaustion. It is certified as an exhaustion with nothing left to enumerate.
-                search.certify(ExhaustionCertificate(value=value))
-            search.report("bound")
-            return
-
-        if value < math.inf:
-            value /= 1 + backoff
+        if seconds < math.inf:
+            seconds /= 1 + backoff
         else:  # Infinity cannot be lowered by a share, so go on from the lowest open bound.
-            value = float(still_open.bound.min())
-        backoff *= 4
+            seconds = float(still_open.bound.min())
+        backoff *= _PERIOD_BACKOFF_GROWTH
+    return None
+
+
+def _some_open_configurations(
+    search: LayoutSearch, seconds: float, try_first: Configurations
+) -> Configurations:
+    """Return those of `try_first` that are open at `seconds`, or else all that are open there."""
+    still_open = try_first
+    for resolution in (COARSE, FINE):  # The coarse test is quicker, and the fine one is tighter.
+        still_open = search.table.prune(still_open, seconds, search.tick, positions=resolution)
+    if len(still_open.bound):
+        return still_open
+    return search.table.open_configurations(seconds, search.tick)
 
 
 def certify_by_exhaustion(search: LayoutSearch) -> None:
@@ -88,23 +119,25 @@ def certify_by_exhaustion(search: LayoutSearch) -> None:
         return
 
     exhaustion = _Exhaustion(search)
-    steps = search.budget.exhaustion
-    value = exhaustion.bound(search.shortlist, search.unlisted_bound, steps)
+    max_steps = search.budget.exhaustion  # A step of effort is about a microsecond.
+    bound = exhaustion.bound(search.shortlist, search.unlisted_bound, max_steps)
+    if not _best_is_contiguous(search):
+        return  # The bound does not apply to the best plan.
 
     # The exhaustion covers fewer placements than the period bound. It replaces that bound only if
     # it closes the gap, or is clearly higher.
-    closes_gap = value == search.target
+    closes_gap = bound == search.target
     min_gain = 1.0 if closes_gap else parameters.MIN_EXHAUSTION_GAIN
-    if not search.best_in_scope or value <= min_gain * search.bound:
+    if bound <= min_gain * search.bound:
         return
 
     # Verification will enumerate every configuration that is open at this exact time, whether it
-    # is on the shortlist or not. The value is certified only if that fits into the budget too.
-    open_configs = search.table.open_configurations(value, search.tick)
-    confirmed = exhaustion.bound(open_configs, value, parameters.CONFIRMATION_FACTOR * steps)
-    value = min(value, search.target)  # The enumeration may have found a better plan.
-    if confirmed == value:
-        claim = value if value < math.inf else None
+    # is on the shortlist or not. The bound is certified only if that fits into the budget too.
+    open_configs = search.table.open_configurations(bound, search.tick)
+    confirmed = exhaustion.bound(open_configs, bound, parameters.CONFIRMATION_FACTOR * max_steps)
+    bound = min(bound, search.target)  # The enumeration may have found a better plan.
+    if confirmed == bound:
+        claim = bound if bound < math.inf else None
         search.certify(ExhaustionCertificate(value=claim, steps=exhaustion.effort.steps))
 
 
@@ -124,57 +157,55 @@ class _Exhaustion:
         self.effort = Effort(tick=search.tick)
         self.exhausted: set[Degrees] = set()
 
-    def bound(self, configs: Configurations, value: float, max_steps: float) -> float:
-        """Return a lower bound, at most `value`, on the contiguous plans of the configurations.
+    def bound(self, configs: Configurations, seconds: float, max_steps: float) -> float:
+        """Return a lower bound, at most `seconds`, on the contiguous plans of the configurations.
 
         `max_steps` limits the total effort of this object, including that of earlier calls.
         """
         configs = configs.by_bound()
         all_degrees = self.search.table.degrees(configs)
         for period_bound, degrees in zip(configs.bound, all_degrees, strict=True):
-            value = self._exhaust(degrees, period_bound, value, max_steps)
-        return float(min(value, self.search.target))
+            seconds = self._exhaust(degrees, period_bound, seconds, max_steps)
+        return float(min(seconds, self.search.target))
 
     def _exhaust(
-        self, degrees: Degrees, period_bound: float, value: float, max_steps: float
+        self, degrees: Degrees, period_bound: float, seconds: float, max_steps: float
     ) -> float:
-        """Return a time, at most `value`, that no contiguous plan of one configuration beats.
+        """Return a time, at most `seconds`, that no contiguous plan of one configuration beats.
 
-        Each attempt enumerates the plans below the value. If it runs out of steps, the next
-        attempt uses a lower value, which prunes more. At worst, the period bound remains.
+        Each attempt enumerates the plans below `seconds`. If it runs out of steps, the next
+        attempt uses a lower time, which prunes more. At worst, the period bound remains.
         """
         effort = self.effort
         backoff = parameters.FIRST_BACKOFF
         while True:
-            value = min(value, self._cutoff())
-            if period_bound >= value or degrees in self.exhausted:
-                return value
+            seconds = min(seconds, self._time_to_beat())
+            if period_bound >= seconds or degrees in self.exhausted:
+                return seconds
 
             attempt_steps = max_steps * parameters.CONFIGURATION_EFFORT_SHARE
             effort.max_steps = min(max_steps, effort.steps + attempt_steps)
             try:
-                faster = fastest_plan(self.search.factory, degrees, value, effort)
+                faster = fastest_plan(self.search.factory, degrees, seconds, effort)
             except SpentError:
-                can_lower = backoff < parameters.MAX_BACKOFF and value < math.inf
+                can_lower = backoff < parameters.MAX_BACKOFF and seconds < math.inf
                 if can_lower and effort.steps < max_steps:
-                    value = max(value / (1 + backoff), period_bound)
+                    seconds = max(seconds / (1 + backoff), period_bound)
                 else:
-                    value = period_bound
+                    seconds = period_bound
                 backoff *= parameters.BACKOFF_GROWTH
                 continue
 
             self.exhausted.add(degrees)
             if faster:
                 self.search.record(faster)
-                # If the user has run this plan, the search keeps its measured time, which may be
-                # higher. The bound is on predicted times, so it must not exceed this prediction.
-                value = min(value, faster.time)
+                seconds = min(seconds, faster.time)  # No bound can exceed the time of a plan.
 
-    def _cutoff(self) -> float:
-        """Return the time below which the search accepts a plan with contiguous placement.
+    def _time_to_beat(self) -> float:
+        """Return the time below which the search wants a plan with a contiguous placement."""
+        if _best_is_contiguous(self.search):
+            return self.search.target
 
-        A contiguous plan has the stronger proof, so it replaces a best plan that is not contiguous
-        even if it is slightly slower, up to `search.cutoff`.
-        """
-        search = self.search
-        return search.target if search.best_in_scope else search.cutoff
+        # A contiguous plan has the stronger proof, so it may replace a slightly faster best plan.
+        # `cutoff` is the best time plus that margin.
+        return self.search.cutoff
