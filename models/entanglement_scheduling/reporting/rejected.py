@@ -422,5 +422,5 @@ def _tries_all_starts(view: View, demand: DemandSpec) -> bool:
         return False  # Under a positive jitter limit, they try only strictly periodic starts.
 
     # The search for a sufficient qubit budget also tries only those.
-    has_budget_to_divide = view.network.spare > 0
+    has_budget_to_divide = view.network.spare != 0
     return not has_budget_to_divide
