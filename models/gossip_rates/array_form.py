@@ -6,12 +6,6 @@
   2 m call rates instead: how often each edge's first node calls the second, and then the reverse.
 - A `RatesPlan` follows the order of the instance's view, whose edges are sorted by their nodes.
 - The native forms are a networkx graph, a pandas table, and an (n, n) mixing matrix on the n nodes.
-
-Dropping an edge differs from giving it a rate of zero: the objectives of accelerated gossip depend
-on the largest effective resistance among all kept edges, even unused ones. An array has no way to
-say which edges it drops, so a convention decides. `slow_sets` gives nested sets of slow links, such
-as {a} and {a, b, c}, and an array drops the largest set on which all its rates are zero. Here, zero
-rates on a and b alone would drop only a.
 """
 
 from numbers import Real
@@ -51,10 +45,22 @@ def listed_edges(instance: GossipRates) -> tuple[IntArray, IntArray]:
     ends, _ = edge_columns(instance)
     ends = ends[ends[:, 0] != ends[:, 1]]  # The view has no self-loops.
 
-    # `np.unique` sorts the pairs as the view does, so first[k] is where the view's edge k is first
-    # listed. Sorting these positions restores the listed order, without the repeated edges.
-    _, first = np.unique(np.sort(ends, axis=1), axis=0, return_index=True)
-    return ends[np.sort(first)], np.argsort(first)
+    # The view has each edge once, sorted by its nodes, as `np.unique` does. For example, the list
+    # (2, 1), (0, 1), (1, 2) gives the view (0, 1), (1, 2), whose edges first occur in rows 1 and 0.
+    _, first_row_of_edge = np.unique(np.sort(ends, axis=1), axis=0, return_index=True)
+    view_position = np.argsort(first_row_of_edge)
+    return ends[first_row_of_edge[view_position]], view_position
+
+
+def _call_columns(ends: IntArray, view_position: IntArray) -> tuple[IntArray, IntArray]:
+    """Turn the m listed edges into 2 m calls: first along each edge, and then against each.
+
+    Returns the caller and callee of each call (2 m, 2), and its position in the view's order. That
+    order has the calls by the lower-numbered ends of all edges, and then those by the higher ends.
+    """
+    calls = np.concatenate([ends, ends[:, ::-1]])
+    is_by_higher_end = calls[:, 0] > calls[:, 1]
+    return calls, np.tile(view_position, 2) + np.where(is_by_higher_end, len(ends), 0)
 
 
 class EdgeValues(ArrayForm):
@@ -69,7 +75,8 @@ class EdgeValues(ArrayForm):
             )
 
         self._instance = instance
-        self._noun = "weight" if view.objective in SYNCHRONOUS else "rate"
+        self._has_rates = view.objective not in SYNCHRONOUS
+        self._noun = "rate" if self._has_rates else "weight"
         self._has_calls = view.clock is not None
         self.work_size = view.nodes**2
 
@@ -79,15 +86,12 @@ class EdgeValues(ArrayForm):
         else:
             self.quantity = f"the {self._noun} of each edge"
             self.limits = (-MAX_MAGNITUDE, MAX_MAGNITUDE)
-        if self._noun == "rate" and view.unit == "1/s":
+        if self._has_rates and view.unit == "1/s":
             self.quantity += " per second"
 
         ends, position = listed_edges(instance)
         if self._has_calls:
-            # In the view's order, the m calls by the lower-numbered ends precede the other m.
-            ends = np.concatenate([ends, ends[:, ::-1]])
-            is_call_by_higher_end = ends[:, 0] > ends[:, 1]
-            position = np.tile(position, 2) + np.where(is_call_by_higher_end, view.edges, 0)
+            ends, position = _call_columns(ends, position)
         self._ends = ends
         self._view_position = position  # For each column of an array, its position in the view.
         self._array_column = np.argsort(position)  # The inverse permutation.
@@ -99,14 +103,21 @@ class EdgeValues(ArrayForm):
             {edge: column for column, edge in enumerate(self.axes["edge"])}
         )
 
-        # Masks (sets, m) of the edges that a plan may drop: no edge, and then ever larger sets.
         self._droppable = np.array([np.zeros(view.edges, dtype=bool), *slow_sets(view)])
+        """Masks (sets, m) of the edges that a plan may drop: none, then ever more slow links."""
 
     def _dropped_set(self, rate: FloatArray) -> IntArray:
-        """Return the index of the largest set of slow links that rates (..., m) do not use."""
-        # The sets are nested, so the number of unused ones is the index of the largest.
+        """Return the row of `_droppable` with the edges that rates (..., m) are taken to drop.
+
+        Dropping an edge differs from giving it a rate of zero, since the objectives of accelerated
+        gossip depend on the largest effective resistance of any kept edge. An array cannot say
+        which edges it drops. By convention, it drops the largest set on which all rates are zero.
+        Given the sets {}, {a} and {a, b, c}, zero rates on a and b thus drop only a.
+        """
         rate_in_set = abs(rate) @ self._droppable[1:].T  # Shape (..., non-empty sets).
         is_unused = rate_in_set == 0
+
+        # The sets are nested, so the number of unused ones is the row of the largest.
         return np.asarray(is_unused.sum(axis=-1))
 
     def _rates_and_calls(self, array: FloatArray) -> tuple[FloatArray, FloatArray]:
@@ -155,14 +166,10 @@ class EdgeValues(ArrayForm):
     def array(self, plan: GossipPlan) -> FloatArray:
         """Return the values of a plan in the listed order."""
         view = self._instance.view
-        if (
-            not isinstance(plan, RatesPlan)
-            or len(plan.calls if self._has_calls else plan.rate) != view.edges
-        ):
+        if not isinstance(plan, RatesPlan) or not self._has_value_per_edge(plan):
             raise CapabilityError(f"the plan does not give {self.quantity}")
 
-        # If the plan drops an edge that the convention for arrays would keep, the array stands for
-        # another plan. That changes the accelerated objectives, which depend on every kept edge.
+        # Only the accelerated objectives depend on whether an unused edge is dropped or kept.
         is_kept_by_array = view.usable & ~self._droppable[self._dropped_set(plan.rate)]
         if view.objective in ACCELERATED and is_kept_by_array[plan.dropped].any():
             raise CapabilityError(
@@ -174,6 +181,10 @@ class EdgeValues(ArrayForm):
             calls_by_higher_end = plan.rate - plan.calls
             values = np.append(plan.calls, calls_by_higher_end).clip(0)
         return values[self._view_position]
+
+    def _has_value_per_edge(self, plan: RatesPlan) -> bool:
+        values = plan.calls if self._has_calls else plan.rate
+        return len(values) == self._instance.view.edges
 
     def from_native(self, given: Any) -> Any:
         """Convert a networkx graph, a pandas table or mixing matrices; return others unchanged."""
@@ -198,33 +209,37 @@ class EdgeValues(ArrayForm):
     def _node_rows(self, matrix: Any) -> IntArray:
         """Return the row of each node in an unlabelled matrix, judging by its pattern of zeros.
 
-        A matrix from networkx has the nodes in listed order. An exported one has them in the order
-        of the workers' ranks in a training job. The two differ only if the nodes are named 0 to
-        n - 1 and are listed in another order. An order fits if the matrix is zero wherever that
-        order has no edge. Raises an input error if both orders fit but give different plans.
+        A matrix from networkx has the nodes in listed order, and an exported one has them by rank
+        in the training job. For example, if the nodes are listed as "1", "2", "0", the first is in
+        row 0 of the one and in row 1 of the other.
         """
         listed = np.arange(len(self._names))
         by_rank = np.argsort(rank_order(self._names))
+        if not self._fits_order(matrix, listed):
+            return by_rank  # The caller checks whether this order fits.
+        if not self._has_only_edges(matrix, by_rank):
+            return listed
 
-        # If the array is no mixing matrix of this graph in listed order, only rank order is left.
-        # The caller checks whether that fits.
-        if self._is_stack_of_plans(matrix, listed) or not self._has_only_edges(matrix, listed):
-            return by_rank
-
-        if self._has_only_edges(matrix, by_rank):
-            reordered = matrix[..., by_rank[:, None], by_rank]
-            if not _is_close(matrix, reordered):
-                message = "the rows may follow the listed order of the nodes, or their numbers"
-                raise refuse("array-shape", message, "Label them in a DataFrame.", "plan")
+        # Both orders fit, which is acceptable only if they give the same plan.
+        reordered = matrix[..., by_rank[:, None], by_rank]
+        if not _is_close(matrix, reordered):
+            message = "the rows may follow the listed order of the nodes, or their numbers"
+            raise refuse("array-shape", message, "Label them in a DataFrame.", "plan")
         return listed
+
+    def _fits_order(self, square: Any, node_row: IntArray) -> bool:
+        """Return whether an (n, n) array may be a mixing matrix with the nodes in these rows."""
+        if self._is_stack_of_plans(square, node_row):
+            return False
+        return self._has_only_edges(square, node_row)
 
     def _is_stack_of_plans(self, square: Any, node_row: IntArray) -> bool:
         """Return whether an (n, n) array holds n plans rather than one mixing matrix.
 
-        This is possible only if a plan has n values. The array then counts as a mixing matrix if it
-        has the graph's pattern, is symmetric, and its rows sum to about 1.
+        The two can be confused only if a plan has n values, as on a ring of n nodes and n edges.
         """
-        if len(node_row) != len(self._ends) or not _is_numeric(square):
+        plan_has_n_values = len(self._ends) == len(node_row)
+        if not plan_has_n_values or not _is_numeric(square):
             return False
 
         # The graph's pattern is an entry on at least one edge, and none between other nodes.
@@ -258,26 +273,35 @@ class EdgeValues(ArrayForm):
 
     def _from_table(self, table: Any) -> Any:
         """Convert a pandas table that is labelled by nodes or by edges; return others unchanged."""
-        # A table with the nodes on both axes is a mixing matrix.
-        axis_names = [list(map(node_name, axis)) for axis in table.axes]
-        nodes = sorted(self._names)
-        if [sorted(names) for names in axis_names] == [nodes, nodes]:
-            row_names, column_names = axis_names
-            labelled = table.set_axis(row_names).set_axis(column_names, axis=1)
-            matrix = labelled.loc[self._names, self._names].to_numpy()
-            node_row = np.arange(len(table))
-
-            # The default labels 0, 1, ... of a stack of plans may equal the node names by chance.
-            has_default_labels = list(table.columns) == node_row.tolist()
-            if not (has_default_labels and self._is_stack_of_plans(matrix, node_row)):
-                # A table may state the step of W = I - step L in its attributes.
-                return self._from_matrix(matrix, node_row, step=table.attrs.get("step"))
+        matrix = self._matrix_in_table(table)
+        if matrix is not None:
+            # A table may state the step of W = I - step L in its attributes.
+            return self._from_matrix(matrix, np.arange(len(table)), step=table.attrs.get("step"))
 
         # Otherwise the last axis may name every edge once, in any order.
         columns = [self._column_of.get(label, -1) for label in table.axes[-1]]
         if sorted(columns) == list(range(len(self._ends))):
             return table.to_numpy()[..., np.argsort(columns)]
         return table
+
+    def _matrix_in_table(self, table: Any) -> Any:
+        """Return the mixing matrix of a table, in the nodes' listed order; `None` if it is none."""
+        # A mixing matrix has all nodes on both axes.
+        axis_names = [list(map(node_name, axis)) for axis in table.axes]
+        nodes = sorted(self._names)
+        if [sorted(names) for names in axis_names] != [nodes, nodes]:
+            return None
+
+        row_names, column_names = axis_names
+        labelled = table.set_axis(row_names).set_axis(column_names, axis=1)
+        matrix = labelled.loc[self._names, self._names].to_numpy()
+
+        # The default labels 0, 1, ... of a stack of plans may equal the node names by chance.
+        listed = np.arange(len(table))
+        has_default_labels = list(table.columns) == listed.tolist()
+        if has_default_labels and self._is_stack_of_plans(matrix, listed):
+            return None
+        return matrix
 
     def _from_matrix(
         self, matrix: Any, node_row: IntArray, step: float | None = None
@@ -286,7 +310,7 @@ class EdgeValues(ArrayForm):
 
         `node_row` (n,) is the row of each node. Weights have a step of 1; rates need its value.
         """
-        if self._has_calls or (self._noun == "rate" and step is None):
+        if self._has_calls or (self._has_rates and step is None):
             raise self._error("a mixing matrix does not determine rates")
         if not _is_numeric(matrix) or not _is_close(matrix.sum(axis=-1), 1):
             raise self._error("the rows of the mixing matrix do not sum to 1")
@@ -296,7 +320,7 @@ class EdgeValues(ArrayForm):
             raise self._error("the mixing matrix joins nodes that have no edge; check their order")
 
         i, j = node_row[self._ends].T
-        return np.asarray(matrix[..., i, j] / (step if self._noun == "rate" else 1))
+        return np.asarray(matrix[..., i, j] / (step if self._has_rates else 1))
 
     def _error(self, message: str) -> InputError:
         return refuse("array-shape", message, f"Give {self.quantity}.", "plan")

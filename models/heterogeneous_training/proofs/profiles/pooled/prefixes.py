@@ -2,28 +2,13 @@
 
 The labelling algorithm builds pipelines from the last stage backwards. For each suffix, it needs a
 lower bound on the stages that must still come before it. These stages are a path in a DAG whose
-nodes are the layer boundaries. Each arc is a possible stage, called an *option*: a range of layers
-on a *kind* of stage, which is a pool of similar clusters, a TP degree and a recomputation (see
-`pools`). The *load* of an option is its time per micro-batch.
+nodes are the layer boundaries, and whose arcs are the possible stages (`StageOptions`).
 
-The iteration time depends on the sum of the loads, which a shortest path minimises. Two things keep
-this from being a plain shortest path problem.
+The iteration time depends on the sum of the stages' times, which a shortest path minimises. Two
+things keep this from being a plain shortest path problem:
 
-First, GPUs are scarce. A *limit* is a set of clusters, from which all stages together cannot take
-more GPUs than it has. The limits are relaxed by giving each GPU a weight (a dual variable) that
-grows with its speed. An option then weighs as much as its GPUs. Several vectors of weights are
-tried, and they are used in two ways:
-
-- If the lightest path through the prefix outweighs the GPUs that are left, there is no completion.
-- For any multiplier u >= 0, the loads of the prefix add up to at least
-  (shortest path by load + u x weight) - u x (weight of the GPUs left).
-
-Second, the iteration time also depends on two maxima over the stages, and maxima are not additive
-along a path. One is the largest load, or *peak*. The other is the largest *tail*, a further time of
-each stage that a subclass defines, such as its gradient synchronisation. So the plans are divided
-into *boxes*, such as "peak from 10 to 12 ms, and largest tail from 50 to 70 ms". A plan in this box
-has no option above 12 ms or 70 ms, and is charged at least 10 ms and 50 ms for the two maxima.
-Shortest paths are computed for each box, and boxes whose bound reaches the cutoff are discarded.
+- GPUs are scarce. Their limits are relaxed with Lagrange multipliers, in `PrefixBounds.bounds`.
+- The time also depends on maxima over the stages. These are handled case by case, in `Boxes`.
 
 The arguments of `effort.spend` are tuning values that estimate microseconds.
 """
@@ -44,31 +29,32 @@ SLACK = 1 + 1e-9
 
 # Any values of the following give valid bounds; these are tuning values.
 _EXPONENTS = np.array([1.0, 0.0, 0.7, 1.3])
-"""Each weight vector gives a GPU its speed to one of these powers. The speed is that of the GPU's
-*tier*, a class of similarly fast clusters. The power 0 simply counts the GPUs."""
+"""Each *weight vector* gives every GPU a weight: its speed to one of these powers."""
 _MULTIPLIERS = np.array([0.0, 1.0, 3.0, 8.0])
-"""Lagrange multipliers of the first weight vector, in units of the smallest sum of loads."""
+"""Lagrange multipliers of the weight by speed, in units of `PrefixBounds.min_load_sum`."""
 _ROUNDS = 3
 """How often `narrow` splits the boxes that remain."""
 
-# Shortest paths are computed for several costs at once, each in a column. The first columns have
-# the weight of the GPUs, by each weight vector. The others have load + u x weight, for each
-# multiplier u.
-_FIRST_WEIGHT = 0
-"""The index of the first weight vector, and so of its column."""
-_PLAIN_LOAD = len(_EXPONENTS)
-"""The first column after the weights. Its multiplier is 0, so it has the load alone."""
+_BY_SPEED = 0
+"""The index of the weight vector with the exponent 1, in which a GPU weighs its speed."""
+_PLAIN_LOAD = 0
+"""The index of the multiplier 0, under which a stage costs only its load."""
 
 
 class StageOptions(NamedTuple):
-    """Stages with the layers from `start` to before `end`, sorted by `end`."""
+    """Possible stages, or *options*, with the layers from `start` to before `end`.
+
+    They are sorted by `end`. Times are lower bounds in seconds, whatever the neighbouring stages.
+    """
 
     kind: IntArray
+    """An index into `Pools.kinds`: a pool of similar clusters, a TP degree and a recomputation."""
     start: IntArray
     end: IntArray
     load: FloatArray
+    """The time per micro-batch."""
     tail: FloatArray
-    """Lower bounds in seconds, whatever the neighbouring stages are."""
+    """A further time that a subclass of `PrefixBounds` defines, such as that of gradient sync."""
 
     def take(self, rows: IntArray | NDArray[np.bool_]) -> "StageOptions":
         """Return the given options."""
@@ -76,7 +62,12 @@ class StageOptions(NamedTuple):
 
 
 class Boxes(NamedTuple):
-    """Ranges of the largest load and of the largest tail in seconds, with one entry per box."""
+    """Ranges of a plan's largest load (its *peak*) and largest tail, with one entry per box.
+
+    Maxima are not additive along a path, so the plans are divided into boxes such as "peak from 10
+    to 12 ms, and largest tail from 50 to 70 ms". A plan in this box has no option above 12 ms or
+    70 ms, and is charged at least 10 ms and 50 ms. Each box has its own shortest paths.
+    """
 
     low_peak: FloatArray
     high_peak: FloatArray
@@ -123,7 +114,8 @@ class PrefixBounds(ABC):
     Attributes
     ----------
     supply
-        The GPUs per replica in each of the limits of `pools`.
+        The GPUs that one replica has in each *limit*. A limit is a set of clusters, from which all
+        stages together cannot take more GPUs than it has.
     options
         The stages that a plan may have. `narrow` removes some.
     min_load_sum
@@ -148,9 +140,11 @@ class PrefixBounds(ABC):
         self._limit_weights = self._weights_of_limits()
         self.options = self._all_options()
 
-        # The shortest paths to each layer, as `[layer, box, column]`. There is a column for each
-        # weight vector, and then one for each multiplier. `narrow` computes them.
-        self._paths = np.zeros((view.layers + 1, 0, 0))
+        # `narrow` computes these shortest paths from the first layer to each other one.
+        self._lightest_paths = np.zeros((view.layers + 1, 0, 0))
+        """The least weight of a prefix's GPUs, as `[layer, box, weight vector]`."""
+        self._lagrangian_paths = np.zeros((view.layers + 1, 0, 0))
+        """The least load + multiplier x weight of a prefix, as `[layer, box, multiplier]`."""
 
         self.min_load_sum = float(self.min_sums(self.options.load[None])[0])
         self.root_bound = np.inf
@@ -159,12 +153,13 @@ class PrefixBounds(ABC):
             self.root_bound, self.boxes = self._first_box()
 
     def _weights_of_limits(self) -> FloatArray:
-        """Return the weight of one GPU in each limit, as `[limit, weight vector]`."""
-        # Limit t holds the tiers from the fastest to t, so a GPU counts in the limit of its own
-        # tier and in those of all slower tiers. For these weights to add up to that of its tier,
-        # each limit gets the difference to the next tier. For example, tier weights (5, 3, 2) give
-        # the limits (2, 1, 2). The remaining limits, which are those of single pools, get no
-        # weight.
+        """Return the weight that a GPU gets from each limit, as `[limit, weight vector]`.
+
+        Clusters are grouped into *tiers* by speed, and limit t holds the tiers from the fastest to
+        t. A GPU thus counts in the limits of its own tier and of all slower tiers, whose weights
+        must add up to the GPU's weight. For example, the tier weights (5, 3, 2) give the limits
+        (2, 1, 2), since 5 = 2 + 1 + 2 and 3 = 1 + 2. Any further limits get no weight.
+        """
         tier_weights = self.pools.speeds[:, None] ** _EXPONENTS
         weights = np.zeros((len(self.pools.limits), len(_EXPONENTS)))
         weights[: len(tier_weights)] = -np.diff(tier_weights, axis=0, append=0)
@@ -177,17 +172,18 @@ class PrefixBounds(ABC):
         pools = self.pools
         family = self.family
 
-        # A single replica cannot span regions.
+        # A stage needs several replicas to span regions, which are groups of well-linked clusters.
         suits_family = [
             tensor in family.tensors
             and recompute in family.recomputes
             and (max(self.data_degrees) > 1 or not pool.spans_regions)
             for pool, tensor, recompute in pools.kinds
         ]
-        has_gpus = (pools.demand <= self.supply).all(axis=1)
+        gpus_needed = pools.demand  # Per replica, as `[kind, limit]`.
+        has_gpus = (gpus_needed <= self.supply).all(axis=1)
         is_allowed = np.logical_and(suits_family, has_gpus)
 
-        work = self.tables.work
+        work = self.tables.work  # [kind, start, end]; infinite if the stage cannot run.
         self.effort.spend(300 + work.size // 50)
 
         # With `end` as the first axis, `nonzero` sorts the options by it.
@@ -240,9 +236,9 @@ class PrefixBounds(ABC):
         """Return the fewest micro-batches in flight on the first stage of a suffix of this length.
 
         Under 1F1B, the stage holds one for itself and one for each later stage, but no more than an
-        iteration has. The memory model of the Sailor simulator ignores that cap.
+        iteration has.
         """
-        if self.pools.view.sailor_fits:
+        if self.pools.view.sailor_fits:  # The Sailor simulator's memory model has no such cap.
             return stage_count
         return min(stage_count, self.batches)
 
@@ -252,21 +248,21 @@ class PrefixBounds(ABC):
 
     @property
     def shares(self) -> FloatArray:
-        """The weight of each option by the first vector; those of a plan add up to at most 1."""
-        return np.asarray(self.gpu_weights(self.pools.demand)[self.options.kind, _FIRST_WEIGHT])
+        """Each option's share of all GPUs, by speed; those of a plan add up to at most 1."""
+        return np.asarray(self.gpu_weights(self.pools.demand)[self.options.kind, _BY_SPEED])
 
     def min_sums(self, costs: FloatArray) -> FloatArray:
         """Return for each row of `costs[row, option]` its smallest sum over a plan's stages."""
-        # A single box without penalties admits every option. The last node ends the whole model.
-        one_open_box = np.zeros((costs.shape[1], 1))
-        paths = self._shortest_paths(costs.T, one_open_box)
-        return np.asarray(paths[-1, 0] / SLACK)
+        no_penalty = np.zeros((costs.shape[1], 1))  # A single box, which admits every option.
+        paths = self._shortest_paths(costs.T, no_penalty)
+        through_all_layers = paths[-1, 0]
+        return np.asarray(through_all_layers / SLACK)
 
     def _shortest_paths(self, costs: FloatArray, penalty: FloatArray) -> FloatArray:
-        """Return the cheapest stages for the layers before each layer, as `[layer, box, column]`.
+        """Return the least cost of the layers before each layer, as `[layer, box, column]`.
 
-        `costs` is `[option, column]`. `penalty` is `[option, box]`: 0 where the box admits the
-        option, and otherwise infinite.
+        Each column of `costs[option, column]` is a separate problem. `penalty[option, box]` is 0
+        where the box admits the option, and otherwise infinite.
         """
         options = self.options
         layers = self.pools.view.layers
@@ -274,6 +270,8 @@ class PrefixBounds(ABC):
         self.effort.spend(10 * layers + costs.size * box_count // 200)
 
         paths = np.zeros((layers + 1, box_count, costs.shape[1]))
+
+        # The arcs into a node are consecutive, since the options are sorted by their end.
         first_option = options.end.searchsorted(np.arange(layers + 2)).tolist()
         for end in range(1, layers + 1):
             arcs = slice(first_option[end], first_option[end + 1])
@@ -294,14 +292,7 @@ class PrefixBounds(ABC):
                 break
 
             self.boxes = self._split(self.boxes.hull(), cutoff)
-            is_admitted = self._drop_unused_options()
-            penalty = np.where(is_admitted, 0, np.inf)
-
-            # Each option gets a cost for each weight vector, and one for each multiplier.
-            weights = self.gpu_weights(self.pools.demand)[self.options.kind]
-            gpu_costs = weights[:, _FIRST_WEIGHT, None] * _MULTIPLIERS * self.min_load_sum
-            lagrangian_loads = self.options.load[:, None] + gpu_costs
-            self._paths = self._shortest_paths(np.hstack([weights, lagrangian_loads]), penalty)
+            self._compute_paths()
             if len(self.boxes.low_peak) == 0:
                 return cutoff
 
@@ -309,11 +300,27 @@ class PrefixBounds(ABC):
             box_bounds = self.bounds(whole_model, self.supply[None], self.empty_label())[:, 0]
             is_open = box_bounds < cutoff
             self.boxes = self.boxes.take(is_open)
-            self._paths = self._paths[:, is_open]
+            self._lightest_paths = self._lightest_paths[:, is_open]
+            self._lagrangian_paths = self._lagrangian_paths[:, is_open]
             bound = max(bound, box_bounds.min())
 
         self._drop_unused_options()
         return float(bound)
+
+    def _compute_paths(self) -> None:
+        """Compute the lightest and the Lagrangian shortest paths in each box."""
+        is_admitted = self._drop_unused_options()
+        penalty = np.where(is_admitted, 0, np.inf)
+
+        # Each option has a cost for each weight vector, and one for each multiplier.
+        weights = self.gpu_weights(self.pools.demand)[self.options.kind]
+        gpu_costs = weights[:, _BY_SPEED, None] * _MULTIPLIERS * self.min_load_sum
+        lagrangian_loads = self.options.load[:, None] + gpu_costs
+
+        # One pass over the layers serves both kinds of cost.
+        paths = self._shortest_paths(np.hstack([weights, lagrangian_loads]), penalty)
+        self._lightest_paths = paths[:, :, : len(_EXPONENTS)]
+        self._lagrangian_paths = paths[:, :, len(_EXPONENTS) :]
 
     def _drop_unused_options(self) -> NDArray[np.bool_]:
         """Drop the options that no box admits; return a mask `[option, box]` for the others."""
@@ -328,25 +335,25 @@ class PrefixBounds(ABC):
         """Return a bound on the iteration time of each suffix with any prefix, as `[box, label]`.
 
         The suffixes begin at the layers `start`, and leave `free_gpus[label, limit]` per replica.
+        The GPUs of a prefix cannot outweigh these free ones, which has two consequences:
+
+        1. If even the lightest prefix outweighs them, the suffix cannot be completed.
+        2. For any multiplier u >= 0, the loads of the prefix add up to at least
+           (shortest path by load + u x weight) - u x (weight of the free GPUs).
         """
         self.effort.spend(60 + len(start) * len(self.boxes.low_peak) // 20)
-        paths = self._paths.T  # [column, box, layer]
+        free_weights = self.gpu_weights(free_gpus).T * SLACK  # [weight vector, label]
 
-        # The columns of the weight vectors come before those of the multipliers.
-        lightest_paths = paths[:_PLAIN_LOAD]
-        lagrangian_paths = paths[_PLAIN_LOAD:]
-        free_weights = self.gpu_weights(free_gpus).T * SLACK
-
-        # Under every weight vector, the lightest prefix must not outweigh the free GPUs.
-        pairs = zip(lightest_paths, free_weights, strict=True)
+        # (1) The test must pass under every weight vector. Each transposed path is `[box, layer]`.
+        pairs = zip(self._lightest_paths.T, free_weights, strict=True)
         has_gpus = np.all(
-            [weight[:, start] <= free_weight for weight, free_weight in pairs], axis=0
+            [lightest[:, start] <= free_weight for lightest, free_weight in pairs], axis=0
         )
 
-        # Each multiplier gives a Lagrangian bound on the loads of the prefix, and the best counts.
+        # (2) The best multiplier counts.
         prefix_loads = np.zeros(has_gpus.shape)
-        for lagrangian, multiplier in zip(lagrangian_paths, _MULTIPLIERS, strict=True):
-            value_of_free_gpus = multiplier * self.min_load_sum * free_weights[_FIRST_WEIGHT]
+        for lagrangian, multiplier in zip(self._lagrangian_paths.T, _MULTIPLIERS, strict=True):
+            value_of_free_gpus = multiplier * self.min_load_sum * free_weights[_BY_SPEED]
             prefix_loads = np.maximum(prefix_loads, lagrangian[:, start] - value_of_free_gpus)
 
         seconds = self.seconds(times, np.where(has_gpus, prefix_loads, 0), self.boxes)
@@ -355,8 +362,10 @@ class PrefixBounds(ABC):
     def prefix_requirements(self) -> tuple[FloatArray, FloatArray]:
         """Return two lower bounds for each option, which are valid in every box.
 
-        The first is the weight of its GPUs and those of its prefix, by the first weight vector.
+        The first is the share of all GPUs, by speed, that the option and its prefix take together.
         The second is the sum of the loads of its prefix, in seconds.
         """
-        prefix = self._paths.min(axis=1)[self.options.start]
-        return (prefix[:, _FIRST_WEIGHT] + self.shares) / SLACK, prefix[:, _PLAIN_LOAD]
+        start = self.options.start
+        prefix_share = self._lightest_paths.min(axis=1)[start, _BY_SPEED]
+        prefix_loads = self._lagrangian_paths.min(axis=1)[start, _PLAIN_LOAD]
+        return (prefix_share + self.shares) / SLACK, prefix_loads

@@ -1,19 +1,13 @@
-"""Label extension, bound and dominance rule of the pooled relaxation under the 1F1B schedule.
+"""Lower bounds on the iteration time under the 1F1B schedule, for the pooled relaxation.
 
-The iteration time is at least the length of any chain of dependent passes and transfers. A *label*
-holds four such lengths for a pipeline suffix. The relaxation merges similar clusters into pools,
-and replaces each cost of a stage by its minimum over the clusters of the stage's pool. The *kind*
-of a stage is its pool, TP degree and recomputation. Its *closing* time is its gradient
-synchronisation and optimizer step.
+The relaxation merges similar clusters into pools, and replaces each cost of a stage by its minimum
+over the clusters of the stage's pool. The *kind* of a stage is its pool, TP degree and
+recomputation. `PoolTransfers` computes these minima for communication.
 
-`PrefixBounds` bounds the stages before a suffix, from two values of each stage:
-
-- The *load* is its part of the round trip of one micro-batch, with the send in both directions.
-- The *tail* is the bound on the iteration time from this stage alone: the way to it, its passes of
-  all micro-batches, and then its own closing or that of the first stage.
-
-The range of the largest tail is divided into *boxes*, which are bounded separately. Sends *block*
-if both stages wait for each transfer; otherwise they overlap with compute.
+An iteration takes at least as long as any chain of dependent passes and transfers. A labelling
+algorithm builds pipelines from the last stage backwards, and `ScheduleBounds` keeps track of the
+longest chains through each pipeline suffix. A stage *closes* after its last pass, by synchronising
+its gradients and taking the optimizer step.
 """
 
 from itertools import product
@@ -36,10 +30,12 @@ from planner.models.heterogeneous_training.view import Configuration
 
 _TAIL_INTERVALS = 12
 """The number of boxes into which the range of the largest tail is divided; a tuning value."""
+_TINY = 1e-300
+"""The smallest divisor, which avoids divisions by zero."""
 
 
 class _SuffixTimes(NamedTuple):
-    """The label of a pipeline suffix: lower bounds in seconds, counted from its first pass."""
+    """The *label* of a pipeline suffix: lower bounds in seconds, counted from its first pass."""
 
     front_time: FloatArray
     """The time for which each micro-batch occupies the first stage."""
@@ -51,6 +47,21 @@ class _SuffixTimes(NamedTuple):
     """The time until all stages of the suffix have closed."""
 
 
+class _StageTimes(NamedTuple):
+    """The seconds that one micro-batch takes on a stage, and on the link to the next stage."""
+
+    forward: FloatArray
+    backward: FloatArray
+    work: FloatArray
+    """Both passes."""
+    busy: FloatArray
+    """The time for which a send occupies the link."""
+    send: FloatArray
+    """The time until a send has arrived."""
+    load: FloatArray
+    """Both passes, and a send in each direction."""
+
+
 class PoolTransfers:
     """Lower bounds on the times of sends and gradient rings, for any replicas in a pool."""
 
@@ -60,11 +71,13 @@ class PoolTransfers:
         network = view.network
         cluster_count = len(view.clusters)
 
-        # The path between two clusters: the bytes per second of a node's NICs at either end, those
-        # of the trunk that joins the clusters, and the latency. All are 0 without a fabric. The two
-        # last axes broadcast over the TP degrees of sender and receiver.
+        # The path between two clusters, in bytes per second and in seconds; 0 without a fabric.
+        # The arrays are `[sending cluster, receiving cluster, sending TP, receiving TP]`.
         shape = cluster_count, cluster_count, 1, 1
-        self._sender_rate, self._receiver_rate, self._trunk, self._latency = np.zeros((4, *shape))
+        self._sender_rate = np.zeros(shape)  # Of all NICs of a sending node.
+        self._receiver_rate = np.zeros(shape)  # Of all NICs of a receiving node.
+        self._trunk = np.zeros(shape)  # Of the link that joins the two clusters.
+        self._latency = np.zeros(shape)
         for a, b in product(range(cluster_count), repeat=2):
             if hop := network.hop((a, b)):
                 self._sender_rate[a, b], self._receiver_rate[a, b] = hop.cards
@@ -76,36 +89,49 @@ class PoolTransfers:
         self._node_gpus = np.array([cluster.gpus_per_node for cluster in view.clusters])
 
         # The best rate within an NVLink domain, as `[cluster, cluster]`; 0 between two clusters.
+        # GPUs that are dies of one package have links of their own, which may be faster.
         package_rates = [network.inside_rate(cluster, 1, 1) for cluster in range(cluster_count)]
-        self._inside_rate = np.diag(np.maximum(network.inside, package_rates))
+        self._nvlink_rate = np.diag(np.maximum(network.inside, package_rates))
 
     def sends(self, micro_batch: int, data: int) -> tuple[FloatArray, FloatArray]:
         """Return the seconds for which a send occupies its link, and those until it arrives.
 
         Both are `[sending kind, receiving kind, layer]`.
         """
-        tensors = self._tensors
+        # These arrays are `[sending cluster, receiving cluster, sending TP, receiving TP]`.
+        nic_rate = self._nic_send_rate(data)
+        nvlink_rate = self._nvlink_send_rate()
+        rate = np.maximum(nic_rate, nvlink_rate)
+        latency = np.where(nvlink_rate > 0, 0, self._latency)
 
-        # Rates are `[sending cluster, receiving cluster, sending TP, receiving TP]`. The replicas
-        # on a node share its NICs, and all replicas share the trunk.
-        replicas_per_node = np.minimum(data, self._node_gpus[:, None] / tensors)  # [cluster, TP]
-        outbound = self._sender_rate / replicas_per_node[:, None, :, None]
-        inbound = self._receiver_rate / replicas_per_node[:, None]
-        rate = np.minimum(np.minimum(outbound, inbound), self._trunk / data)
+        # Clusters may be profiled with different output sizes, and the smallest counts.
+        sizes = self.pools.outputs(micro_batch).min(axis=1)  # [sending TP, layer]
 
-        # Each pipeline may have both stages in one NVLink domain. All TP ranks then send at once.
-        inside_rate = self._inside_rate[:, :, None, None]
-        fits_domain = tensors[:, None] + tensors <= self._domain_gpus[:, None, None, None]
-        may_share_domain = fits_domain & (inside_rate > 0)
-        nvlink_rate = inside_rate * np.minimum(tensors[:, None], tensors)
-        rate = np.maximum(rate, np.where(may_share_domain, nvlink_rate, 0.0))[..., None]
-
-        # Clusters may be profiled with different outputs, and the smallest counts. The sizes are
-        # `[sending TP, 1, layer]`, and `rate` has gained an axis for the layers.
-        sizes = self.pools.outputs(micro_batch).min(axis=1)[:, None]
-        busy = np.where(rate > 0, sizes / np.maximum(rate, 1e-300), np.inf)
-        total = busy + np.where(may_share_domain, 0, self._latency)[..., None]
+        # The times have a fifth axis, for the layer whose output is sent.
+        busy = _transfer_seconds(sizes[:, None], rate[..., None])
+        total = busy + latency[..., None]
         return self.pools.boundary_bounds(busy), self.pools.boundary_bounds(total)
+
+    def _nic_send_rate(self, data: int) -> FloatArray:
+        """Return the bytes per second at which each of `data` replicas sends over the network."""
+        # The replicas on a node share its NICs, and all replicas share the trunk.
+        replicas_per_node = np.minimum(data, self._node_gpus[:, None] / self._tensors)
+        senders_per_node = replicas_per_node[:, None, :, None]
+        receivers_per_node = replicas_per_node[None, :, None, :]
+
+        outbound = self._sender_rate / senders_per_node
+        inbound = self._receiver_rate / receivers_per_node
+        return np.asarray(np.minimum(np.minimum(outbound, inbound), self._trunk / data))
+
+    def _nvlink_send_rate(self) -> FloatArray:
+        """Return a replica's bytes per second if both its stages fit into one domain, or else 0."""
+        sending_tensor = self._tensors[:, None]
+        receiving_tensor = self._tensors[None, :]
+        fits_domain = sending_tensor + receiving_tensor <= self._domain_gpus[:, None, None, None]
+
+        # The TP ranks send their slices in parallel.
+        parallel_sends = np.minimum(sending_tensor, receiving_tensor)
+        return np.where(fits_domain, self._nvlink_rate[:, :, None, None] * parallel_sends, 0.0)
 
     def rings(self, data: int) -> FloatArray:
         """Return for each kind a bound on a reduce-scatter's seconds per byte.
@@ -117,37 +143,65 @@ class PoolTransfers:
         if data == 1:
             return np.zeros(len(pools.kinds))
 
-        # Rates are `[cluster, next cluster, TP degree]`. Each TP rank has its own ring, and these
-        # rings share the NICs of a node, or those of all nodes of an NVLink domain.
-        domain_gpus = self._domain_gpus
-        smaller_domain = np.minimum(domain_gpus[:, None], domain_gpus)
-        ring_count = np.minimum(self._tensors, smaller_domain[..., None])
-        node_rate = np.minimum(np.minimum(self._sender_rate, self._receiver_rate), self._trunk)
-        rate = node_rate[..., 0] / ring_count
-        rate *= (domain_gpus // self._node_gpus).max()  # The most nodes in any domain.
-
+        # Each hop of a ring gets the best rate that it may have, as `[cluster, next cluster, TP]`.
+        rate = self._nic_ring_rate()
         if view.training.collectives != "flat" and view.may_mix:
-            # A hierarchical reduction works within each cluster first, and may be faster between
-            # clusters. Half of the bytes still pass the NICs of a node, so a byte takes at least
-            # 1 / (2 `within_cluster`) seconds. The formula below charges (1 - 1 / `data`) / rate,
-            # as for a flat ring. The two are equal at `hierarchical_rate`.
-            within_cluster = np.einsum("aat->at", rate)[:, None]  # The diagonal of `rate`.
-            hierarchical_rate = within_cluster * 2 * (1 - 1 / data)
-            clusters_differ = self._inside_rate == 0  # That matrix is diagonal.
-            joins_two_clusters = (rate > 0) & clusters_differ[..., None]
-            rate = np.maximum(rate, np.where(joins_two_clusters, hierarchical_rate, 0.0))
+            rate = np.maximum(rate, self._hierarchical_ring_rate(rate, data))
 
         # If the whole stage fits into an NVLink domain, its ring may avoid the NICs.
-        fits_domain = data * self._tensors <= domain_gpus[:, None, None]
-        rate = np.maximum(rate, np.where(fits_domain, self._inside_rate[..., None], 0.0))
+        fits_domain = data * self._tensors <= self._domain_gpus[:, None, None]
+        rate = np.maximum(rate, np.where(fits_domain, self._nvlink_rate[..., None], 0.0))
 
-        per_byte = np.where(rate > 0, (1 - 1 / data) / np.maximum(rate, 1e-300), np.inf)
+        # A ring sends the share 1 - 1 / `data` of all bytes over each hop.
+        per_byte = _transfer_seconds(1 - 1 / data, rate)
         by_tensor = pools.ring_bounds(per_byte)  # [kind, TP degree]; each kind takes its own.
         return np.asarray(by_tensor[np.arange(len(pools.kinds)), pools.tensor_of])
 
+    def _nic_ring_rate(self) -> FloatArray:
+        """Return the bytes per second of a ring on NICs, as `[cluster, next cluster, TP]`."""
+        node_rate = np.minimum(np.minimum(self._sender_rate, self._receiver_rate), self._trunk)
+
+        # Each TP rank has its own ring. The rings that leave an NVLink domain share the NICs of
+        # all its nodes.
+        domain_gpus = self._domain_gpus
+        smaller_domain = np.minimum(domain_gpus[:, None], domain_gpus)
+        rings_per_domain = np.minimum(self._tensors, smaller_domain[..., None])
+        max_nodes_per_domain = (domain_gpus // self._node_gpus).max()
+        return np.asarray(node_rate[..., 0] / rings_per_domain * max_nodes_per_domain)
+
+    def _hierarchical_ring_rate(self, nic_rate: FloatArray, data: int) -> FloatArray:
+        """Return the rate between clusters at which a ring matches a hierarchical reduction.
+
+        1. Such a reduction works within each cluster first, where the NICs have some rate r.
+        2. At least half of the bytes pass these NICs, so a byte takes 1 / (2 r) seconds or more.
+        3. A ring takes (1 - 1 / `data`) / rate, which is as long at the rate 2 r (1 - 1 / `data`).
+
+        With 4 replicas, for example, that is 1.5 r. The result is 0 within a cluster, and between
+        clusters without a fabric.
+        """
+        within_cluster = np.einsum("aat->at", nic_rate)[:, None]  # r: the diagonal of `nic_rate`.
+        matching_rate = within_cluster * 2 * (1 - 1 / data)
+
+        clusters_differ = self._nvlink_rate == 0  # NVLink never joins two clusters.
+        joins_two_clusters = (nic_rate > 0) & clusters_differ[..., None]
+        return np.where(joins_two_clusters, matching_rate, 0.0)
+
+
+def _transfer_seconds(size: FloatArray | float, rate: FloatArray) -> FloatArray:
+    """Return `size` / `rate`, which is infinite where the rate is 0."""
+    return np.where(rate > 0, size / np.maximum(rate, _TINY), np.inf)
+
 
 class ScheduleBounds(PrefixBounds):
-    """The bounds of one family of configurations under 1F1B."""
+    """The bounds of one family of configurations under 1F1B.
+
+    The base class bounds the stages before a suffix, from two times of each possible stage:
+
+    - The *load* is its part of the round trip of one micro-batch, with a send in each direction.
+    - The *tail* is the bound on the iteration time that follows from this stage alone.
+
+    It divides the plans into *boxes* by the range of their largest tail, and bounds each box.
+    """
 
     def __init__(
         self,
@@ -161,11 +215,13 @@ class ScheduleBounds(PrefixBounds):
         self._busy, self._send = transfers.sends(family.micro_batch, family.data)
         self._ring_per_byte = transfers.rings(family.data)
         self._blocks_sends = pools.view.blocks_sends(interleave=1)
+        """Whether both stages wait for each send; otherwise sends overlap with compute."""
 
-        # `_with_costs` sets these two lower bounds: on the forward pass's share of any load, and
-        # on the closing time of the first stage.
+        # `_with_costs` sets the following two values, while the base class lists the stages.
         self._forward_share = 0.0
+        """A lower bound on the share of any stage's load that lies in the forward direction."""
         self._first_closing = 0.0
+        """A lower bound on the closing time of the pipeline's first stage."""
         super().__init__(pools, family, data_degrees, effort)
 
     def _closing(self, kind: IntArray, start: IntArray, end: IntArray) -> FloatArray:
@@ -198,40 +254,44 @@ class ScheduleBounds(PrefixBounds):
         to_next = fastest_send[kind, end - 1]
         to_next[end == self.pools.view.layers] = 0
 
-        # A load also has sends, of which exactly half are forward. So the share that holds for
-        # every load is at most a half.
-        forward_shares = tables.forward[kind, start, end] / np.maximum(work, 1e-300)
+        # Half of the sends in a load are forward, so the share that holds for all loads is at most
+        # a half.
+        forward_shares = tables.forward[kind, start, end] / np.maximum(work, _TINY)
         self._forward_share = forward_shares[work > 0].min(initial=0.5)
         self._first_closing = closing[start == 0].min(initial=np.inf)
 
-        # The work of the layers before each stage, with each on its fastest kind. The stages of
-        # one layer are on the first diagonal above the main one.
-        single_layers = tables.work[allowed_kinds].diagonal(offset=1, axis1=1, axis2=2)
-        fastest_layers = np.nan_to_num(single_layers.min(axis=0, initial=np.inf), posinf=0)
-        upstream = np.append(0, fastest_layers.cumsum())[start]
-
-        # A chain through the stage's passes ends with the first stage's closing, or with its own.
-        outside_passes = np.maximum(
-            upstream + self._first_closing, self._forward_share * upstream + closing
-        )
+        # The tail is a chain that goes forward through the earlier layers, and then through this
+        # stage's passes of all micro-batches. From there, it either returns through the earlier
+        # layers and ends with the first stage's closing, or it ends with this stage's own closing.
         passes = self.batches * (work + to_next if self._blocks_sends else work)
-        return StageOptions(kind, start, end, load=work + 2 * to_next, tail=passes + outside_passes)
+        earlier_work = self._min_work_before_each_layer(allowed_kinds)[start]
+        via_first_closing = earlier_work + self._first_closing
+        via_own_closing = self._forward_share * earlier_work + closing
+        tail = passes + np.maximum(via_first_closing, via_own_closing)
+        return StageOptions(kind, start, end, load=work + 2 * to_next, tail=tail)
+
+    def _min_work_before_each_layer(self, allowed_kinds: IntArray) -> FloatArray:
+        """Return the time of both passes through all earlier layers, each on its fastest kind."""
+        # `work[kind, i, i + 1]` is the time of layer i alone.
+        single_layers = self.tables.work[allowed_kinds].diagonal(offset=1, axis1=1, axis2=2)
+        fastest_layers = np.nan_to_num(single_layers.min(axis=0, initial=np.inf), posinf=0)
+        return np.append(0, fastest_layers.cumsum())
 
     def _first_box(self) -> tuple[float, Boxes]:
         """Return a bound on all plans, and one box that contains them."""
         # `shares` is each stage's weighted fraction of all GPUs, so those of a plan add up to at
-        # most 1. The largest tail is therefore at least the sum of share x tail, which a shortest
-        # path minimises.
+        # most 1. As a maximum is at least a weighted mean, the largest tail of a plan is at least
+        # its sum of share x tail. `min_sums` minimises that sum over all plans.
         tails = self.options.tail
         min_tail = float(self.min_sums((self.shares * tails)[None])[0])
 
-        box = Boxes.grid(np.array([0, np.inf]), np.array([min_tail, tails.max()]))
+        box = Boxes.grid(peaks=np.array([0, np.inf]), tails=np.array([min_tail, tails.max()]))
         return max(min_tail, self.min_load_sum), box
 
     def _split(self, hull: Boxes, cutoff: float) -> Boxes:
         """Divide the range of the tail; that of the largest load stays unlimited."""
         tails = geometric_edges(hull.low_tail[0], min(hull.high_tail[0], cutoff), _TAIL_INTERVALS)
-        return Boxes.grid(np.array([0, np.inf]), tails)
+        return Boxes.grid(peaks=np.array([0, np.inf]), tails=tails)
 
     def empty_label(self) -> FloatArray:
         """Return the label of the empty suffix."""
@@ -240,9 +300,8 @@ class ScheduleBounds(PrefixBounds):
     def extend_labels(
         self, times: FloatArray, next_kind: IntArray, stages: StageOptions, stage_count: int
     ) -> FloatArray:
-        """Return the labels after prepending `stages`, by the longest of several chains."""
+        """Return the labels after prepending `stages`, which gives `stage_count` stages."""
         suffix = _SuffixTimes(*times)
-        batches = self.batches
         tables = self.tables
         table_index = stages.kind, stages.start, stages.end
         work = tables.work[table_index]
@@ -262,37 +321,67 @@ class ScheduleBounds(PrefixBounds):
         busy = np.where(is_disconnected, 0, busy)
         send = np.where(is_disconnected, 0, send)
 
-        load = work + 2 * send
-        round_trip = suffix.round_trip + load
+        stage = _StageTimes(forward, backward, work, busy, send, load=work + 2 * send)
+        round_trip = suffix.round_trip + stage.load
         front_time = work + send if self._blocks_sends else work
-        depth = min(stage_count + extra_warmup, batches)
-        steady_batches = batches - depth
 
-        # The bottleneck may be this stage, a later stage, or the link between them.
-        chains = [batches * front_time, load + suffix.passes_end, round_trip + (batches - 1) * busy]
-
-        # The first micro-batch makes a round trip before any backward pass of this stage, and the
-        # last one after all forward passes. A chain with one of these trips also has both passes of
-        # the `steady_batches`, and one pass of the `depth` - 1 others in flight. A chain with both
-        # trips has only the micro-batches that start between them.
-        warmup_or_cooldown = (depth - 1) * np.maximum(forward, backward)
-        chains.append(round_trip + steady_batches * work + warmup_or_cooldown)
-        if steady_batches > 0:
-            chains.append(2 * round_trip + (steady_batches - 1) * work)
-
+        # The bottleneck may be this stage, a later stage, the link between them, or the waits for
+        # micro-batches to return.
+        chains = [
+            self.batches * front_time,
+            stage.load + suffix.passes_end,
+            round_trip + (self.batches - 1) * busy,
+            *self._round_trip_chains(stage, round_trip, depth=stage_count + extra_warmup),
+        ]
         if self._blocks_sends:
             # The next stage also waits for its exchanges with this one.
-            chains.append(load + (batches - 1) * send + batches * suffix.front_time)
-        elif steady_batches > 0 and extra_warmup == 0:
-            # In between, each trip to the next stage and back advances two micro-batches.
-            short_trips, leftover = divmod(steady_batches - 1, 2)
-            short_trip_time = short_trips * (load + suffix.front_time)
-            chains.append(2 * round_trip + short_trip_time + leftover * work)
-
+            chains.append(stage.load + (self.batches - 1) * send + self.batches * suffix.front_time)
+        elif extra_warmup == 0 and self.batches > stage_count:
+            chains.append(self._zigzag_chain(stage, round_trip, suffix, depth=stage_count))
         passes_end = np.max(chains, axis=0)
+
+        # Either this stage closes last, or one of the later stages does.
         end = np.maximum(passes_end + self._closing(*table_index), forward + send + suffix.end)
         end = np.where(is_disconnected, np.inf, end)
         return np.array(_SuffixTimes(front_time, round_trip, passes_end, end))
+
+    def _round_trip_chains(
+        self, stage: _StageTimes, round_trip: FloatArray, depth: int
+    ) -> list[FloatArray]:
+        """Return the chains that follow the first or last micro-batch to the pipeline's end.
+
+        A stage runs `depth` forward passes (F), and then alternates with backward passes (B). With
+        5 micro-batches and a depth of 2, its order is F1 F2 B1 F3 B2 F4 B3 F5 B4 B5. The *steady*
+        micro-batches are those that start after B1, here 3 to 5. There are three chains:
+
+        1. The round trip F1 to B1, and all later passes: `steady` pairs, and `depth` - 1 more B.
+        2. The round trip F5 to B5, and all earlier passes: `steady` pairs, and `depth` - 1 more F.
+        3. Both round trips, and the `steady` - 1 pairs between B1 and F5.
+        """
+        depth = min(depth, self.batches)
+        steady = self.batches - depth
+
+        # Chains 1 and 2 differ only in their unpaired passes, so the longer stands for both.
+        unpaired_passes = (depth - 1) * np.maximum(stage.forward, stage.backward)
+        one_trip = round_trip + steady * stage.work + unpaired_passes
+        if steady == 0:
+            return [one_trip]
+
+        both_trips = 2 * round_trip + (steady - 1) * stage.work
+        return [one_trip, both_trips]
+
+    def _zigzag_chain(
+        self, stage: _StageTimes, round_trip: FloatArray, suffix: _SuffixTimes, depth: int
+    ) -> FloatArray:
+        """Return chain 3 above, with detours to the next stage between its two round trips.
+
+        In that example, this stage sends F3 to the next one, which runs F3 and B3 and sends B3
+        back. This stage then runs B3. So a detour takes the place of two pairs, F3 B2 F4 B3.
+        """
+        pairs_between_trips = self.batches - depth - 1
+        detours, leftover_pairs = divmod(pairs_between_trips, 2)
+        detour_time = detours * (stage.load + suffix.front_time)
+        return 2 * round_trip + detour_time + leftover_pairs * stage.work
 
     def seconds(self, times: FloatArray, prefix_loads: FloatArray, boxes: Boxes) -> FloatArray:
         """Return a bound as `[box, label]`, given the sum of the loads before each suffix."""
