@@ -4,18 +4,13 @@ The search chooses the demands to admit, a protocol for each, and the start of e
 component is a set of demands (jobs) that compete for the same pools of qubits. The method `windows`
 lets a repetition start anywhere in its window of one period; `strict` repeats it exactly.
 
-An earlier search, the *choice of periods*, may have left a timetable as a warm start.
-
-1. The utilisation LP, which limits only the mean use of each pool, gives a bound (`proof`). The
-   incumbent is the best of greedy insertion, the warm start, and earliest deadline first.
+1. The utilisation LP, which limits only the mean use of each pool, gives a bound. Heuristics give
+   the first incumbent.
 2. CP-SAT solves each component, first strictly periodic and then with free starts in each window.
    Components run smallest first, and pass on the time that they do not use.
-3. If a short run leaves a gap, admission control and a Lagrangian search improve the incumbent
+3. If a brief pass leaves a gap, admission control and a Lagrangian search improve the incumbent
    and the bound, and CP-SAT resumes from there.
 4. With `certify`, CP-SAT's bound is replaced by a verifiable certificate if one is found quickly.
-
-At the default effort (`is_brief`), the choice of periods has already found a good timetable. Each
-component then gets one run of CP-SAT, which `Patience` ends when it stops improving.
 """
 
 from collections.abc import Callable
@@ -65,7 +60,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.patience import (
 STRICT_SHARE, STRICT_SECONDS = 0.25, 4.0
 """Share of a component's time, and most seconds, for its strictly periodic warm start."""
 BRIEF_SHARE, BRIEF_SECONDS = 0.1, 3.0
-"""Share of the time, and most seconds, for the short run of step 3. Unrelated to `is_brief`."""
+"""Share of the time, and most seconds, for the brief pass of CP-SAT that precedes step 3."""
 ADMISSION_SHARE, ADMISSION_SECONDS = 0.2, 5.0
 """Share of the remaining time, and most seconds, for admitting rejected demands one by one."""
 LAGRANGIAN_SHARE, LAGRANGIAN_SECONDS = 0.65, 120.0
@@ -75,36 +70,24 @@ LAGRANGIAN_SHARE, LAGRANGIAN_SECONDS = 0.65, 120.0
 def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify: bool) -> Answer:
     """Return the best schedule found, among the strictly periodic ones only if `strict`."""
     view = instance.view
-    proof = root_bound(view, run)
-    if proof.infeasible:
-        return Answer(infeasible=True, certificate=proof.certificate)
+    lp_proof = root_bound(view, run)
+    if lp_proof.infeasible:
+        return Answer(infeasible=True, certificate=lp_proof.certificate)
 
     jobs = jobs_of(view)
     starts = _initial_schedule(instance, jobs, run, strict=strict)
-    incumbent = ScheduleIncumbent(view, run, proof, starts)
+    incumbent = ScheduleIncumbent(view, run, lp_proof, starts)
     components = independent_components(jobs)
 
-    # If the Lagrangian search may follow, the first pass of CP-SAT is kept short. That search
-    # starts from the value of a feasible schedule, so all mandatory demands must be admitted. Its
-    # bound, the sequence bound, is valid and affordable only for some instances.
-    uses_lagrangian = (
-        not (strict or is_brief(instance, run))
-        and admits_mandatory(view, incumbent.starts)
-        and supports_sequence_bound(view)
-    )
+    # If the Lagrangian search may follow, the first pass of CP-SAT leaves it most of the time.
+    uses_lagrangian = not strict and _suits_lagrangian_search(instance, incumbent, run)
     first_pass = run.part(BRIEF_SHARE, BRIEF_SECONDS) if uses_lagrangian else run
     results = _solve_components(components, incumbent, [], strict=strict, clock=first_pass)
 
     has_open_component = any(result.stopped_by == "time" for result in results)
     if uses_lagrangian and run.stopping() is None and has_open_component:
         incumbent.admit_more(run.part(ADMISSION_SHARE, ADMISSION_SECONDS), components)
-
-        # The Lagrangian relaxation lets each repetition choose its own protocol (mode). It is
-        # weaker if a job has several protocols, and then gets half the time.
-        share = LAGRANGIAN_SHARE
-        if any(len(job.modes) > 1 for job in jobs.jobs):
-            share /= 2
-        incumbent.run_lagrangian(run.part(share, LAGRANGIAN_SECONDS), components)
+        incumbent.run_lagrangian(run.part(_lagrangian_share(jobs), LAGRANGIAN_SECONDS), components)
         if incumbent.is_closed():
             # The bound may hold only for the candidate protocols, so try to prove it for all.
             proof = widen_scope(view, incumbent.starts, incumbent.proof, run)
@@ -119,10 +102,41 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
     covers_all_schedules = not strict or jobs.is_periodic
     if results and results[-1].infeasible:
         return infeasible_answer(instance, results[-1], exact=covers_all_schedules)
+
     complete = len(results) == len(components) and covers_all_schedules
     answer = final_answer(instance, incumbent, jobs, results, complete=complete, certify=certify)
-    # At the default effort the answer is marked as final, so that no other method follows.
+
+    # If only a quick attempt was wanted, this marks the answer as final, so no other method runs.
     return concluded(instance, run, answer)
+
+
+def _is_quick_attempt(instance: EntanglementScheduling, run: Run) -> bool:
+    """Return whether CP-SAT only gets a quick attempt to improve on a good warm start.
+
+    The warm start is the timetable of an earlier search, which chose the demands' periods. It is
+    taken as good enough if the user asks for no more than the default effort.
+    """
+    return is_brief(instance, run)
+
+
+def _suits_lagrangian_search(
+    instance: EntanglementScheduling, incumbent: ScheduleIncumbent, run: Run
+) -> bool:
+    """Return whether the Lagrangian search is wanted and possible."""
+    if _is_quick_attempt(instance, run):
+        return False
+    if not admits_mandatory(instance.view, incumbent.starts):
+        return False  # The search starts from the value of a feasible schedule.
+    return supports_sequence_bound(instance.view)  # Whether its bound is valid and affordable.
+
+
+def _lagrangian_share(jobs: JobSet) -> float:
+    """Return the share of the remaining time that the Lagrangian search gets."""
+    # The relaxation lets each repetition choose its own protocol (mode). It is thus weaker if a job
+    # has several, and then gets half the time.
+    if any(len(job.modes) > 1 for job in jobs.jobs):
+        return LAGRANGIAN_SHARE / 2
+    return LAGRANGIAN_SHARE
 
 
 def _initial_schedule(
@@ -190,9 +204,8 @@ def _solve_component(
     if strict or component.is_periodic:
         return _run_model(component, incumbent, run, hint, strict=True, seconds=seconds)
 
-    # The small, strictly periodic model gives a warm start. At the default effort, the timetable
-    # from the choice of periods serves instead.
-    if not is_brief(incumbent.instance, run):
+    # The small, strictly periodic model improves the hint. A quick attempt has a good one already.
+    if not _is_quick_attempt(incumbent.instance, run):
         limit = STRICT_SECONDS if seconds is None else min(STRICT_SECONDS, STRICT_SHARE * seconds)
         periodic = _run_model(component, incumbent, run, hint, strict=True, seconds=limit)
         if run.stopping() is not None:
@@ -224,6 +237,7 @@ def _run_model(
     if seconds is not None:
         options["max_time_in_seconds"] = seconds
 
+    # `patience` is the run, but ends a quick attempt once the solutions stop improving.
     patience = Patience(incumbent.instance, run)
     phase = "strict" if strict else "windows"
     outcome = solve_cpsat(

@@ -58,7 +58,7 @@ def search_periods(
     `may_stretch`. The time limit may interrupt the search, so demands with short routes come first.
     """
     # The periods of this view are placeholders.
-    view = compile_view(instance._with_periods([1] * count_demands(instance)))
+    view = _view_with_periods(instance, [1] * count_demands(instance))
     demands = view.demands
     limit = instance.limits.hyperperiod
     ends = [demand.ends_and_fidelity[:2] for demand in demands]  # (source, target)
@@ -67,7 +67,7 @@ def search_periods(
     try:
         for index in search_order(view.network, ends, [demand.mandatory for demand in demands]):
             references[index] = reference_for(view, demands[index], instance.protocols)
-        best = compile_view(instance._with_periods(choose_periods(references, limit)))
+        best = _view_with_periods(instance, choose_periods(references, limit))
 
         # A comparison by first fit needs a table of all pools and slots, and inserts every demand.
         max_hyperperiod = min(limit, MAX_TABLE_CELLS // len(view.pools))
@@ -77,42 +77,61 @@ def search_periods(
         if not max_sets:
             return best.period.tolist(), True
 
-        # (1) With `routes: auto`, a demand may take a detour. The full score decides, so periods
-        # with less load also win a tie in value.
-        if instance.protocols.routes == "auto":
-            periods = choose_periods(_rerouted(view, references), limit)
-            rerouted = compile_view(instance._with_periods(periods))
-            if periods != best.period.tolist() and rerouted.hyperperiod <= max_hyperperiod:
-                best = max(best, rerouted, key=first_fit_score)
-
-        # (2) By default, `choose_periods` accepts slightly more waste for a shorter hyperperiod.
-        # With a tolerance of 0, it takes the cheapest periods up to the stretched limit.
+        if instance.protocols.routes == "auto":  # Demands may take detours.
+            detour_periods = choose_periods(_rerouted(view, references), limit)
+            best = _try_detour_periods(instance, best, detour_periods, max_hyperperiod)
         if may_stretch:
-            stretched_limit = min(max_hyperperiod, MAX_STRETCH * best.hyperperiod)
-            best = _better_of(best, choose_periods(references, stretched_limit, tolerance=0))
-
-        # (3) Two strictly periodic demands on one qubit must both fit into the gcd of their
-        # periods. Periods that divide one another have a large gcd, which can be worth many wasted
-        # attempts. They replace the best periods only if they admit more, not on a tie.
+            best = _try_longer_hyperperiod(best, references, max_hyperperiod)
         if any(demand.jitter is not None for demand in best.demands):
             harmonic = harmonic_periods(references, max_hyperperiod)[:max_sets]
-            views = [compile_view(instance._with_periods(periods)) for periods in harmonic]
-            best = max([best, *views], key=lambda trial: first_fit_score(trial).objective)
+            best = _try_harmonic_periods(instance, best, harmonic)
         return best.period.tolist(), True
     except StoppedError:
         return choose_periods(references, limit), False
 
 
-def _better_of(view: View, periods: list[int]) -> View:
-    """Return the view with other periods if first fit admits more in them, or else as it is."""
-    if periods == view.period.tolist():
-        return view
-    score = first_fit_score(view)
-    if score.admitted == len(view.demands):
-        return view
+def _view_with_periods(instance: Fields, periods: list[int]) -> View:
+    """Return the compiled instance with these periods, in slots."""
+    return compile_view(instance._with_periods(periods))
 
-    other = compile_view(view.instance._with_periods(periods))
-    return other if first_fit_score(other).objective > score.objective else view
+
+def _try_detour_periods(
+    instance: Fields, best: View, periods: list[int], max_hyperperiod: int
+) -> View:
+    """(1) Return the view with `periods` if they admit more, or as much with less load."""
+    trial = _view_with_periods(instance, periods)
+    if periods == best.period.tolist() or trial.hyperperiod > max_hyperperiod:
+        return best
+    return max(best, trial, key=first_fit_score)
+
+
+def _try_longer_hyperperiod(
+    best: View, references: list[ReferenceProtocol | None], max_hyperperiod: int
+) -> View:
+    """(2) Return the view with the least wasteful periods if they admit more, or else `best`."""
+    # With a tolerance of 0, no waste is accepted for the sake of a shorter hyperperiod.
+    stretched_limit = min(max_hyperperiod, MAX_STRETCH * best.hyperperiod)
+    periods = choose_periods(references, stretched_limit, tolerance=0)
+    if periods == best.period.tolist():
+        return best
+
+    score = first_fit_score(best)
+    if score.admitted == len(best.demands):
+        return best
+
+    trial = _view_with_periods(best.instance, periods)
+    return trial if first_fit_score(trial).objective > score.objective else best
+
+
+def _try_harmonic_periods(instance: Fields, best: View, period_sets: list[list[int]]) -> View:
+    """(3) Return the view with the set of periods that admits most; `best` wins a tie.
+
+    Two strictly periodic demands on one qubit must both fit into the gcd of their periods. That is
+    8 slots for the periods 8 and 16, but only 1 for 9 and 16. A large gcd can thus be worth many
+    wasted attempts.
+    """
+    trials = [_view_with_periods(instance, periods) for periods in period_sets]
+    return max([best, *trials], key=lambda trial: first_fit_score(trial).objective)
 
 
 def _rerouted(
@@ -126,7 +145,7 @@ def _rerouted(
     Demands with few routes choose first. Each takes the protocol with the most successes per slot
     whose mean use still fits into the pools, or else keeps its reference.
     """
-    # Under a qubit budget, the nodes' qubits are not yet chosen, so assume an even allocation.
+    # If the input gives only a total budget of qubits, `even` divides it evenly among the nodes.
     network = view.network.even or view.network
     rules = view.instance.protocols
     candidates = [
@@ -147,8 +166,7 @@ def _rerouted(
             if reference is None:
                 continue
 
-            # The mean busy qubits of each pool are the qubit-slots per attempt times the attempts
-            # per slot, which are pairs per second x seconds per slot / pairs per attempt.
+            # Each pool's mean use is qubit-slots per attempt x pairs per slot / pairs per attempt.
             qubit_slots = candidate.shape.busy(len(available))
             use = qubit_slots * demand.requested_rate * view.slot / reference.success
             if (use <= available).all():
@@ -169,10 +187,11 @@ class FirstFit(NamedTuple):
     mandatory: int = 0
     """The number of admitted mandatory demands."""
     value: float = 0.0
+    """The total value of the admitted demands."""
     admitted: int = 0
     """The number of all admitted demands."""
-    headroom: float = -np.inf
-    """Minus the load that all demands would put on their busiest pools; it breaks ties."""
+    negated_load: float = -np.inf
+    """Minus the total load of all demands, so that less load wins a tie."""
 
     @property
     def objective(self) -> tuple[int, float]:
@@ -185,8 +204,10 @@ def first_fit_score(view: View, *, per_load: bool = False) -> FirstFit:
     # Insertion needs fixed pools, so a qubit budget is spread evenly over the nodes.
     if view.network.even is not None:
         view = view.with_qubits(view.network.even.communication)
+
     demands = view.demands
     value = [row.max(initial=0.0) for row in alternative_values(view)]
+
     # A demand's load is the share of its busiest pool that its lightest protocol takes.
     loads = [
         min((shape.load(view.capacity) / period for shape in shapes), default=1.0)
@@ -198,6 +219,7 @@ def first_fit_score(view: View, *, per_load: bool = False) -> FirstFit:
         priority = priority / loads
     if view.instance.protocols.routes == "auto":  # Demands that can take a detour yield to others.
         priority = priority / [max(1, _route_count(candidates)) for candidates in view.candidates]
+
     # Mandatory demands come first, then those of high priority, then those of short period.
     is_optional = np.array([not demand.mandatory for demand in demands])
     order = np.lexsort((view.period, -priority, is_optional)).tolist()

@@ -2,13 +2,11 @@
 
 This search serves tables of per-layer costs, such as measured profiles. A *configuration* fixes the
 parallelism degrees and the number of pipeline stages. A placement of the stages is *contiguous* if
-the pipeline visits each cluster at most once and takes consecutive GPUs. The *stage graph* of a
-configuration has a path for each of its contiguous plans that may beat a cutoff time.
+the pipeline visits each cluster at most once and takes consecutive GPUs.
 
 The search keeps two lower bounds on the seconds of an iteration:
 
-- `bound` is valid for every placement, and has a certificate. It comes from total work over
-  capacity (the *work bound*), or from the *pooled relaxation*, which merges similar clusters.
+- `bound` is valid for every placement, and has a certificate.
 - `contiguous_bound` is the lowest bound of any configuration, for contiguous placements only.
 """
 
@@ -43,6 +41,16 @@ STEPS_PER_SECOND = 2e8
 """`ProfileSearch` counts its effort in steps of a few nanoseconds instead of reading the clock, so
 that answers without a time limit do not depend on the machine."""
 
+# These estimates of effort are tuning values.
+_OVERSIZED_GRAPH_STEPS = 2 * STEPS_PER_SECOND
+_BEAM_STEPS_PER_STAGE = 2e5
+_BEAM_STEPS_PER_CANDIDATE = 200
+_EVALUATION_MICROSECONDS_PER_STAGE = 500
+_EVALUATION_MICROSECONDS_PER_BATCH = 10
+
+_TIE_MARGIN = 1 + 2 * TIE
+"""A factor on the best time that is safely above every time which counts as equal to it."""
+
 
 def iteration_time(instance: HeterogeneousTraining, plan: PipelinePlan) -> float:
     """Return the iteration time of a plan; infinite if it is infeasible."""
@@ -52,10 +60,11 @@ def iteration_time(instance: HeterogeneousTraining, plan: PipelinePlan) -> float
 
 
 def evaluation_steps(view: View, plan: PipelinePlan) -> int:
-    """Return the effort of evaluating a plan, in microseconds and not in the steps above."""
-    # With `sailor_fits`, a closed formula replaces the simulation. The numbers are tuning values.
+    """Return an estimate of the microseconds that it takes to evaluate a plan."""
+    # With `sailor_fits`, the closed formula of the Sailor simulator replaces the simulation.
     simulated_batches = 0 if view.sailor_fits else view.batches(plan.data, plan.micro_batch)
-    return len(plan.stages) * (500 + 10 * simulated_batches)
+    simulation = _EVALUATION_MICROSECONDS_PER_BATCH * simulated_batches
+    return len(plan.stages) * (_EVALUATION_MICROSECONDS_PER_STAGE + simulation)
 
 
 class ProfileSearch(PipelineSearch):
@@ -73,12 +82,12 @@ class ProfileSearch(PipelineSearch):
         self.is_contiguous = True
         """Whether the best plan has a contiguous placement."""
         self.pooled_bounds: dict[Configuration, float] = {}
-        """Bounds of the pooled relaxation. Each holds for a group of configurations that differ
-        only in their DP degree and their number of stages; `group_of` gives the key."""
+        """Bounds from a relaxation that merges similar clusters. Each holds for a group of
+        configurations that differ only in their DP degree and their number of stages."""
         self.configs: list[tuple[float, Configuration]] = []
         """Pairs of an initial lower bound and a configuration to search, the lowest first."""
         self.proved: dict[Configuration, float] = {}
-        """Stronger bounds of some configurations, for contiguous placements."""
+        """The bounds that replace some of these initial ones, for contiguous placements only."""
 
         self.steps = 0.0
         """The effort so far, in steps of a few nanoseconds."""
@@ -112,18 +121,19 @@ class ProfileSearch(PipelineSearch):
 
     @property
     def cutoff(self) -> float:
-        """The time that a contiguous plan must beat; it wins a tie with any other plan."""
-        # If no gap is permitted, the target is the best time / (1 + TIE). The factor 1 + 2 TIE then
-        # puts the cutoff just above the best time, so that a tied plan is still found.
-        return self.target if self.is_contiguous else self.target * (1 + 2 * TIE)
+        """The time that a contiguous plan must beat."""
+        if self.is_contiguous:
+            return self.target
+        return self.target * _TIE_MARGIN  # A tie with the best plan is enough to replace it.
 
     def submit(self, solution: PipelinePlan, objective: float) -> bool:
         """Keep and report a plan if it is the best so far; return whether it is."""
-        if objective >= self.objective * (1 + 2 * TIE):
+        is_clearly_slower = objective >= self.objective * _TIE_MARGIN
+        if is_clearly_slower:
             return False
 
-        # The plan is now at least tied with the best. The base class accepts only faster plans, so
-        # the objective is cleared to let a contiguous plan win the tie.
+        # The base class accepts only faster plans, so the objective is cleared to let a contiguous
+        # plan win a tie.
         is_contiguous = is_contiguous_placement(self.view, self.view.places(solution))
         if is_contiguous and not self.is_contiguous:
             self.objective = math.inf
@@ -135,6 +145,7 @@ class ProfileSearch(PipelineSearch):
 
     def list_configs(self) -> None:
         """List the configurations, each with the stronger of its work bound and pooled bound."""
+        # The work bound of a configuration divides the total work by the capacity of the GPUs.
         configs = bounded_configurations(self.view, self.tick)
 
         # If no configuration may have a plan, a certificate without a value claims infeasibility.
@@ -149,11 +160,14 @@ class ProfileSearch(PipelineSearch):
         )
 
     def stage_graph(self, config: Configuration, cutoff: float, order: Order = None) -> StageGraph:
-        """Return the stage graph of the plans below `cutoff`; raises `SpentError` if too large."""
+        """Return a graph of candidate stages, with a path for each contiguous plan below `cutoff`.
+
+        Raises `SpentError` if the graph is too large.
+        """
         try:
             graph = self._graphs.below(config, cutoff, order)
         except SpentError:
-            self.steps += 2 * STEPS_PER_SECOND  # A flat charge for the failed attempt.
+            self.steps += _OVERSIZED_GRAPH_STEPS
             self.oversized_graphs += 1
             raise
 
@@ -171,16 +185,18 @@ class ProfileSearch(PipelineSearch):
 
     def search_graph(self, graph: StageGraph) -> None:
         """Simulate the plans that a beam search finds in a stage graph, and submit the best."""
-        # The trail has the plans as indices into the graph, one plan per entry of its last axis.
-        # The effort of the beam search is estimated with tuning values.
+        # The trail encodes all plans that were found, as indices into the graph.
         trail, estimates = beam_search(graph, self.tick)
-        self.steps += 2e5 * graph.config.stages + 200 * graph.size
+        stage_steps = _BEAM_STEPS_PER_STAGE * graph.config.stages
+        self.steps += stage_steps + _BEAM_STEPS_PER_CANDIDATE * graph.size
+        if not len(estimates):
+            return
 
-        if len(estimates):
-            plan_costs = graph.suffixes(trail)  # The times of each plan's stages and boundaries.
-            times = graph.paths.times(plan_costs, self.tick)
-            self.steps += graph.paths.steps(len(times), schedules=1)
-            self.submit(graph.plan(trail, int(times.argmin())), float(times.min()))
+        plan_costs = graph.suffixes(trail)  # The times of each plan's stages and boundaries.
+        simulator = graph.paths
+        times = simulator.times(plan_costs, self.tick)
+        self.steps += simulator.steps(len(times), schedules=1)
+        self.submit(graph.plan(trail, int(times.argmin())), float(times.min()))
 
     def contiguous_bound(self) -> float:
         """Return a time that no contiguous plan of the listed configurations beats."""
