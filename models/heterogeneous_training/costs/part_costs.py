@@ -4,9 +4,8 @@ The formulas are in `models/costs`. This module supplies their inputs: the devic
 cluster, and the latency and bandwidth of the ring collectives over a stage's data-parallel groups.
 A caller gets the `rings` of a stage first, and passes them to `costs` for each of its clusters.
 
-A `Layout` holds the parallel degrees of a stage. A `Place` holds its GPUs, as ranges of
-data-parallel replicas within clusters; such a range is a `Part`, not to be confused with a part of
-the model. A domain is a set of GPUs that NVLink joins, usually one node.
+A `Layout` holds the parallel degrees of a stage, and a `Place` its GPUs. A domain is a set of GPUs
+that NVLink joins, usually one node.
 """
 
 import functools
@@ -72,15 +71,16 @@ class PartCostModel:
     def links(self, cluster_index: int, rings: Rings) -> Links:
         """Return how the GPUs of a stage in a cluster reach each other."""
         cluster = self.view.clusters[cluster_index]
-        hop = self.view.network.hop((cluster_index,))
+        hop = self.view.network.hop((cluster_index,))  # The path between two of its nodes.
         if hop is None:
             # Without NICs no group leaves a domain (see `can_run`), so these values are not used.
             outside_rate = cluster.gpu.link_bandwidth
             latency = 0.0
             fsdp_latency_factor = 1.0
         else:
-            (node_rate,) = hop.cards
-            outside_rate = node_rate * (cluster.gpus_per_domain // cluster.gpus_per_node)
+            (node_nic_rate,) = hop.cards
+            nodes_per_domain = cluster.gpus_per_domain // cluster.gpus_per_node
+            outside_rate = node_nic_rate * nodes_per_domain
             latency = hop.latency
             nic = self.view.network.nics[cluster_index][hop.fabric]
             fsdp_latency_factor = nic.fsdp_latency_factor
@@ -137,60 +137,64 @@ class PartCostModel:
     def rings(self, layout: Layout, place: Place, sharing: Sharing = ALONE) -> Rings | None:
         """Return the rings of a stage; `None` if the GPUs of any ring share no fabric.
 
-        Each part of `place` must hold whole tensor, context, expert and shard groups. `sharing`
-        says how many stages compete for the same links.
+        `place.parts` are the stage's ranges of GPUs, each within one cluster. Each range must hold
+        whole tensor, context, expert and shard groups. `sharing` says how many stages compete for
+        the same links.
         """
-        shard: Ring | None
-        expert_shard: Ring | None
-        copies: Ring | None
-
         # The GPUs that hold the same slice of the dense state are one tensor group apart. Those
         # with the same experts are `expert_gpus` apart, the GPUs that hold one copy of all experts.
-        if layout.shard_group is None:
-            shard = self._strided_ring(place, layout.tensor, sharing)
-            expert_shard = self._strided_ring(place, layout.expert_gpus, sharing)
-            copies = Ring()
-        else:
-            # Hybrid sharding: the slowest shard group of any part sets the pace.
-            groups = [
-                Place(place.tensor, (self._slowest_shard_group(layout, part),))
-                for part in place.parts
-            ]
-            shard = _slowest(
-                [self._strided_ring(group, layout.tensor, sharing) for group in groups]
-            )
-            expert_shard = _slowest(
-                [self._strided_ring(group, layout.expert_gpus, sharing) for group in groups]
-            )
-            # The copies of a shard are one whole shard group apart.
-            copies = self._strided_ring(place, layout.tensor * layout.shard_group, sharing)
-
+        shard = self._shard_ring(layout, place, layout.tensor, sharing)
+        expert_shard = self._shard_ring(layout, place, layout.expert_gpus, sharing)
+        copies = self._copies_ring(layout, place, sharing)
         if shard is None or expert_shard is None or copies is None:
             return None
         return Rings(shard, expert_shard, copies, expert_copies=copies)
 
+    def _shard_ring(
+        self, layout: Layout, place: Place, stride: int, sharing: Sharing
+    ) -> Ring | None:
+        """Return the ring among the GPUs that divide some state, and lie `stride` GPUs apart."""
+        if layout.shard_group is None:  # The whole stage is one group.
+            return self._strided_ring(place, stride, sharing)
+
+        # Hybrid sharding divides the stage into several groups, and the slowest sets the pace.
+        groups = [
+            Place(place.tensor, (self._slowest_shard_group(layout, gpus),)) for gpus in place.parts
+        ]
+        return _slowest([self._strided_ring(group, stride, sharing) for group in groups])
+
+    def _copies_ring(self, layout: Layout, place: Place, sharing: Sharing) -> Ring | None:
+        """Return the ring among the GPUs that hold the same shard, one in each shard group."""
+        if layout.shard_group is None:  # With a single group, no shard has copies.
+            return Ring()
+        group_gpus = layout.tensor * layout.shard_group
+        return self._strided_ring(place, group_gpus, sharing)
+
     def _strided_ring(self, place: Place, stride: int, sharing: Sharing) -> Ring | None:
         """Return the ring through every `stride`-th GPU of a place; `None` without a fabric."""
-        # That is the gradient ring of a stage on the same GPUs whose tensor degree is `stride`.
-        parts = tuple(
-            part._replace(replicas=part.replicas * place.tensor // stride) for part in place.parts
+        # That is the gradient ring of a stage on the same GPUs whose tensor degree is `stride`. For
+        # example, every 4th GPU of 8 replicas x 2 GPUs is the ring of 4 replicas x 4 GPUs.
+        ranges = tuple(
+            gpus._replace(replicas=gpus.replicas * place.tensor // stride) for gpus in place.parts
         )
-        ring = self.gradient_ring(Place(stride, parts, place.spread), sharing)
+        ring = self.gradient_ring(Place(stride, ranges, place.spread), sharing)
         if ring is None:
             return None
+
+        # Convert the network's record of a ring into the one that the cost formulas take.
         return Ring(ring.latency, ring.per_byte, uses_nics=ring.fabric != INSIDE)
 
-    def _slowest_shard_group(self, layout: Layout, part: Part) -> Part:
-        """Return a shard group of a part that lies in two NVLink domains, or else its first."""
+    def _slowest_shard_group(self, layout: Layout, gpus: Part) -> Part:
+        """Return a shard group in a range of GPUs that spans two domains, or else the first."""
         group_gpus = layout.tensor * layout.shards
-        domain = self.view.network.width[part.cluster]
-        starts = range(part.first, part.first + part.replicas * layout.tensor, group_gpus)
+        domain_gpus = self.view.network.width[gpus.cluster]
+        starts = range(gpus.first, gpus.first + gpus.replicas * layout.tensor, group_gpus)
 
-        # The offsets of the groups within a domain repeat after at most `domain` groups.
-        for start in starts[:domain]:
-            if start % domain + group_gpus > domain:
-                return Part(part.cluster, start, layout.shards)
-        return Part(part.cluster, part.first, layout.shards)
+        # The offsets of the groups within a domain repeat after at most `domain_gpus` groups.
+        for start in starts[:domain_gpus]:
+            if start % domain_gpus + group_gpus > domain_gpus:
+                return Part(gpus.cluster, start, layout.shards)
+        return Part(gpus.cluster, gpus.first, layout.shards)
 
     @functools.cached_property
     def exchanged_bytes(self) -> float:
@@ -209,7 +213,7 @@ class PartCostModel:
         if len(places) == 1 or not self.exchanged_bytes:
             return 0.0
 
-        # Without `shared_nics`, only an exchange between clusters is priced.
+        # An exchange within a cluster is priced only if the option `shared_nics` is set.
         first, last = places[0], places[-1]
         is_in_one_cluster = all(
             source.cluster == target.cluster for source, target in facing(first, last)
@@ -217,18 +221,27 @@ class PartCostModel:
         if is_in_one_cluster and not self.view.training.shared_nics:
             return 0.0
 
-        replicas = sum(part.replicas for part in first.parts)
-        send = self.view.network.send(first, last, crossings=replicas)
-        [send] = self.view.network.with_uplinks([send], [(first, last)])
-        if first.spread:
-            # Stages that are placed round-robin may share nodes, whose NICs then carry both
-            # directions. So the exchange is priced as the boundary of a two-stage pipeline.
-            [send] = self._sends((first, last), 1)
+        send = self._exchange_send(first, last)
         if send is None:
             return 0.0
 
         # Every replica exchanges its whole gradient, half in each of two steps, without overlap.
-        return self.exchanged_bytes * send.busy + 2 * send.latency
+        seconds_per_byte = send.busy
+        return self.exchanged_bytes * seconds_per_byte + 2 * send.latency
+
+    def _exchange_send(self, first: Place, last: Place) -> network.Send | None:
+        """Return the cost of a send from the first stage to the last; `None` without a fabric."""
+        if first.spread:
+            # Stages that are placed round-robin may share nodes, whose NICs then carry both
+            # directions. So the exchange is priced as the boundary of a two-stage pipeline.
+            [boundary] = self._sends((first, last), 1)
+            return boundary
+
+        # All replicas send at once, which may also congest the uplinks of the switches.
+        replicas = sum(gpus.replicas for gpus in first.parts)
+        uncongested = self.view.network.send(first, last, crossings=replicas)
+        [send] = self.view.network.with_uplinks([uncongested], [(first, last)])
+        return send
 
 
 def _slowest(rings: list[Ring | None]) -> Ring | None:

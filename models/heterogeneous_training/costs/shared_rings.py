@@ -42,6 +42,7 @@ class SharedRings:
 
     def sharing(self, places: Sequence[Place]) -> list[Sharing]:
         """Return for each stage how many stages use its trunks and NICs, itself included."""
+        # For each stage, the cluster, the fabric and the number of users of each port it shares.
         shared_nics: list[list[tuple[int, str, int]]] = [[] for _ in places]
         for port, stages in self.shared_ports(places).items():
             for stage in stages:
@@ -49,10 +50,10 @@ class SharedRings:
 
         # Two stages use the same trunk if they have at least two clusters in common.
         stage_clusters = [{part.cluster for part in place.parts} for place in places]
-        mixed_stages = [clusters for clusters in stage_clusters if len(clusters) > 1]
+        multi_cluster_stages = [clusters for clusters in stage_clusters if len(clusters) > 1]
         sharing = []
         for clusters, nics in zip(stage_clusters, shared_nics, strict=True):
-            trunk_users = sum(1 for other in mixed_stages if len(clusters & other) > 1)
+            trunk_users = sum(1 for other in multi_cluster_stages if len(clusters & other) > 1)
             sharing.append(Sharing(max(1, trunk_users), tuple(nics)))
         return sharing
 
@@ -74,45 +75,56 @@ class SharedRings:
         exchange follows the gradient reduction of the first stage, which is the last to have its
         gradient. It also follows the reduction of any stage whose rings use the same NICs.
         """
+        waiting = {0, *self._spread_stages_on_exchange_fabric(places)}
+        if self._counts_nics:
+            fabrics = self._exchange_fabrics(places[0], places[-1])
+            if self._rings_use_any(places[-1], fabrics):
+                waiting.add(len(places) - 1)
+            waiting.update(self._stages_sharing_exchange_ports(places, fabrics))
+        return sorted(waiting)
+
+    def _spread_stages_on_exchange_fabric(self, places: Sequence[Place]) -> Iterator[int]:
+        """Yield the spread stages whose rings run on the same fabric as the exchange.
+
+        A *spread* stage is placed round-robin on the nodes of its cluster. It is therefore taken to
+        share nodes with the exchange.
+        """
+        # A `hop` is the path between nodes of the given clusters, or `None` if there is none.
         first_cluster = places[0].parts[0].cluster
         last_cluster = places[-1].parts[0].cluster
         exchange_hop = self._network.hop((first_cluster, last_cluster))
-        waiting = {0}
 
-        # A *spread* stage is placed round-robin on the nodes of its cluster. It is taken to use the
-        # NICs of the exchange if the path (`hop`) between these nodes is on the same fabric.
-        for index, place in enumerate(places):
+        for stage, place in enumerate(places):
             if not place.spread:
                 continue
             ring_hop = self._network.hop((place.parts[0].cluster,))
             if ring_hop and exchange_hop and ring_hop.fabric == exchange_hop.fabric:
-                waiting.add(index)
+                yield stage
 
-        if self._counts_nics:
-            waiting.update(self._on_nics_of_exchange(places))
-        return sorted(waiting)
-
-    def _on_nics_of_exchange(self, places: Sequence[Place]) -> Iterator[int]:
-        """Yield the stages whose rings use the NICs that join the first and the last stage."""
-        first, last = places[0], places[-1]
+    def _exchange_fabrics(self, first: Place, last: Place) -> set[str]:
+        """Return the fabrics that join the replicas of the first stage to those of the last."""
         fabrics = set()
-        for source, target in facing(first, last):
+        for source, target in facing(first, last):  # The parts that hold the same replicas.
             if hop := self._network.hop((source.cluster, target.cluster)):
                 fabrics.add(hop.fabric)
+        return fabrics
 
-        # The last stage's own rings may use a fabric of the exchange.
-        for part in last.parts:
-            if fabrics & self._network.ring_fabrics(last, part):
-                yield len(places) - 1
+    def _rings_use_any(self, place: Place, fabrics: set[str]) -> bool:
+        """Return whether the rings of a stage use any of these fabrics."""
+        return any(fabrics & self._network.ring_fabrics(place, part) for part in place.parts)
 
-        # So may the rings of a stage that shares a node with the first or the last stage.
+    def _stages_sharing_exchange_ports(
+        self, places: Sequence[Place], fabrics: set[str]
+    ) -> Iterator[int]:
+        """Yield the stages whose rings use the `fabrics` on a node of the first or last stage."""
         exchange_ports = set[Port]()
-        for place in (first, last):
+        for place in (places[0], places[-1]):
             for part in place.parts:
                 exchange_ports.update(self._partial_node_ports(place, part, fabrics))
-        for index, place in enumerate(places):
+
+        for stage, place in enumerate(places):
             if exchange_ports.intersection(self._cached_ring_ports(place)):
-                yield index
+                yield stage
 
     def _ring_ports(self, place: Place) -> list[Port]:
         """Return the ports of a stage's rings that other stages may use too."""
@@ -126,11 +138,11 @@ class SharedRings:
 
         With 8 GPUs per node, a part with the GPUs 4 to 19 has the ports of the nodes 0 and 2.
         """
-        # The rings of a stage that is spread over the nodes are priced at their share of the NICs.
-        if place.spread:
+        if place.spread:  # The price of its rings already allows for the shared NICs.
             return []
 
+        # A node is filled only partly if the part begins or ends in the middle of it.
         node_gpus = self._clusters[part.cluster].gpus_per_node
-        ends = part.first, part.first + part.replicas * place.tensor
-        nodes = [end // node_gpus for end in ends if end % node_gpus]
+        end_gpu = part.first + part.replicas * place.tensor
+        nodes = [gpu // node_gpus for gpu in (part.first, end_gpu) if gpu % node_gpus]
         return [Port(part.cluster, node, fabric) for node in nodes for fabric in fabrics]

@@ -1,17 +1,17 @@
 """The layered graph of candidate pipeline stages, built by forward dynamic programming.
 
-A *state* is one placement of a stage on GPUs. A node of the graph, or *label*, is a state together
-with the number of layers assigned so far. There are two kinds of arc, which alternate:
+A *state* is one placement of a stage on GPUs. A node of the graph is a state together with the
+number of layers assigned so far, packed into one integer, its *label*. Two kinds of arc alternate:
 
 - A *candidate* is a stage. It keeps the state, and advances the layers.
 - A *boundary* is the send to the next stage. It keeps the layers, and changes the state.
 
 Every contiguous plan of a configuration that beats the cutoff time is a path in this graph.
 
-The graph is built stage by stage. Each node carries the shortest critical-path lengths of any
-pipeline prefix that reaches it, as an array `prefix` of the shape `[path, node]` (see
-`path_bounds`). An arc is pruned if its bound reaches the cutoff, or if the remaining GPUs cannot
-hold the remaining layers in time.
+The graph is built stage by stage. An iteration takes at least as long as any critical path through
+its passes, such as the round trip of one micro-batch. For each of a few such paths, an array
+`prefix[path, node]` has the shortest length in any pipeline prefix that reaches the node. An arc is
+pruned if these lengths lead to the cutoff, or if the GPUs left cannot run the layers left in time.
 """
 
 import functools
@@ -43,8 +43,12 @@ from planner.models.heterogeneous_training.view import Configuration, View
 
 MAX_CANDIDATES = 2_000_000
 """The limit on the size of one stage graph; each candidate takes about 200 bytes."""
+_MAX_ARCS_EXAMINED = 4 * MAX_CANDIDATES
+"""The limit on the arcs that are generated for one graph, pruned ones included."""
 _MAX_CACHED_STATES = 300_000
 """The cache of placement graphs is cleared above this many states; a tuning value."""
+_CAPACITY_TERMS_PER_ARC = 32
+"""Converts the effort of bounding a stage's layers into that of arcs; a tuning value."""
 _LAYER_BITS = 10
 """The low bits of a label, which hold its number of layers."""
 
@@ -76,7 +80,8 @@ class Boundaries(NamedTuple):
 def _expand_ranges(first: IntArray, counts: IntArray) -> tuple[IntArray, IntArray]:
     """Return the concatenation of `range(first[i], first[i] + counts[i])` over all i.
 
-    The first result is the i of each value, and the second is the values.
+    The first result is the i of each value, and the second is the values. For example, `first` =
+    [5, 20] and `counts` = [2, 1] give [0, 0, 1] and [5, 6, 20].
     """
     if counts.sum() > MAX_CANDIDATES:
         raise SpentError
@@ -84,6 +89,21 @@ def _expand_ranges(first: IntArray, counts: IntArray) -> tuple[IntArray, IntArra
     owners = np.repeat(np.arange(len(counts)), counts)
     values_before = counts.cumsum() - counts
     return owners, np.arange(len(owners)) + (first - values_before)[owners]
+
+
+def _ends_and_warmups(
+    min_end: IntArray, max_end: IntArray, warmups: int
+) -> tuple[IntArray, IntArray, IntArray]:
+    """Return all triples of a node, an end in its range, and an extra warm-up below `warmups`.
+
+    The extra warm-up of a stage is its number of forward passes beyond those of plain 1F1B, before
+    its first backward pass.
+    """
+    # The pair (end, warm-up) is numbered end x `warmups` + warm-up, so each node has one range.
+    end_counts = np.maximum(max_end - min_end + 1, 0)
+    nodes, pairs = _expand_ranges(min_end * warmups, end_counts * warmups)
+    end, extra_warmup = np.divmod(pairs, warmups)
+    return nodes, end, extra_warmup
 
 
 def _join(keys: IntArray, sorted_keys: IntArray) -> tuple[IntArray, IntArray]:
@@ -102,13 +122,13 @@ class StageGraph:
     """The candidates and boundaries of each stage; raises `SpentError` if they are too many.
 
     Searches assemble plans from the last stage backwards. A *trail* holds many such suffixes as
-    indices `[CANDIDATE or BOUNDARY, stage, suffix]`: each stage's row in `stages`, and the row in
-    `boundaries` of the boundary after it.
+    indices. For stage i of suffix s, `trail[CANDIDATE, i, s]` is the stage's row among its
+    candidates, and `trail[BOUNDARY, i, s]` is the row of the boundary after it.
 
     Attributes
     ----------
     paths
-        The bounds and the exact iteration times for the schedule of the instance.
+        Computes critical paths and exact iteration times for the schedule of the instance.
     stages
         The candidates of each stage, sorted by the label at which they end.
     boundaries
@@ -139,13 +159,8 @@ class StageGraph:
         self._arcs_examined = 0
         self._capacity = LayerCapacity(tables.least_costs, self.config, cutoff)
 
-        # The first nodes are the states of the first stage, with no layers assigned.
-        labels = np.zeros(0, np.int64)
-        if self._capacity.is_enough:
-            first_states = tables.placements.first(self.config.stages)
-            labels = label(first_states, np.zeros_like(first_states))
-        prefix = np.outer(self.paths.empty_prefix, np.ones(len(labels)))
-
+        labels = self._first_labels()
+        prefix = np.outer(self.paths.empty_prefix, np.ones(len(labels)))  # The same for each node.
         for stage in range(self.config.stages):
             tick()
             if len(labels) == 0:
@@ -155,13 +170,20 @@ class StageGraph:
                 labels, prefix = self._add_boundaries(stage - 1, labels, prefix)
             if len(labels) > 0:
                 labels, prefix = self._add_stage(stage, labels, prefix)
-            if self.size > MAX_CANDIDATES or self._arcs_examined > 4 * MAX_CANDIDATES:
+            if self.size > MAX_CANDIDATES or self._arcs_examined > _MAX_ARCS_EXAMINED:
                 raise SpentError
 
         self.has_plans = len(labels) > 0
 
         # A boundary of zero time follows the last stage, so that every stage of a trail has one.
         self.boundaries.append(Boundaries(labels[:1], labels[:1], np.zeros(1), np.zeros(1)))
+
+    def _first_labels(self) -> IntArray:
+        """Return the nodes at which plans begin: the first stage's states, with no layers yet."""
+        if not self._capacity.is_enough:  # All GPUs together cannot run the model in time.
+            return np.zeros(0, np.int64)
+        first_states = self.tables.placements.first(self.config.stages)
+        return label(first_states, np.zeros_like(first_states))
 
     @property
     def size(self) -> int:
@@ -170,7 +192,7 @@ class StageGraph:
 
     @property
     def steps(self) -> int:
-        """An estimate of the effort of building the graph, in the steps of `branch_and_bound`."""
+        """An estimate of the effort of building the graph, in steps of a few nanoseconds."""
         return 100_000 * (1 + len(self.stages)) + 100 * self._arcs_examined
 
     def _add_stage(
@@ -181,16 +203,11 @@ class StageGraph:
         state, start = _state_and_layers(labels)
         min_end, max_end = self._end_range(stage, state, start, prefix)
 
-        # Enumerate every end with every extra warm-up, both encoded in one number. The last stage
-        # has no extra warm-up.
+        # The last stage has no extra warm-up.
         is_last = stage == self.config.stages - 1
         warmups = 1 if is_last else tables.max_extra_warmup + 1
-        end_counts = np.maximum(max_end - min_end + 1, 0)
-        nodes, choices = _expand_ranges(min_end * warmups, end_counts * warmups)
-        end, extra_warmup = np.divmod(choices, warmups)
-
-        # The second term stands for the effort of the capacity bound.
-        self._arcs_examined += len(nodes) + len(labels) * len(tables.least_costs.runners) ** 2 // 32
+        nodes, end, extra_warmup = _ends_and_warmups(min_end, max_end, warmups)
+        self._arcs_examined += len(nodes) + self._end_range_effort(len(labels))
 
         # Keep the candidates that fit into memory and whose bound beats the cutoff.
         fitting, candidates = tables.candidates(
@@ -206,10 +223,15 @@ class StageGraph:
         self._end_labels.append(end_labels[survivors])
         return _minimum_by_label(end_labels[survivors], prefix_after[:, survivors])
 
+    def _end_range_effort(self, node_count: int) -> int:
+        """Return an estimate of the effort of `_end_range`, as a number of arcs."""
+        cluster_tensor_pairs = len(self.tables.least_costs.runners)
+        return node_count * cluster_tensor_pairs**2 // _CAPACITY_TERMS_PER_ARC
+
     def _end_range(
         self, stage: int, state: IntArray, start: IntArray, prefix: FloatArray
     ) -> tuple[IntArray, IntArray]:
-        """Return for each node the earliest and the latest layer before which the stage can end."""
+        """Return for each node the fewest and the most layers assigned once the stage is added."""
         view = self.tables.view
         placements = self.tables.placements
         chunks = self.config.interleave
@@ -218,13 +240,13 @@ class StageGraph:
         # The first micro-batch must come through the prefix, and the last must return through it.
         # This stage and all later ones must process all micro-batches in the time that is left.
         seconds_per_batch = (self.cutoff - prefix[ROUND_TRIP]) / self.tables.batches
-        stage_capacity, later_capacity = self._capacity.max_layers(
+        max_own_layers, max_later_layers = self._capacity.max_layers(
             stage, placements.free_gpus[state], seconds_per_batch
         )
 
-        # Every chunk needs a layer.
-        min_end = np.maximum(start + chunks, view.layers - later_capacity)
-        max_end = np.minimum(start + stage_capacity, view.layers - later_stages * chunks)
+        # An interleaved stage has several chunks, and every chunk needs a layer.
+        min_end = np.maximum(start + chunks, view.layers - max_later_layers)
+        max_end = np.minimum(start + max_own_layers, view.layers - later_stages * chunks)
 
         # If a plan must use every cluster, the last stage is possible only where the bit mask
         # `entered` has them all. Elsewhere, an end of 0 leaves it no range of layers.
@@ -275,15 +297,17 @@ class StageGraph:
             zeros = np.zeros_like(all_candidates)
             return zeros, np.array([all_candidates, zeros])
 
-        # Follow the boundaries that lead to each suffix, and then the candidates that lead to them.
+        # Go back from the first stage of each suffix, its head, along every boundary into it.
         next_stage = self.stages[stage + 1]
         head = trail[CANDIDATE, 0]
         boundaries = self.boundaries[stage]
         start_labels = label(next_stage.state[head], next_stage.start[head])
-        suffix, boundary = _join(start_labels, boundaries.target)
-        pair, candidate = _join(boundaries.source[boundary], self._end_labels[stage])
-        suffix = suffix[pair]
-        boundary = boundary[pair]
+        suffix_of_link, boundary_of_link = _join(start_labels, boundaries.target)
+
+        # From each such link of a suffix and a boundary, go back along every candidate into it.
+        link, candidate = _join(boundaries.source[boundary_of_link], self._end_labels[stage])
+        suffix = suffix_of_link[link]
+        boundary = boundary_of_link[link]
 
         # The extra warm-up never rises along the pipeline.
         warmup = self.stages[stage].extra_warmup[candidate]
@@ -351,6 +375,7 @@ class StageGraphBuilder:
                 self._placements.clear()
             self._placements[key] = PlacementGraph(self.view, config, order)
 
+        # The layers' least costs do not depend on the number of stages, so the cache ignores it.
         least_costs = self._least_costs(config._replace(stages=0))
         tables = StageCostTables(self._placements[key], config, least_costs)
         return StageGraph(tables, cutoff, self.tick)
