@@ -4,16 +4,7 @@ A study of link or node failures tries the mapped pair before it solves again. A
 non-negative dual variables give a valid bound, so the mapping affects only how tight it is.
 
 `_IndexMap` matches the nodes and edges of the two graphs, and every array is reindexed with it. The
-kinds of certificate share field names, so they are mapped field by field:
-
-- `points`, `positive` and `negative` are embeddings, with one point per node.
-- `*_price` are dual variables of the budgets. `set_*` describe the odd sets of nodes that limit
-  rounds of matchings.
-- `reference` (rates) and `theta` (multipliers of the resistances) have one entry per edge.
-- `side`, `members` and `node` name the nodes that prove infeasibility.
-- `branch` and `place` encode a branch-and-bound tree over edges, in preorder: the edge that each
-  tree node branches on, and the index of the embedding that bounds each leaf. The
-  `points` of such a certificate are all its embeddings, stacked: n rows for each.
+kinds of certificate share field names, so they are mapped field by field.
 """
 
 import numpy as np
@@ -45,6 +36,15 @@ from planner.models.gossip_rates.proofs.certificate import (
 )
 from planner.models.gossip_rates.view import NetworkView
 
+_EMBEDDING_FIELDS = ("points", "positive", "negative")
+"""The fields of certificates that have a point for each node."""
+_NODE_DUAL_FIELDS = ("node_price", "clock_price", "nic_price")
+"""The dual variables of each node's budgets; empty for a budget that the instance lacks."""
+_EDGE_FIELDS = ("theta", "reference")
+"""For each edge, the multiplier of its resistance, and the rate at which that is computed."""
+_NODE_LIST_FIELDS = ("side", "set_node", "members")
+"""The fields that list node indices."""
+
 
 def carry_over(
     old: GossipRates,
@@ -66,8 +66,8 @@ def carry_over(
         else:
             plan = _rescale_to_default_budget(old, new, plan, _map_rates(mapping, plan))
 
-    # A certificate is not transferable if it holds only for plans that drop certain slow links. It
-    # would still verify after such a link has become fast.
+    # A certificate is not transferable if it holds only for plans that drop certain slow links.
+    # These links may be fast in the new graph, which verification would not notice.
     if certificate is None or not certificate._is_transferable:
         return plan, None
     if not _proof_fits(old.view, certificate):
@@ -115,26 +115,32 @@ def _proof_fits(view: NetworkView, proof: GossipCertificate) -> bool:
         return proof.points.size > 0 and len(proof.points) % view.nodes == 0
 
     fields = dict(proof)
-    by_node = [fields[name] for name in ("points", "positive", "negative") if name in fields]
-    duals = [fields.get(name, ()) for name in ("node_price", "clock_price", "nic_price")]
-    by_node += [dual for dual in duals if len(dual)]  # The duals of an absent budget are empty.
-    by_edge = [fields[name] for name in ("theta", "reference") if name in fields]
-    node_lists = [fields[name] for name in ("side", "set_node", "members") if name in fields]
-
-    # Odd set k has the nodes set_node[set_start[k] : set_start[k + 1]].
-    start = fields.get("set_start", np.zeros(0, dtype=np.int64))
-    set_count = len(fields.get("set_price", ()))
-    offsets_match = (
-        len(start) == set_count + 1 and start[-1] == len(fields["set_node"]) and start[0] == 0
-    )
-    sets_are_valid = not set_count or bool(offsets_match and (np.diff(start) >= 0).all())
-
+    by_node = [fields[name] for name in _EMBEDDING_FIELDS if name in fields]
+    by_node += [fields[name] for name in _NODE_DUAL_FIELDS if len(fields.get(name, ()))]
+    by_edge = [fields[name] for name in _EDGE_FIELDS if name in fields]
+    node_lists = [fields[name] for name in _NODE_LIST_FIELDS if name in fields]
     return (
         all(len(column) == view.nodes for column in by_node)
         and all(len(column) == view.edges for column in by_edge)
         and all(((nodes >= 0) & (nodes < view.nodes)).all() for nodes in node_lists)
-        and sets_are_valid
+        and _odd_sets_fit(proof)
     )
+
+
+def _odd_sets_fit(proof: GossipCertificate) -> bool:
+    """Return whether the odd sets of a certificate are well formed, if it has any.
+
+    These are sets of an odd number of nodes, each of which limits the edges of a matching. Set k
+    has the dual `set_price[k]`, and the nodes `set_node[set_start[k] : set_start[k + 1]]`.
+    """
+    if not isinstance(proof, DualCertificate) or not len(proof.set_price):
+        return True
+
+    start = proof.set_start
+    if len(start) != len(proof.set_price) + 1:
+        return False
+    covers_all_nodes = start[-1] == len(proof.set_node) and start[0] == 0
+    return bool(covers_all_nodes and (np.diff(start) >= 0).all())
 
 
 class _IndexMap:
@@ -144,15 +150,12 @@ class _IndexMap:
     ----------
     view
         The new graph.
-    node, edge
+    old_node, old_edge
         The old index of each new node and edge, or -1 if it was added.
     old_node_count, old_edge_count
         The size of the old graph.
     duration_ratio, cost_ratio
-        The largest ratio of old to new duration, and cost, of a surviving edge. The dual of a
-        budget charges each edge in proportion to its duration or cost, so an edge that has become
-        twice as fast is charged half as much. Multiplying the duals by the ratio keeps every charge
-        at least as high as before, and so keeps the duals feasible.
+        The factors for the duals of budgets on durations and on costs; see `_dual_scale`.
     """
 
     def __init__(self, old: GossipRates, new: GossipRates) -> None:
@@ -163,13 +166,15 @@ class _IndexMap:
         old_names = old.topology.names()
         names = new.topology.names()
         old_nodes = [old_names.find(name) for name in names[0 : len(names)]]
-        self.node = np.array([-1 if node is None else node for node in old_nodes], dtype=np.int64)
-        self.edge = _find_edges(old.view, self.node[new.view.ends])
+        self.old_node = np.array(
+            [-1 if node is None else node for node in old_nodes], dtype=np.int64
+        )
+        self.old_edge = _find_edges(old.view, self.old_node[new.view.ends])
 
-        surviving = np.flatnonzero(self.edge >= 0)
-        old_edge = self.edge[surviving]
-        self.duration_ratio = _max_ratio(old.view.duration[old_edge], new.view.duration[surviving])
-        self.cost_ratio = _max_ratio(old.view.cost[old_edge], new.view.cost[surviving])
+        surviving = np.flatnonzero(self.old_edge >= 0)
+        old_edge = self.old_edge[surviving]
+        self.duration_ratio = _dual_scale(old.view.duration[old_edge], new.view.duration[surviving])
+        self.cost_ratio = _dual_scale(old.view.cost[old_edge], new.view.cost[surviving])
 
 
 def _find_edges(view: NetworkView, pairs: IntArray) -> IntArray:
@@ -193,15 +198,20 @@ def _new_indices(old_index: IntArray, old_count: int) -> IntArray:
     return new_index
 
 
-def _max_ratio(before: FloatArray, after: FloatArray) -> float:
-    """Return the largest ratio of an old value to its new one, or 1 if there is none."""
+def _dual_scale(before: FloatArray, after: FloatArray) -> float:
+    """Return the largest ratio of an edge's old use of a budget to its new one, or else 1.
+
+    The dual of a budget charges each edge in proportion to its use, so an edge that has become
+    twice as fast is charged half as much. Doubling the dual then keeps every charge at least as
+    high as before, and so keeps the duals feasible.
+    """
     known = after > 0
     return float((before[known] / after[known]).max()) if known.any() else 1.0
 
 
 def _map_matchings(mapping: _IndexMap, plan: MatchingPlan) -> MatchingPlan:
     """Return the same matchings with the same shares, without the removed edges."""
-    edge = _new_indices(mapping.edge, mapping.old_edge_count)[plan.edge]
+    edge = _new_indices(mapping.old_edge, mapping.old_edge_count)[plan.edge]
     survives = edge >= 0
 
     # Matching k has the edges plan.edge[start[k] : start[k + 1]]; recount them without the removed.
@@ -213,24 +223,29 @@ def _map_matchings(mapping: _IndexMap, plan: MatchingPlan) -> MatchingPlan:
 
 def _map_rates(mapping: _IndexMap, plan: RatesPlan) -> RatesPlan:
     """Return the plan in the new order of the edges, with a rate of zero on added ones."""
-    rate = _reindex(mapping.edge, plan.rate)
+    rate = _reindex(mapping.old_edge, plan.rate)
     # `dropped` lists the indices of the edges that the plan removes from the network.
-    dropped = np.flatnonzero(np.isin(mapping.edge, plan.dropped))
+    dropped = np.flatnonzero(np.isin(mapping.old_edge, plan.dropped))
 
     calls = plan.calls
     if len(calls):
         # If workers have clocks, `calls` is the part of an edge's rate that its lower-numbered end
         # initiates. Where renumbering has swapped the two ends, it becomes the rest of the rate.
-        old_first, old_second = mapping.node[mapping.view.ends].T
-        calls = _reindex(mapping.edge, calls)
+        old_first, old_second = mapping.old_node[mapping.view.ends].T
+        calls = _reindex(mapping.old_edge, calls)
         calls = np.where(old_first > old_second, rate - calls, calls)
     return plan.model_copy(update={"rate": rate, "dropped": dropped, "calls": calls})
 
 
 def _map_certificate(mapping: _IndexMap, proof: GossipCertificate) -> GossipCertificate | None:
     """Return the mapped certificate; `None` if it is about a single node that was removed."""
+    if isinstance(proof, LeastCertificate):
+        return _map_overloaded_nodes(mapping, proof)
+    if isinstance(proof, PiecesCertificate):  # `side` is a set of nodes that no edge leaves.
+        return proof.model_copy(update=dict(proof, side=_surviving_nodes(mapping, proof.side)))
+
     fields = dict(proof)
-    for name in ("points", "positive", "negative"):
+    for name in _EMBEDDING_FIELDS:
         if name in fields:
             fields[name] = _map_embedding(mapping, fields[name])
 
@@ -240,29 +255,39 @@ def _map_certificate(mapping: _IndexMap, proof: GossipCertificate) -> GossipCert
     if isinstance(proof, DualCertificate):
         fields["total_price"] = proof.total_price * mapping.cost_ratio
         fields |= _map_odd_sets(mapping, proof)
-
-    # Witnesses of infeasibility keep their surviving nodes. The check decides if they still hold.
-    if isinstance(proof, PiecesCertificate):
-        fields["side"] = np.flatnonzero(np.isin(mapping.node, proof.side))
-    if isinstance(proof, LeastCertificate) and proof.node is not None:
-        matches = np.flatnonzero(mapping.node == proof.node)
-        if not len(matches):
-            return None
-        fields["node"] = int(matches[0])
-    if isinstance(proof, LeastCertificate) and len(proof.members):
-        fields["members"] = np.flatnonzero(np.isin(mapping.node, proof.members))
-
     if isinstance(proof, MessagesCertificate):
         fields["beta"] = _best_beta(mapping.view, proof.model_copy(update=fields))
     return proof.model_copy(update=fields)
 
 
+def _map_overloaded_nodes(mapping: _IndexMap, proof: LeastCertificate) -> LeastCertificate | None:
+    """Map a proof that the minimum rates overload one `node`, or a set of `members`."""
+    fields = dict(proof)
+    if proof.node is not None:
+        matches = np.flatnonzero(mapping.old_node == proof.node)
+        if not len(matches):
+            return None
+        fields["node"] = int(matches[0])
+    if len(proof.members):
+        fields["members"] = _surviving_nodes(mapping, proof.members)
+    return proof.model_copy(update=fields)
+
+
+def _surviving_nodes(mapping: _IndexMap, old_nodes: IntArray) -> IntArray:
+    """Return the new indices of those old nodes that still exist."""
+    return np.flatnonzero(np.isin(mapping.old_node, old_nodes))
+
+
 def _map_branch_certificate(mapping: _IndexMap, proof: CasesCertificate) -> CasesCertificate | None:
-    """Return the branch-and-bound certificate with its edges and embeddings mapped."""
+    """Return the branch-and-bound certificate with its edges and embeddings mapped.
+
+    It lists the nodes of its tree in preorder. `branch` has the edge that each branches on, and
+    `place` the index of the embedding that bounds each leaf. `points` stacks all embeddings.
+    """
     embeddings = proof.points.reshape(-1, mapping.old_node_count, proof.points.shape[-1])
     points = np.concatenate([_map_embedding(mapping, embedding) for embedding in embeddings])
 
-    new_index = _new_indices(mapping.edge, mapping.old_edge_count)
+    new_index = _new_indices(mapping.old_edge, mapping.old_edge_count)
     tree = _map_branch_tree(mapping.view, new_index, BranchTree(proof.branch, proof.place, points))
     if tree is None:
         return None
@@ -276,16 +301,20 @@ def _map_node_duals(mapping: _IndexMap, values: dict[str, FloatArray]) -> dict[s
     # Only the limit on concurrent exchanges (`node_price`) involves the durations.
     scales = {"node_price": mapping.duration_ratio, "clock_price": 1.0, "nic_price": 1.0}
     return {
-        name: _reindex(mapping.node, values[name]) * scale
+        name: _reindex(mapping.old_node, values[name]) * scale
         for name, scale in scales.items()
         if len(values.get(name, ()))
     }
 
 
 def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
-    """Return the weight beta of the resistance terms that gives the tightest bound on messages.
+    """Return the parameter beta that gives the tightest lower bound on the number of messages.
 
-    For another objective, or if the terms cannot be computed, the old beta is kept.
+    That bound is a constant divided by the largest (stretch / beta + sensitivity x beta) / cost of
+    any edge. An edge's stretch is its squared length in the embedding. Its sensitivity is the fall
+    of a weighted mean of the effective resistances, per unit of the edge's rate.
+
+    For another objective, or if these terms cannot be computed, the old beta is kept.
     """
     terms = lagrangian_terms(
         view, proof.points, proof.theta, proof.reference, dense=proof.inverse == "whole"
@@ -293,13 +322,10 @@ def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
     if terms is None or view.objective != "fewest_messages":
         return proof.beta
 
-    # An edge's stretch is its squared length in the embedding. Its sensitivity is the fall of the
-    # theta-weighted mean resistance per unit of its rate. `terms` is computed from the reference
-    # rates divided by their maximum, `terms.rate`, which inflates a sensitivity by that squared.
-    sensitivity = terms.sensitivity / terms.rate / terms.rate
+    # `terms` is computed from rates that were divided by the largest one. Undo that scaling.
+    largest_rate = terms.rate
+    sensitivity = terms.sensitivity / largest_rate / largest_rate
 
-    # The bound is inversely proportional to the largest (stretch / beta + sensitivity beta) / cost
-    # of any edge, and `minimax_scale` finds the beta that minimises this.
     cost = view.cost[view.usable]
     return minimax_scale(terms.stretch[view.usable] / cost, sensitivity[view.usable] / cost)
 
@@ -309,14 +335,14 @@ def _map_edge_multipliers(
 ) -> dict[str, FloatArray]:
     """Return reference rates and multipliers; a new edge gets the mean rate and no multiplier.
 
-    Any reference is valid that is positive on exactly the usable edges.
+    Any reference rates give a valid bound, if they are positive on exactly the usable edges.
     """
     usable = mapping.view.usable
-    rate = _reindex(mapping.edge, values["reference"])
+    rate = _reindex(mapping.old_edge, values["reference"])
     mean = float(rate[rate > 0].mean()) if (rate > 0).any() else 1.0
     mapped = {"reference": np.where(usable, np.where(rate > 0, rate, mean), 0.0)}
     if "theta" in values:
-        mapped["theta"] = np.where(usable, _reindex(mapping.edge, values["theta"]), 0.0)
+        mapped["theta"] = np.where(usable, _reindex(mapping.old_edge, values["theta"]), 0.0)
     return mapped
 
 
@@ -329,8 +355,8 @@ def _reindex(old_index: IntArray, column: FloatArray) -> FloatArray:
 
 def _map_embedding(mapping: _IndexMap, points: FloatArray) -> FloatArray:
     """Return one point per new node: its old point, or the mean of its surviving neighbours'."""
-    survives = mapping.node >= 0
-    mapped = np.where(survives[:, None], points[np.maximum(mapping.node, 0)], 0.0)
+    survives = mapping.old_node >= 0
+    mapped = np.where(survives[:, None], points[np.maximum(mapping.old_node, 0)], 0.0)
     if survives.all():
         return mapped
 
@@ -352,8 +378,8 @@ def _map_odd_sets(mapping: _IndexMap, proof: DualCertificate) -> dict[str, Float
         return {}
 
     # The map from old to new indices must cover the surviving nodes and all nodes of the sets.
-    old_count = int(max(mapping.node.max(), proof.set_node.max())) + 1
-    new_index = _new_indices(mapping.node, old_count)
+    old_count = int(max(mapping.old_node.max(), proof.set_node.max())) + 1
+    new_index = _new_indices(mapping.old_node, old_count)
     sets = np.split(new_index[proof.set_node], proof.set_start[1:-1])
 
     intact = [index for index, nodes in enumerate(sets) if (nodes >= 0).all()]
