@@ -223,18 +223,18 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
 
     budget = view.instance.topology.qubit_budget
     if not budget:
-        return _analyse_rejections(view, held, rejected)
+        return _analyse_each(view, held, rejected)
 
     # With a budget, the planner divides a total of qubits among the nodes. Insertion needs pools of
     # a known size, so the budget is first divided in proportion to what the plan uses at each node.
     used = with_allocation(view, rows).network.communication
     uncached = replace(view)  # The copy searches for protocols again, with the new qubits.
     divided = uncached.with_qubits(apportion(used, budget, used.astype(np.float64)))
-    analysed = _analyse_rejections(divided, held, rejected)
+    analysed = _analyse_each(divided, held, rejected)
     return [_add_needed_budget(view, held, rejection) for rejection in analysed]
 
 
-def _analyse_rejections(view: View, held: IntArray, demands: list[int]) -> list[Rejection]:
+def _analyse_each(view: View, held: IntArray, demands: list[int]) -> list[Rejection]:
     """Analyse each demand on its own, beside a schedule that uses the qubits `held` (P, H)."""
     free = view.capacity[:, None] - held
     oracle = ConflictOracle(view)

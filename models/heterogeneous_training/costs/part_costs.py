@@ -185,7 +185,7 @@ class PartCostModel:
         return Ring(ring.latency, ring.per_byte, uses_nics=ring.fabric != INSIDE)
 
     def _slowest_shard_group(self, layout: Layout, gpus: Part) -> Part:
-        """Return a shard group in a range of GPUs that spans two domains, or else the first."""
+        """Return a shard group of `gpus` that lies in two domains, or else their first group."""
         group_gpus = layout.tensor * layout.shards
         domain_gpus = self.view.network.width[gpus.cluster]
         starts = range(gpus.first, gpus.first + gpus.replicas * layout.tensor, group_gpus)

@@ -46,7 +46,8 @@ def certify_period_bound(search: LayoutSearch) -> None:
     elif covers_all_placements:
         search.certify(PeriodCertificate(value=bound))
     else:
-        # A bound on contiguous placements alone is an exhaustion with nothing left to enumerate.
+        # The bound holds only for contiguous placements, which is what an exhaustion claims. Its
+        # verification finds no open configuration, and so has nothing to enumerate.
         search.certify(ExhaustionCertificate(value=bound))
     search.report("bound")
 

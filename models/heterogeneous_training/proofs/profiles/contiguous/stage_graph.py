@@ -11,7 +11,8 @@ Every contiguous plan of a configuration that beats the cutoff time is a path in
 The graph is built stage by stage. An iteration takes at least as long as any critical path through
 its passes, such as the round trip of one micro-batch. For each of a few such paths, an array
 `prefix[path, node]` has the shortest length in any pipeline prefix that reaches the node. An arc is
-pruned if these lengths lead to the cutoff, or if the GPUs left cannot run the layers left in time.
+pruned if the resulting bound reaches the cutoff, or if the remaining GPUs cannot run the remaining
+layers in time.
 """
 
 import functools

@@ -38,28 +38,24 @@ class _SuffixTimes(NamedTuple):
     """The *label* of a pipeline suffix: lower bounds in seconds, counted from its first pass."""
 
     front_time: FloatArray
-    """The time for which each micro-batch occupies the first stage."""
+    """The time for which each micro-batch occupies the suffix's first stage."""
     round_trip: FloatArray
     """The time until the first micro-batch is back from the end of the pipeline."""
     passes_end: FloatArray
-    """The time until the first stage ends its last pass."""
+    """The time until that first stage ends its last pass."""
     end: FloatArray
     """The time until all stages of the suffix have closed."""
 
 
 class _StageTimes(NamedTuple):
-    """The seconds that one micro-batch takes on a stage, and on the link to the next stage."""
+    """The seconds that one micro-batch takes on a stage."""
 
     forward: FloatArray
     backward: FloatArray
     work: FloatArray
     """Both passes."""
-    busy: FloatArray
-    """The time for which a send occupies the link."""
-    send: FloatArray
-    """The time until a send has arrived."""
     load: FloatArray
-    """Both passes, and a send in each direction."""
+    """Both passes, and a send to the next stage and back."""
 
 
 class PoolTransfers:
@@ -308,7 +304,8 @@ class ScheduleBounds(PrefixBounds):
         forward = tables.forward[table_index]
         backward = tables.backward[table_index]
 
-        # The last stage has neither a send nor an extra warm-up.
+        # A send occupies the link for `busy` seconds, and has arrived after `send` seconds. The
+        # last stage has no send, and no extra warm-up (forward passes beyond those of plain 1F1B).
         busy = send = np.zeros(len(next_kind))
         extra_warmup = 0
         if stage_count > 1:
@@ -321,7 +318,7 @@ class ScheduleBounds(PrefixBounds):
         busy = np.where(is_disconnected, 0, busy)
         send = np.where(is_disconnected, 0, send)
 
-        stage = _StageTimes(forward, backward, work, busy, send, load=work + 2 * send)
+        stage = _StageTimes(forward, backward, work, load=work + 2 * send)
         round_trip = suffix.round_trip + stage.load
         front_time = work + send if self._blocks_sends else work
 
@@ -336,7 +333,7 @@ class ScheduleBounds(PrefixBounds):
         if self._blocks_sends:
             # The next stage also waits for its exchanges with this one.
             chains.append(stage.load + (self.batches - 1) * send + self.batches * suffix.front_time)
-        elif extra_warmup == 0 and self.batches > stage_count:
+        elif extra_warmup == 0 and self.batches > stage_count:  # There are steady micro-batches.
             chains.append(self._zigzag_chain(stage, round_trip, suffix, depth=stage_count))
         passes_end = np.max(chains, axis=0)
 
