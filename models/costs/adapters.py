@@ -6,8 +6,7 @@ targets against the module paths of a layer, such as `model.layers.3.self_attn.q
 does.
 
 `Widths` describes one kind of layer, and a `Projection` is one of its matrices. A model's "family"
-holds its module names (`hf_modules.toml`). Its entry `renamed` lists the modules of experts and
-router in transformers 4, whose names PEFT translates to the stacked parameters of transformers 5.
+is the table of its module names, from `hf_modules.toml`.
 """
 
 import functools
@@ -23,7 +22,12 @@ Names = tuple[str, ...] | str
 """PEFT's ways to select modules: suffixes of their paths, or a regular expression for the whole."""
 
 _RENAMED_TO = ("gate_up_proj", "gate_up_proj", "down_proj", "gate.weight")
-"""The parameters that replace a family's `renamed` modules: gate, up, down and router."""
+"""The parameters of transformers 5 for the experts' gate, up and down matrices, and for the router.
+
+In transformers 4 these were modules. A family lists their old names under `renamed`, in the same
+order, such as `w1`, `w3`, `w2` and `gate` for Mixtral. PEFT still accepts the old names, and
+translates them. The list is empty for a family without such names.
+"""
 
 _LINEAR_KINDS = ("linear", "subclass")
 """The kinds of `Projection` that are an `nn.Linear`, which `target_modules` can select."""
@@ -54,16 +58,17 @@ def module_names(model: Transformer, adapter: Adapter) -> Names:
     family = family_of(model)
     targets = adapter.named_targets or ()
     if isinstance(targets, str):
-        # PEFT turns a regular expression into names only if it has modules to rename.
+        # PEFT expands a regular expression into names only if it has old names to translate.
         return _names_matching(model, targets) if family["renamed"] else targets
 
     matrices = [matrix for kind in widths_of(model).kinds for matrix in kind.projections]
     linear = [_last_word(matrix.path) for matrix in matrices if matrix.kind in _LINEAR_KINDS]
+    plain_linear = [_last_word(matrix.path) for matrix in matrices if matrix.kind == "linear"]
     shorthands = {
-        "all-linear": linear + family["renamed"],
-        "linear-names": linear,
-        "all": [_last_word(matrix.path) for matrix in matrices if matrix.kind == "linear"],
-        "default": family["default"],
+        "all-linear": linear + family["renamed"],  # PEFT.
+        "linear-names": linear,  # Axolotl's `lora_target_linear`.
+        "all": plain_linear,  # LLaMA-Factory.
+        "default": family["default"],  # What PEFT adapts if no modules are given.
     }
 
     names: list[str] = []
@@ -73,7 +78,7 @@ def module_names(model: Transformer, adapter: Adapter) -> Names:
 
 
 def _names_matching(model: Transformer, pattern: str) -> tuple[str, ...]:
-    """Return the module names that PEFT makes of a regular expression, if the family has `renamed`.
+    """Return the module names into which PEFT expands a regular expression.
 
     It keeps only the last word of each matching path, which selects that module in all layers.
     """
@@ -83,17 +88,18 @@ def _names_matching(model: Transformer, pattern: str) -> tuple[str, ...]:
         for matrix in kind.projections:
             paths += _paths(kind, matrix)
 
-    # The experts also match under their names in transformers 4; the last name is the router's.
+    # The experts' matrices also match under their old names.
+    old_expert_names = family["renamed"][:-1]  # Without the router.
     blocks = [path.removesuffix("gate_up_proj") for path in paths if path.endswith("gate_up_proj")]
     for block in blocks:
-        paths += [block + name for name in family["renamed"][:-1]]
+        paths += [block + name for name in old_expert_names]
     paths += [family["embedding"], "lm_head"]
 
     return tuple(dict.fromkeys(_last_word(path) for path in paths if _matches(pattern, path)))
 
 
 def _translated_names(model: Transformer, names: Names) -> list[str]:
-    """Return the parameter that replaces each of the `names` that is a `renamed` module."""
+    """Return the new names of the old ones among `names`: Mixtral's `w2` gives `down_proj`."""
     replacements = dict(zip(family_of(model)["renamed"], _RENAMED_TO, strict=False))
     translated = []
     for name in names:
@@ -103,6 +109,29 @@ def _translated_names(model: Transformer, names: Names) -> list[str]:
     return translated
 
 
+def _is_target(adapter: Adapter, names: Names, matrix: Projection, path: str, weight: str) -> bool:
+    """Return whether the matrix at `path`, with the parameter `weight`, is selected directly."""
+    by_parameter = _matches(adapter.target_parameters, weight)
+
+    # A job lists either roles, such as `q`, or PEFT's `target_modules`, which are the `names`.
+    if adapter.named_targets is None:
+        by_role = not set(matrix.targets).isdisjoint(adapter.targets)
+        return by_parameter or by_role
+    by_name = matrix.kind in _LINEAR_KINDS and _matches(names, path)
+    return by_parameter or by_name
+
+
+def _adapter_count(weight: str, translated_names: list[str], *, is_target: bool) -> int:
+    """Return the number of adapters on the parameter `weight`: 0, 1 or 2."""
+    old_name_count = len([name for name in translated_names if _matches((name,), weight)])
+
+    # The experts' gate and up matrices are one parameter. If both are selected by their old names,
+    # each brings an adapter, and the ranks add up.
+    if weight.endswith("gate_up_proj") and old_name_count >= 2:
+        return 2
+    return 1 if is_target or old_name_count else 0
+
+
 @functools.lru_cache(maxsize=1024)
 def _adapter_sizes(widths: Widths, adapter: Adapter, fuses: bool) -> Mapping[Projection, float]:
     """Return the result of `adapted`; with `fuses`, matrices with the same input count as one."""
@@ -110,36 +139,25 @@ def _adapter_sizes(widths: Widths, adapter: Adapter, fuses: bool) -> Mapping[Pro
     translated_names = _translated_names(widths.model, names)
 
     def trained_parameters(matrix: Projection, path: str) -> int:
-        # The path of stacked experts names a parameter, and every other path a module.
+        # The routed experts are stacked in one parameter, and `path` names that parameter. Every
+        # other `path` names a module, whose parameter is called `weight`.
         if matrix.kind == "experts":
-            stack = widths.experts.total if widths.experts else 1
+            stacked_count = widths.experts.total if widths.experts else 1
             module = path.rpartition(".")[0]
             weight = path
         else:
-            stack = 1
+            stacked_count = 1
             module = path
             weight = f"{path}.weight"
 
         # With the dots, a name matches the module itself or any module above it.
         is_trained_in_full = any(f"{name}." in f"{module}." for name in adapter.modules_to_save)
         if is_trained_in_full:
-            return stack * matrix.inputs * matrix.outputs
+            return stacked_count * matrix.inputs * matrix.outputs
 
-        # A matrix can be selected as a parameter. It can also be selected by its role, such as `q`,
-        # or, if the job gives PEFT's `target_modules` instead, by its module's name.
-        is_target = _matches(adapter.target_parameters, weight)
-        if adapter.named_targets is None:
-            is_target |= not set(matrix.targets).isdisjoint(adapter.targets)
-        elif matrix.kind in _LINEAR_KINDS:
-            is_target |= _matches(names, path)
-
-        # Count the adapters of this matrix. Each selected `renamed` module brings one. Gate and up
-        # of the experts are now one parameter, which can thus get two, and their ranks add up.
-        adapters = len([name for name in translated_names if _matches((name,), weight)])
-        if is_target:
-            adapters = max(adapters, 1)
-        adapters = min(adapters, 2 if weight.endswith("gate_up_proj") else 1)
-        return stack * adapters * adapter.rank * (matrix.inputs + matrix.outputs)
+        is_target = _is_target(adapter, names, matrix, path, weight)
+        adapters = _adapter_count(weight, translated_names, is_target=is_target)
+        return stacked_count * adapters * adapter.rank * (matrix.inputs + matrix.outputs)
 
     sizes = {}
     matrices = _fused_by_input(widths) if fuses else widths.projections

@@ -110,7 +110,7 @@ def _evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
 
 
 def _objective_value(view: NetworkView, rate: FloatArray, spectral: SpectralValues) -> float | None:
-    """Return the objective of rates; `None` if they are disconnected or it is too costly."""
+    """Return the objective; `None` if the graph is disconnected, or too large to compute it."""
     if view.objective == "total_resistance":
         return total_resistance(view, rate)
     if view.objective == "fewest_messages":
@@ -214,6 +214,7 @@ def _metrics(
         # gradient rate is sqrt(lambda_2 / R), that guarantee is the gradient rate over sqrt(2).
         actual_decay = (spectral.gradient_rate or 0) / math.sqrt(2)
 
+    # `consensus_time` is for the plan's own algorithm. The `..._to_1e-k` are for plain gossip.
     busy = node_loads(view, rate)
     total_rate = float(rate.sum())
     return {

@@ -28,7 +28,10 @@ from planner.solvers.rebalancing.replicas import apportion, even_shares, holds, 
 from planner.solvers.rebalancing.search import Effort, descend, swap_in_teams
 
 MIN_GAIN = 0.01
-"""Relative gain in the summed peak loads below which the current map is kept."""
+"""Relative gain in the summed peak loads below which the current map is kept.
+
+It holds for the default `DRIFT`, and is scaled with the square root of the actual drift.
+"""
 MOVE_PRICE = 7e-5
 """Minimum gain of a move, relative to the mean load of a GPU in a layer."""
 REGROUPING_SHARE = 0.75
@@ -51,8 +54,9 @@ More replicas would cost moves, and engines that prefer a nearby replica split t
 GPUS_PER_EXTRA_PATIENCE = 8
 """Under a limit on moves, the descent tolerates one more failure for every so many GPUs."""
 
-# The forecast and the search are smaller than in `planner.solve`, because the engine waits.
+# The forecast and the search are kept small, because the engine waits for the result.
 RANK = 8
+"""Rank of the forecast's model of the covariance between the experts' loads."""
 EFFORT = Effort(patience=2, partners=288, replaces=False)
 
 
@@ -129,41 +133,46 @@ def next_map(
     # Groups are kept on nodes only if every node can have equally many. Otherwise all GPUs count
     # as one node, and all experts as one group, so that any expert may go anywhere.
     if nodes > 1 and groups % nodes == 0:
-        start = _regroup_within_limits(forecast, old, nodes, groups, max_moves, max_moves_per_gpu)
+        regrouped = _regroup_within_limits(
+            forecast, old, nodes, groups, max_moves, max_moves_per_gpu
+        )
     else:
-        start = old
+        regrouped = old
         nodes = groups = 1
 
     rules = Constraints(
         speed=np.ones(gpus),
-        allowed=group_mask(start, nodes, groups),
+        allowed=group_mask(regrouped, nodes, groups),
         is_move=~holds(old, steps.shape[2]),
         nodes=nodes,
         moves_per_gpu=max_moves_per_gpu,
     )
-    new = preserve_slots(_search(forecast, rules, start, max_moves, drift), old)
+    new = preserve_slots(_search(forecast, rules, regrouped, max_moves, drift), old)
 
-    # The search minimised a bound for the forecast, so each layer is now checked on the recorded
-    # steps. The required total gain is `MIN_GAIN` at the default drift, and less at a lower one.
+    # The search minimised a bound for the forecast, so its result is checked on the recorded steps.
     old_peaks = peak_sums(steps, layers, old)
     new_peaks = peak_sums(steps, layers, new)
-    is_accepted = new_peaks < old_peaks * (1 - 1e-9)
-    total_gain = (old_peaks - new_peaks)[is_accepted].sum()
+    is_improved = new_peaks < old_peaks * (1 - 1e-9)
+    total_gain = (old_peaks - new_peaks)[is_improved].sum()
     min_gain = MIN_GAIN * np.sqrt(drift / DRIFT) * old_peaks.sum()
 
-    # A smaller gain is accepted if the budget of moves is used up: with a tight limit each call
-    # gains little, but the gains of many calls add up. One move may be left, as a swap takes two.
-    has_used_budget = max_moves is not None and move_counts(old, new).sum() >= max_moves - 1
-    if total_gain < min_gain and not has_used_budget:
-        is_accepted[:] = False
+    # Under a tight limit each call gains little, but the gains of many calls add up.
+    is_gain_too_small = total_gain < min_gain and not _uses_up_moves(old, new, max_moves)
+    lowers_peaks = is_improved & (not is_gain_too_small)
 
-    # A layer that had a group on several nodes and has been regrouped is accepted even if its peaks
-    # rise, because gathering the group saves traffic between nodes.
-    is_regrouped = (start != old).any(axis=(1, 2))
-    is_accepted |= _has_spread_group(old, nodes, groups) & is_regrouped
+    # Gathering a group on one node saves traffic between nodes, even if the peaks rise.
+    gathers_group = _has_spread_group(old, nodes, groups) & (regrouped != old).any(axis=(1, 2))
 
+    is_accepted = lowers_peaks | gathers_group
     result[layers[is_accepted]] = new[is_accepted].reshape(-1, current.shape[1])
     return result
+
+
+def _uses_up_moves(old: IntArray, new: IntArray, max_moves: int | None) -> bool:
+    """Return whether `max_moves` leaves too few moves for another swap, which takes two."""
+    if max_moves is None:
+        return False
+    return bool(move_counts(old, new).sum() >= max_moves - 1)
 
 
 def _search(
@@ -185,13 +194,15 @@ def _search(
     state = Neighbourhood(forecast, rules, start)
     price = MOVE_PRICE * forecast.mean.sum(axis=1).mean() / gpus
 
-    # `replaces` lets the descent change replica counts too, instead of only swapping replicas.
     has_few_moves = total_limit <= FEW_MOVES * layers or gpu_limit == 1
-    effort = EFFORT._replace(replaces=has_few_moves or gpus * slots_per_gpu <= SMALL_LAYER)
+    is_small_layer = gpus * slots_per_gpu <= SMALL_LAYER
+    may_change_replica_counts = has_few_moves or is_small_layer
+    effort = EFFORT._replace(replaces=may_change_replica_counts)
 
     # Without limits, a fast phase of many simultaneous swaps removes most of the imbalance first.
     # Under a limit, the descent works alone, and tries more GPUs before it gives up on a layer.
-    if total_limit == np.inf and gpu_limit >= slots_per_gpu:
+    is_unlimited = total_limit == np.inf and gpu_limit >= slots_per_gpu
+    if is_unlimited:
         swap_in_teams(state, price)
     else:
         effort = effort._replace(patience=EFFORT.patience + gpus // GPUS_PER_EXTRA_PATIENCE)
@@ -218,21 +229,23 @@ def _apportion_within_limits(
 
     # Apportionment gets a share of the remaining moves, and the rest is left for swaps. With one
     # slot per GPU no swap can help, so it gets them all.
-    max_moves = total_limit - moves_made.sum()
+    total_budget = total_limit - moves_made.sum()
     if slots_per_gpu > 1:
-        max_moves *= APPORTIONING_SHARE
+        total_budget *= APPORTIONING_SHARE
 
     # Likewise, it may use only half of each GPU's limit, including the moves [L, G] made so far.
-    gpu_moves = None
+    gpu_budget = None
     if gpu_limit < slots_per_gpu:
-        gpu_moves = gpu_limit // 2 - moves_made
+        gpu_budget = gpu_limit // 2 - moves_made
 
     usual_hysteresis = HYSTERESIS if total_limit == np.inf else LIMITED_HYSTERESIS
     hysteresis = usual_hysteresis * drift / DRIFT
-    # With groups on nodes, small replicas are split too, because no swap relieves a whole node.
-    small_replica = SMALL_REPLICA if rules.nodes == 1 else 0.0
+
+    # Small replicas are usually not split, since swaps can balance them. With groups on nodes they
+    # are, because no swap relieves a whole node.
+    max_unsplit_share = SMALL_REPLICA if rules.nodes == 1 else 0.0
     return apportion(
-        forecast, start, rules.allowed, hysteresis, max_moves, gpu_moves, small_replica
+        forecast, start, rules.allowed, hysteresis, total_budget, gpu_budget, max_unsplit_share
     )
 
 
@@ -313,7 +326,8 @@ def _regroup_within_limits(
     if max_moves is not None:
         budget = int(REGROUPING_SHARE * max_moves)
         # A group that changes node takes about its share of a layer's slots in moves.
-        max_moved_groups = budget * groups // old[0].size
+        slots_per_layer = old[0].size
+        max_moved_groups = budget * groups // slots_per_layer
         if _has_spread_group(old, nodes, groups).any():
             max_moved_groups = 0  # The budget first goes to gathering the spread groups.
     new = reassign_groups(forecast, old, np.ones(nodes), groups, max_moved_groups)
@@ -351,7 +365,8 @@ def preserve_slots(placed: IntArray, current: IntArray) -> IntArray:
     slots_per_gpu = placed.shape[2]
     current = current[..., :slots_per_gpu]
 
-    # These keys match the k-th replica of an expert on a GPU with the k-th that the GPU had.
+    # `occurrences` numbers the replicas of an expert on a GPU: the experts 5, 7, 5 give 0, 0, 1. A
+    # key combines the expert and that number, so each old replica matches at most one new one.
     new_keys = placed * slots_per_gpu + occurrences(placed)
     old_keys = current * slots_per_gpu + occurrences(current)
     is_match = new_keys[..., None] == old_keys[..., None, :]  # [L, G, new slot, old slot]

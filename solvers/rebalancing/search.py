@@ -1,9 +1,9 @@
 """Greedy descent on all layers of an expert placement at once, with one budget of moves.
 
 A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. The objective of a
-layer is a smooth bound on its expected peak load. That bound is a sum of one *term* per GPU, and
-the busiest GPU has the largest term. A *change* swaps two replicas or gives a slot to another
-expert, and a *move* is a replica that a GPU has to fetch.
+layer is a smooth bound on its expected peak load, log(sum of terms) / beta. Each GPU has one
+positive *term*, and the busiest GPU has the largest. A *change* swaps two replicas or gives a slot
+to another expert, and a *move* is a replica that a GPU has to fetch.
 
 `descend` is the main search. In each round it finds, in every layer, the best change for the
 busiest GPU (the *source*), and makes the changes that the budget allows. A GPU without a good
@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.solvers.rebalancing import FloatArray, IntArray
+from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
 from planner.solvers.rebalancing.neighbourhood import CHANGE, Neighbourhood, better
 
 MIN_GAIN = 3e-3
@@ -100,19 +100,16 @@ def descend(
         pending_gain[pending["moves"] > state.moves_left] = 0
         searching = np.flatnonzero(is_active & (pending_gain == 0))
 
-        # Terms are positive, so the key 1 puts the settled GPUs last.
-        sort_key = np.where(is_settled[searching], 1, -state.bound.terms[searching])
-        source = sort_key.argsort(kind="stable")[:, :sources_per_layer].ravel()
+        # The sources, and their candidates, are listed layer by layer.
+        source = _busiest_unsettled(state, searching, is_settled, sources_per_layer).ravel()
         source_layer = searching.repeat(sources_per_layer)
         partners = _partners(state, source_layer, source, partner_count)
         candidates = _best_changes(state, source_layer, source, partners, replaces=effort.replaces)
         gains = _gains(state, source_layer, candidates, price)
         is_settled[source_layer, source] = gains == 0
 
-        # The best candidate of each layer becomes its pending change. The candidates are listed
-        # layer by layer, so `best` is first an index within a layer, and then one into that list.
-        best = gains.reshape(-1, sources_per_layer).argmax(axis=1)
-        best += sources_per_layer * np.arange(len(searching))
+        # The best candidate of each layer becomes its pending change.
+        best = _argmax_of_each_run(gains, sources_per_layer)
         pending[searching] = candidates[best]
         pending_gain[searching] = gains[best]
         failures[searching] = np.where(gains[best] == 0, failures[searching] + sources_per_layer, 0)
@@ -125,11 +122,30 @@ def descend(
         state.moves_left -= pending["moves"][changed].sum()
 
         # Look again at the GPUs that changed, and at whole layers whose terms were rescaled.
-        is_settled[changed[:, None], pending["slots"][changed] // slots_per_gpu] = False
-        is_settled[state.bound.rescale(changed)] = False
+        changed_gpus = pending["slots"][changed] // slots_per_gpu  # [changed layers, 2]
+        is_settled[changed[:, None], changed_gpus] = False
+        rescaled_layers = state.bound.rescale(changed)
+        is_settled[rescaled_layers] = False
         if trajectories is not None:
             for layer in changed:
                 trajectories[layer].append(state.slots[layer].copy())
+
+
+def _busiest_unsettled(
+    state: Neighbourhood, layers: IntArray, is_settled: BoolArray, count: int
+) -> IntArray:
+    """Return [n, count]: the busiest GPUs of the n `layers`, taking settled GPUs last."""
+    sort_key = np.where(is_settled[layers], 1, -state.bound.terms[layers])
+    return np.asarray(sort_key.argsort(kind="stable")[:, :count])
+
+
+def _argmax_of_each_run(values: FloatArray, length: int) -> IntArray:
+    """Return the index of the maximum in each run of `length` consecutive values.
+
+    For the values 3, 5, 9, 2 and a length of 2, the indices are 1 and 2.
+    """
+    index_in_run = values.reshape(-1, length).argmax(axis=1)
+    return np.asarray(index_in_run + length * np.arange(len(index_in_run)))
 
 
 def _due_layers(pending: np.ndarray, pending_gain: FloatArray, moves_left: float) -> IntArray:
@@ -166,7 +182,8 @@ def swap_in_teams(
     if teams_per_node * nodes <= 1:
         return
 
-    # The least busy GPUs are dealt to the teams round-robin: [team, member] gives their ranks.
+    # The least busy GPUs join the teams round-robin. With two teams of three, the busiest GPU gets
+    # the partners of rank 0 and 2 from the bottom, and the second busiest those of rank 1 and 3.
     partner_ranks = np.arange((team_size - 1) * teams_per_node).reshape(-1, teams_per_node).T
     first_gpu_of_node = np.arange(0, gpus, gpus_per_node)[:, None]
 
@@ -177,7 +194,8 @@ def swap_in_teams(
         # `ranking` [active layers, nodes, GPUs of a node] starts with the least busy GPU.
         urgency = (state.bound.terms * priority)[active].reshape(len(active), nodes, -1)
         ranking = urgency.argsort(kind="stable") + first_gpu_of_node
-        source = ranking[..., ::-1][..., :teams_per_node].ravel()
+        busiest_first = ranking[..., ::-1]
+        source = busiest_first[..., :teams_per_node].ravel()
         partners = ranking[..., partner_ranks].reshape(-1, team_size - 1)
         team_layer = active.repeat(nodes * teams_per_node)
 
@@ -189,7 +207,9 @@ def swap_in_teams(
 
         # A source without a swap gives way to other GPUs in the next rounds.
         priority[team_layer, source] *= np.where(gain.ravel() > 0, 1, DEMOTION)
-        success_rate[active] = (success_rate[active] + (gain > 0).mean(axis=1)) / 2
+
+        latest_success_rate = (gain > 0).mean(axis=1)
+        success_rate[active] = (success_rate[active] + latest_success_rate) / 2
         active = active[success_rate[active] > MIN_TEAM_SUCCESS]
 
 
@@ -234,10 +254,12 @@ def _best_changes(
 
 def _gains(state: Neighbourhood, layers: IntArray, changes: np.ndarray, price: float) -> FloatArray:
     """Return the tokens that `changes` [n] gain per move, or zero if they are not worth making."""
-    # The bound is log(sum of terms) / beta, so it falls by about the relative gain over beta.
+    # A change's `gain` is the fall in the sum of the terms, per move. The bound is the logarithm of
+    # that sum over beta, so it falls by about the relative gain over beta.
     relative_gain = changes["gain"] / state.bound.terms.sum(axis=1)[layers]
     tokens = relative_gain / state.bound.beta[layers]
 
-    is_significant = relative_gain > MIN_GAIN / state.slots.shape[1]
+    gpus = state.slots.shape[1]
+    is_significant = relative_gain > MIN_GAIN / gpus
     pays_for_moves = tokens > np.where(changes["moves"] > 0, price, 0.0)
     return np.where(is_significant & pays_for_moves, tokens, 0.0)

@@ -13,16 +13,8 @@ A span is a run of consecutive hops. `predict` splits the route recursively into
    succeeds. The mean and variance of the total time give the joined span's gamma distribution.
 3. The Werner parameters are multiplied, and decay for the time that the pairs have waited.
 
-Two corrections shorten the rounds:
-
-- Pooling. With several memories, a pair can be swapped with the pair of any other memory. This
-  evens out the waits, which is modelled as a smaller variance.
-- Working ahead. A span's finished pair occupies memories only at the span's two ends, so it blocks
-  only the first and the last link. While it waits for the next swap, the inner links already
-  generate for the following pair, which therefore comes sooner; see `_Span`.
-
-A swap takes messages: the repeater asks both ends, has their replies, and sends them the outcome.
-These are the `SWAP_MESSAGES`. All times are in seconds.
+Two corrections shorten the rounds: *pooling* of the memories (`_other_waiting_memories`), and links
+that *work ahead* (`_expected_saving`). All times are in seconds.
 """
 
 import math
@@ -71,10 +63,10 @@ class Delivery(NamedTuple):
 class _Span(NamedTuple):
     """Consecutive hops: the time that one memory takes for a pair across them, and its state.
 
-    The three savings say how much sooner the pair is ready if some links have theirs from the
-    outset, compared with a cold start, in which no link has one. Working ahead earns
-    `inner_saving`; the other two serve only to compute that of a longer span. All three are zero
-    for a single hop, and `inner_saving` also for two hops, which have no inner link.
+    The last three fields say how much sooner the pair is ready if some links have their pairs from
+    the outset. Take two hops of mean 1 s each, with instant and certain swaps. The later of their
+    pairs comes after 1.5 s. If the right link has its pair already, the wait is only 1 s, so
+    `left_saving` is 0.5 s.
     """
 
     mean: float
@@ -85,7 +77,7 @@ class _Span(NamedTuple):
     """Mean Werner parameter of the pair."""
     delay: float
     """Time that a message takes from end to end."""
-    wait: float = 0.0
+    storage_time: float = 0.0
     """Total time that the shorter pairs, from which the pair is made, spend idle and in swaps."""
     hops: int = 1
     left_saving: float = 0.0
@@ -93,7 +85,7 @@ class _Span(NamedTuple):
     right_saving: float = 0.0
     """Time saved if only the rightmost link still has to generate."""
     inner_saving: float = 0.0
-    """Time saved if only these two links still have to generate, as after working ahead."""
+    """Time saved if only these two links still have to generate, as all inner links are ready."""
 
 
 def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
@@ -115,13 +107,13 @@ def depolarising_time(hardware: Hardware) -> float:
 def _survival(span: _Span, cutoff: float) -> float:
     """Return the share of pairs that are delivered before they expire at the age `cutoff`.
 
-    The total wait is treated as one exponential time. This is cautious, since waits overlap and a
-    link replaces an expired pair at once.
+    The `storage_time` is treated as one exponential wait. This is cautious, since waits overlap and
+    a link replaces an expired pair at once.
     """
     # The messages of a swap use up part of the cutoff. The result is the probability that the wait
     # is shorter than the rest: 1 - exp(-allowed_wait / mean_wait).
     allowed_wait = max(cutoff - SWAP_MESSAGES * span.delay, 0)
-    mean_wait = max(span.wait, _TINY * cutoff)
+    mean_wait = max(span.storage_time, _TINY * cutoff)
     return max(-math.expm1(-allowed_wait / mean_wait), _TINY)
 
 
@@ -143,85 +135,136 @@ def _span(hops: Sequence[Hop], memories: int, hardware: Hardware) -> _Span:
 def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span:
     """Join two adjacent spans, in rounds that each wait for both pairs and then try a swap."""
     success = hardware.swap_success
+
+    # A swap takes `SWAP_MESSAGES` messages in turn: the repeater asks both ends, has their replies,
+    # and sends them the outcome.
     delay = max(left.delay, right.delay)
     swap_time = max(hardware.swap, SWAP_MESSAGES * delay)
 
-    # Pooling. Each of the other memories alternates between waiting for its pairs, for about
-    # `slower_mean`, and swapping them. It is available only while it waits, so it counts with that
-    # share of the time.
-    slower_mean = max(left.mean, right.mean)
-    other_memories = (memories - 1) * slower_mean / (slower_mean + swap_time)
+    other_memories = _other_waiting_memories(left, right, memories, swap_time)
     pooling = 1 + POOLING * other_memories
 
     # The mean wait until both sides have a pair. The savings of working ahead depend on this wait,
     # so it is first computed without them, and then once more with them.
-    both_ready, round_variance = _later_of(left, right, pooling)
+    both_ready, pooled_variance = _later_of(left, right, pooling)
     savings = [_expected_saving(side, both_ready, swap_time, success) for side in (left, right)]
     if any(savings):
-        both_ready, round_variance = _later_of(left, right, pooling, savings)
+        both_ready, pooled_variance = _later_of(left, right, pooling, savings)
 
-    # Rounds repeat until a swap succeeds, so their number is geometric. Let p be the success
-    # probability and T the length of a round. The total time then has the mean E[T] / p, and the
-    # variance Var[T] / p + (1 - p) mean^2.
-    mean = (both_ready + swap_time) / success
-    # A span describes one memory without pooling, since the next swap applies its own. `_later_of`
-    # has divided the variances by `pooling`, so that is undone here.
-    variance = pooling * round_variance / success + (1 - success) * mean**2
+    # A span stores the variance without pooling, because the next swap applies its own.
+    unpooled_variance = pooling * pooled_variance
+    mean, shape = _time_until_success(both_ready + swap_time, unpooled_variance, success)
 
-    # The mean time that pairs are idle before the swap, added up over both sides.
-    wait = 0.0
-    for side, saving in zip((left, right), savings, strict=True):
-        # The side is ready after side.mean - saving, and then waits until `both_ready`.
-        idle = both_ready - side.mean + saving
-        wait += idle
-        if side.hops > 2:
-            # A side of three or more hops has inner links, and the pairs that they make ahead are
-            # idle too, until this swap has ended. As an estimate, there is one such pair per two
-            # hops, and it becomes part of the side's next pair only if two swaps succeed.
-            wait += (side.hops // 2) * success**2 * (idle + swap_time)
-
-    # Both qubits of a pair decay at the rate 1 / lifetime, so a wait W multiplies the Werner
-    # parameter by exp(-s W), with s = 2 / lifetime. W is taken as gamma distributed: exponential
-    # (shape 1) for one memory, and more regular with more memories. For the shape k, the mean of
-    # that factor is (1 + s E[W] / k)^-k.
+    # The pairs decay while they are idle. Then the repeater's two qubits wait 2 `delay` for the
+    # ends' replies, and the two outer qubits wait `swap_time` for the outcome.
+    idle_time = _idle_time(left, right, savings, both_ready, swap_time, success)
     lifetime = depolarising_time(hardware)
-    wait_shape = 1 + other_memories
-    decay = (1 + 2 * wait / (wait_shape * lifetime)) ** -wait_shape
-
-    # The repeater's two qubits then wait 2 `delay` for the ends' replies, and the two outer qubits
-    # wait `swap_time` for the outcome.
+    decay = _idle_decay(idle_time, lifetime, other_memories)
     decay *= math.exp(-2 * (2 * delay + swap_time) / lifetime)
 
-    # Each saving of the joined span is `both_ready` less the wait that remains in its case.
-    # - Only the leftmost link has to generate: the right side is ready, and the left side takes
-    #   `left.mean - left.left_saving`.
-    # - Only the rightmost link has to generate: the same with the sides exchanged.
-    # - Both have to generate: the wait is the later of these two times, `ends_ready`.
-    ends_ready, _ = _later_of(left, right, pooling, (left.left_saving, right.right_saving))
+    left_saving, right_saving, inner_saving = _joined_savings(left, right, both_ready, pooling)
     return _Span(
         mean=mean,
-        shape=1 / max(variance / mean**2, _TINY),
+        shape=shape,
         werner=left.werner * right.werner * decay * (1 - hardware.swap_error),
         delay=left.delay + right.delay,
-        wait=left.wait + right.wait + wait + swap_time,
+        storage_time=left.storage_time + right.storage_time + idle_time + swap_time,
         hops=left.hops + right.hops,
-        left_saving=both_ready - left.mean + left.left_saving,
-        right_saving=both_ready - right.mean + right.right_saving,
-        inner_saving=both_ready - ends_ready,
+        left_saving=left_saving,
+        right_saving=right_saving,
+        inner_saving=inner_saving,
     )
+
+
+def _other_waiting_memories(left: _Span, right: _Span, memories: int, swap_time: float) -> float:
+    """Return the mean number of other memories with whose pairs a pair could be swapped.
+
+    Such pooling evens out the waits, which is modelled as a smaller variance. A memory alternates
+    between waiting for its pairs and swapping them, and is available only while it waits.
+    """
+    waiting_time = max(left.mean, right.mean)
+    return (memories - 1) * waiting_time / (waiting_time + swap_time)
 
 
 def _expected_saving(side: _Span, both_ready: float, swap_time: float, success: float) -> float:
     """Return the mean time that one side of a swap saves because its inner links work ahead.
 
-    The side's previous pair is held for `hold_time`, until the other side is ready and the swap
-    has ended. The side saves `inner_saving` if its inner links finish within that time. They are
-    assumed to need `round_time`, the mean length of one of the side's own rounds. If both times are
-    exponential, the links finish first with probability hold_time / (hold_time + round_time).
+    1. The side's finished pair is held for `hold_time`, until the other side is ready and the swap
+       has ended. It blocks only the side's first and last link.
+    2. Meanwhile the inner links generate for the next pair. They are assumed to need `round_time`,
+       the mean length of one of the side's own rounds.
+    3. If they finish first, the side saves `inner_saving`. With exponential times, that happens
+       with the probability hold_time / (hold_time + round_time).
     """
     hold_time = both_ready - side.mean + swap_time
     round_time = side.mean * success
     return side.inner_saving * hold_time / (hold_time + round_time)
+
+
+def _time_until_success(
+    round_mean: float, round_variance: float, success: float
+) -> tuple[float, float]:
+    """Return the mean and the gamma shape of the total time, if rounds repeat until one succeeds.
+
+    The formulas are those for the sum of a geometric number of independent times.
+    """
+    mean = round_mean / success
+    variance = round_variance / success + (1 - success) * mean**2
+    return mean, 1 / max(variance / mean**2, _TINY)
+
+
+def _idle_time(
+    left: _Span,
+    right: _Span,
+    savings: Sequence[float],
+    both_ready: float,
+    swap_time: float,
+    success: float,
+) -> float:
+    """Return the mean time that pairs are idle before a swap, added up over both sides."""
+    total = 0.0
+    for side, saving in zip((left, right), savings, strict=True):
+        # The side's pair is ready after side.mean - saving, and is then idle until `both_ready`.
+        idle = both_ready - side.mean + saving
+        total += idle
+
+        # The pairs that inner links make ahead are idle too, until this swap has ended. As an
+        # estimate, there is one per two hops, and it is used only if two swaps succeed.
+        has_inner_links = side.hops > 2
+        if has_inner_links:
+            pairs_made_ahead = (side.hops // 2) * success**2
+            total += pairs_made_ahead * (idle + swap_time)
+    return total
+
+
+def _idle_decay(idle_time: float, lifetime: float, other_memories: float) -> float:
+    """Return the mean factor on a Werner parameter after a random wait W of mean `idle_time`.
+
+    1. Both qubits decay, so the factor is exp(-2 W / lifetime).
+    2. W is taken as gamma distributed. Its shape k is 1 (exponential) for a single memory, and
+       larger (more regular) with other memories.
+    3. The mean of the factor is then (1 + 2 E[W] / (k lifetime))^-k.
+    """
+    shape = 1 + other_memories
+    decay: float = (1 + 2 * idle_time / (shape * lifetime)) ** -shape
+    return decay
+
+
+def _joined_savings(
+    left: _Span, right: _Span, both_ready: float, pooling: float
+) -> tuple[float, float, float]:
+    """Return `left_saving`, `right_saving` and `inner_saving` of the span that joins two sides.
+
+    Each is the usual wait, `both_ready`, less the shorter wait that remains in its case.
+    """
+    # If only the leftmost link has to generate, the wait is that for the left side alone, which
+    # takes `left.mean - left.left_saving`. Likewise on the right.
+    left_saving = both_ready - left.mean + left.left_saving
+    right_saving = both_ready - right.mean + right.right_saving
+
+    # If both links have to generate, the wait is the later of these two times.
+    ends_ready, _ = _later_of(left, right, pooling, (left.left_saving, right.right_saving))
+    return left_saving, right_saving, both_ready - ends_ready
 
 
 def _later_of(

@@ -95,9 +95,7 @@ def measure(
         metrics["gpus_per_token"] = float(fan_out(view.profile, gpu_of).mean() / tokens)
         metrics["nodes_per_token"] = float(fan_out(view.profile, view.node[gpu_of]).mean() / tokens)
 
-    # The balance of a step follows from fixed shares. These are unknown for a traffic objective
-    # with replicas (`fills_slots`), where a token's replica depends on where the token comes from.
-    if view.profile.step_count > 1 and (view.fields.balances or not view.fills_slots):
+    if view.profile.step_count > 1 and _has_fixed_shares(view):
         metrics["step_balance"] = step_balance(view, placed, shares_of(view, placed, plan.shares))
 
     if held_out_pair is not None:
@@ -105,6 +103,17 @@ def measure(
         if held_out_view.evaluation is not None:
             metrics |= _held_out_metrics(view, held_out_view.evaluation, held_out_plan)
     return metrics
+
+
+def _has_fixed_shares(view: View) -> bool:
+    """Return whether each slot takes a known share of its expert's tokens in every step."""
+    is_load_objective = view.fields.balances
+    if is_load_objective:
+        return True
+
+    # Under a traffic objective, the replica that a token uses depends on where it comes from.
+    may_have_replicas = view.fills_slots
+    return not may_have_replicas
 
 
 def peak_to_average(view: View, load: FloatArray, peak: FloatArray | None = None) -> FloatArray:
@@ -200,8 +209,12 @@ def _replica_rule_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
 def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
     """Return the loads [L, G] if every GPU spreads its tokens evenly over the nearest replicas.
 
-    Those are the replicas on the GPU itself, else those in its node, else all. This is the result
-    of `objectives.dispatch` for equal demands, without building its tables [G, G].
+    Those are the replicas on the GPU itself, else those in its node, else all. All GPUs send
+    equally many tokens, so a replica's load is proportional to its number of *senders*, where a GPU
+    that uses r replicas counts 1 / r for each.
+
+    Take three nodes of two GPUs, and an expert with one replica in each of two nodes. Each replica
+    has 3 senders: its own GPU, the other GPU of its node, and half of each GPU of the third node.
     """
     # `gpu`, `node` and `cluster`, each [G, 1], number the place of a GPU at three levels. The whole
     # cluster is a single place.
@@ -217,22 +230,19 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
         bins = (layer * (place.max() + 1) + place) * (view.experts + 1) + placed + 1
         return np.asarray(np.bincount(bins.ravel(), amounts.ravel())[bins], dtype=np.float64)
 
-    # Count how many GPUs send to each slot [L, G, c]. A GPU that divides its tokens among r
-    # replicas counts 1 / r for each. First, a GPU that holds the expert uses its own replicas.
+    # The replicas of each slot's expert, at the three levels. All arrays are now [L, G, c].
     ones = np.ones(placed.shape)
-    from_own_gpu = 1 / sum_within(gpu, ones)
-
-    # The node's other GPUs share the replicas in the node. `from_own_gpu` sums to 1 on each GPU
-    # that holds the expert, so its sum over the node counts these GPUs.
+    gpu_replicas = sum_within(gpu, ones)
     node_replicas = sum_within(node, ones)
-    gpus_with_replica = sum_within(node, from_own_gpu)
-    from_own_node = (node_size - gpus_with_replica) / node_replicas
+    all_replicas = sum_within(cluster, ones)
 
-    # The GPUs of the nodes without a replica share all replicas. By the same device,
-    # `node_size / node_replicas` sums to the size of each node that holds the expert.
+    # Dividing by the replicas in a GPU or node counts it once, however many replicas it has.
+    gpus_with_replica = sum_within(node, 1 / gpu_replicas)
     gpus_in_nodes_with_replica = sum_within(cluster, node_size / node_replicas)
-    from_other_nodes = (view.gpus - gpus_in_nodes_with_replica) / sum_within(cluster, ones)
 
+    from_own_gpu = 1 / gpu_replicas
+    from_own_node = (node_size - gpus_with_replica) / node_replicas
+    from_other_nodes = (view.gpus - gpus_in_nodes_with_replica) / all_replicas
     senders = from_own_gpu + from_own_node + from_other_nodes
     return np.asarray(slot_loads(view.profile.loads, placed, senders).sum(axis=2))
 
@@ -298,28 +308,19 @@ def _time_metrics(
     The metrics `layer_...` are for one layer in one forward pass. The others cover the whole
     profile. A metric is left out if the instance lacks a size or a rate that it needs.
     """
-    topology = view.fields.topology
-    workload = view.fields.workload
-    model = view.model
     metrics: dict[str, Metric] = {}
-
-    # The compute times come from a roofline model of one forward pass, if the instance gives all
-    # that it needs. Counting FLOPs alone is the method of older stored results, which lack the flag
-    # `timed_by_pass`.
     compute_times = None
-    has_flop_count = topology.gpu_compute and model.hidden and model.intermediate
-    if workload.tokens_per_pass and not missing_fields(view):
+
+    tokens_per_pass = view.fields.workload.tokens_per_pass
+    if tokens_per_pass and not missing_fields(view):
+        # Time one forward pass by a roofline model, and scale it up to all tokens of the profile.
         placed = plan.by_gpu(view)
         pass_times = layer_times(view, view.profile, placed, shares_of(view, placed, plan.shares))
         metrics["layer_compute_time"] = float(pass_times.experts.mean())
         if view.fields.has_all_to_all:
             metrics["layer_time"] = pass_times.mean
-
-        # Scale one pass up to all tokens of the profile. Loads count a token once per expert.
-        trace = view.profile.trace
-        tokens = load.sum(axis=1) / (model.experts_per_token or 1) if trace is None else len(trace)
-        compute_times = pass_times.experts * tokens / workload.tokens_per_pass
-    elif has_flop_count and not workload.timed_by_pass:
+        compute_times = pass_times.experts * _profile_tokens(view, load) / tokens_per_pass
+    elif _is_timed_by_flops(view):
         compute_times = _arithmetic_times(view, load)
 
     transfer_times = _transfer_times(view, traffic)
@@ -332,6 +333,25 @@ def _time_metrics(
         metrics["time_proxy"] = float(total_times.sum())
         metrics["time_proxy_worst"] = float(total_times.max())
     return metrics
+
+
+def _profile_tokens(view: View, load: FloatArray) -> FloatArray | int:
+    """Return the number of tokens in the profile; without a trace, for each layer [L]."""
+    if view.profile.trace is not None:
+        return len(view.profile.trace)
+
+    # The loads count a token once for each of its experts.
+    return np.asarray(load.sum(axis=1) / (view.model.experts_per_token or 1))
+
+
+def _is_timed_by_flops(view: View) -> bool:
+    """Return whether compute times are to be estimated from FLOPs alone.
+
+    This reproduces older stored results, which lack the flag `timed_by_pass`.
+    """
+    model = view.model
+    has_flop_count = view.fields.topology.gpu_compute and model.hidden and model.intermediate
+    return bool(has_flop_count) and not view.fields.workload.timed_by_pass
 
 
 def _arithmetic_times(view: View, load: FloatArray) -> FloatArray:
@@ -415,7 +435,8 @@ def _migration_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
         return metrics
     metrics["migration_size"] = move_count * expert_bytes
 
-    # The GPUs of a node share its network bandwidth.
+    # A copy runs at the rate of the slowest link. If all GPUs copy at once, those of a node share
+    # its network bandwidth.
     link_rates = []
     rates_per_gpu = []
     if topology.gpu_bandwidth:
@@ -425,7 +446,8 @@ def _migration_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
         link_rates.append(topology.node_bandwidth)
         rates_per_gpu.append(topology.node_bandwidth / (topology.gpus // topology.nodes))
 
-    # The time is for all moves in sequence. For the pause, the GPUs of a layer copy in parallel.
+    # `migration_time` makes one move at a time. In `migration_pause`, all GPUs copy at once, so
+    # each layer takes as long as its busiest GPU.
     if link_rates:
         metrics["migration_time"] = move_count * expert_bytes / min(link_rates)
         sequential_moves = int(received.max(axis=1).sum())

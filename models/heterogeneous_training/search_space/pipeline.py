@@ -6,18 +6,9 @@ A stage's costs are linear in its number of layers of each kind, so `stage_costs
 of partitions by one matrix product. `path_bounds` bounds their times by critical paths, and
 `simulate` runs the plain or interleaved 1F1B schedule (Narayanan et al. 2021).
 
-A *chunk* is a virtual stage; with interleaving, each stage has several. A stage's *load* is its
-time per micro-batch. Its *closing* time is its gradient synchronisation and optimizer step. Sends
-*block* if both stages wait for each transfer. Units are seconds and bytes, and the axes of the
-arrays are:
-
-- `plan`: the partitions of a batch.
-- `recomputation`: the choices in `Degrees.recomputes`.
-- `cluster`: the clusters that a stage spans. The stage runs at the pace of the slowest.
-- `kind`: the kinds of layer, such as dense and MoE. Layers of one kind have the same costs.
-- `part`: each kind of layer, then `OVERHEAD`, `EMBEDDING` and `OUTPUT`.
-- `metric`: `FORWARD` to `ACTIVATIONS`.
-- `turn`: the chunks of a stage, in the order of the model.
+Units are seconds and bytes. A *chunk* is a virtual stage; with interleaving, each stage has
+several. The array axis `turn` lists the chunks of a stage, and the axis `plan` the partitions of a
+batch. A stage's *load* is its time per micro-batch.
 """
 
 import functools
@@ -50,7 +41,15 @@ OUT_OF_MEMORY = 1e9
 
 
 class StageCoefficients(NamedTuple):
-    """The costs of each part of the model on the GPUs of one stage."""
+    """The costs of each part of the model on the GPUs of one stage.
+
+    The axes of the arrays are:
+
+    - `recomputation`: the choices in `Degrees.recomputes`.
+    - `cluster`: the clusters that the stage spans. It runs at the pace of the slowest.
+    - `part`: each `kind` of layer (such as dense and MoE), then `OVERHEAD`, `EMBEDDING`, `OUTPUT`.
+    - `metric`: the `METRICS`.
+    """
 
     parts: FloatArray
     """`[recomputation, cluster, part, metric]`."""
@@ -68,7 +67,7 @@ class StageCosts(NamedTuple):
     backward: FloatArray
     """The time of a micro-batch's passes through each chunk, as `[turn, stage, plan]`."""
     closing: FloatArray
-    """Gradient synchronisation and optimizer step, after the last backward pass."""
+    """The time to *close* an iteration: gradient synchronisation and optimizer step."""
     overflow: FloatArray
     """Memory over the limit as a share of it; at most 0 where the stage fits."""
     recompute: IntArray
@@ -95,6 +94,11 @@ def _with_equal_cluster_axes(stages: Sequence[StageCoefficients]) -> Sequence[St
     ]
 
 
+def _sum_over_earlier_stages(times: FloatArray) -> FloatArray:
+    """Return the exclusive prefix sums of `[stage, plan]`: the times 1, 2, 3 give 0, 1, 3."""
+    return np.asarray(times.cumsum(axis=0) - times)
+
+
 class PlacedPipeline:
     """A configuration with the GPUs of each stage, which evaluates partitions of the layers.
 
@@ -105,7 +109,7 @@ class PlacedPipeline:
     kind_prefix_sums
         The number of layers of each kind before each layer, as `[layer, kind]`.
     windows
-        The kind counts that a run of consecutive layers can have, as `[length, run, kind]`.
+        The layers of each kind in the runs of consecutive layers, as `[length, run, kind]`.
     stages, chunks, batches
         The number of stages, of chunks per stage, and of micro-batches per iteration.
     blocks_sends
@@ -212,7 +216,7 @@ class PlacedPipeline:
 
     def chunk_sizes(self, layers: IntArray) -> IntArray:
         """Return the layers of each chunk, as `[turn, stage, plan]`."""
-        # A stage divides its layers as evenly as possible, with the larger chunks first.
+        # A stage divides its layers evenly, with the larger chunks first: 7 layers become 3, 2, 2.
         turn = np.arange(self.chunks)[:, None, None]
         sizes: IntArray = (layers.T + self.chunks - 1 - turn) // self.chunks
 
@@ -237,11 +241,7 @@ class PlacedPipeline:
 
     def chunk_costs(self, kind_counts: FloatArray, recompute: IntArray | None = None) -> StageCosts:
         """Return `stage_costs`, given the layers of each chunk as `[turn, stage, plan, kind]`."""
-        # The product sums over the kinds, and is `[recomputation, cluster, turn, stage, metric,
-        # plan]`. `chunks` has `metric` as its first axis instead.
-        layer_costs = self.part_costs[:, :, None, :, LAYER_KINDS]
-        product = layer_costs.swapaxes(-1, -2) @ kind_counts.swapaxes(-1, -2)
-        chunks = product.transpose(4, 0, 1, 2, 3, 5)
+        chunks = self._layer_costs_by_chunk(kind_counts)
 
         # The costs of whole stages, as `[metric, recomputation, cluster, stage, plan]`.
         fixed_by_metric = self.fixed.transpose(3, 0, 1, 2)[..., None]
@@ -251,17 +251,7 @@ class PlacedPipeline:
         memory = totals[RESIDENT] + self.depths[:, None] * chunks[ACTIVATIONS].max(axis=2)
         overflow = memory.max(axis=1) / self.memory_limit[:, None] - 1
         closing = totals[SYNC].max(axis=1) + totals[UPDATE].max(axis=1)
-
-        # `passes` is `[forward or backward, recomputation, cluster, turn, stage, plan]`, and
-        # `part_passes` is `[forward or backward, recomputation, cluster, stage, part]`.
-        passes = chunks[_PASSES] + self.handoff[:, :, None, :, None]
-        part_passes = self.part_costs.transpose(4, 0, 1, 2, 3)[_PASSES]
-
-        # The model's first chunk, which is the first turn of the first stage, also runs the
-        # embedding. Its last chunk, the last turn of the last stage, also runs the output layer.
-        passes[..., 0, 0, :] += part_passes[..., 0, EMBEDDING, None]
-        passes[..., -1, -1, :] += part_passes[..., -1, OUTPUT, None]
-        passes = passes.max(axis=2)  # The slowest cluster.
+        passes = self._pass_times(chunks)
 
         # `argmin` finds the first recomputation that fits, or else the one that overflows least.
         choice = np.maximum(overflow, 0).argmin(axis=0) if recompute is None else recompute
@@ -280,88 +270,127 @@ class PlacedPipeline:
             recompute=choice,
         )
 
+    def _layer_costs_by_chunk(self, kind_counts: FloatArray) -> FloatArray:
+        """Return the layers' costs, as `[metric, recomputation, cluster, turn, stage, plan]`."""
+        # The last two axes are `[metric, kind]` and `[kind, plan]`, so the product sums over kinds.
+        cost_of_kind = self.part_costs[:, :, None, :, LAYER_KINDS].swapaxes(-1, -2)
+        product: FloatArray = cost_of_kind @ kind_counts.swapaxes(-1, -2)
+        return product.transpose(4, 0, 1, 2, 3, 5)  # Move `metric` to the front.
+
+    def _pass_times(self, chunks: FloatArray) -> FloatArray:
+        """Return the chunks' times, as `[forward or backward, recomputation, turn, stage, plan]`.
+
+        `chunks` is the result of `_layer_costs_by_chunk`.
+        """
+        passes = chunks[_PASSES] + self.handoff[:, :, None, :, None]
+
+        # The model's first chunk also runs the embedding, and its last chunk the output layer.
+        first = 0
+        last = -1
+        part_passes = self.part_costs.transpose(4, 0, 1, 2, 3)[_PASSES]  # [..., stage, part]
+        passes[..., first, first, :] += part_passes[..., first, EMBEDDING, None]
+        passes[..., last, last, :] += part_passes[..., last, OUTPUT, None]
+        return np.asarray(passes.max(axis=2))  # The slowest cluster.
+
     def path_bounds(self, costs: StageCosts) -> FloatArray:
         """Return critical-path bounds on the iteration time, as `[bottleneck stage, plan]`.
 
-        A path follows the first micro-batch to the bottleneck stage, all passes of that stage, and
-        the last micro-batch back to some stage's optimizer step. With m micro-batches, it takes
+        Each stage is taken in turn as the bottleneck of a path:
 
-            way to the stage and back + m x load + idle time of the stage + rest of a closing time.
+        1. The first micro-batch travels to the stage.
+        2. The stage runs the passes of all micro-batches, and may have to idle between them.
+        3. The last micro-batch travels back to the first stage. The time is then `passes_end`.
+        4. Some stage finishes closing.
         """
-        batches = self.batches
         outbound = self._transfers[1:, None]
         inbound_wait = self._transfers[:-1, None] if self.blocks_sends else 0.0
-        boundary_wait = self.boundary_wait[:, None]
         forward = costs.forward.sum(axis=0)
         backward = costs.backward.sum(axis=0)
-        load = forward + backward + boundary_wait
+        load = forward + backward + self.boundary_wait[:, None]
 
-        # Each stage adds its first chunk (turn 0) and its outbound transfer to a micro-batch's way
-        # there and back. `upstream` sums this over all earlier stages. It leaves out one inbound
-        # transfer if the stage's load already includes it. `passes_end` bounds the end of the first
-        # stage's last backward pass.
-        round_trip_share = costs.forward[0] + costs.backward[0] + 2 * outbound
-        upstream = round_trip_share.cumsum(axis=0) - round_trip_share - inbound_wait
-        passes_end = upstream + batches * load
+        # Steps 1 and 3 pass through the first chunk and the outbound boundary of each earlier
+        # stage. `inbound_wait` is subtracted because the load includes it already.
+        there_and_back = costs.forward[0] + costs.backward[0] + 2 * outbound
+        upstream = _sum_over_earlier_stages(there_and_back) - inbound_wait
+        passes_end = upstream + self.batches * load
 
-        # `end_via_last_stage` is the same for paths on which the last micro-batch visits the last
-        # stage. They are tracked only without interleaving.
-        end_via_last_stage = np.zeros((1, 1))
-
+        # The idle time of step 2 depends on the schedule.
         if self.chunks == 1:
-            # With blocking sends, one exchange normally carries an activation and a gradient. Those
-            # of the `warmup` further micro-batches in flight travel separately, and wait once more.
-            warmup = self.depths[:, None] - 1
-            passes_end += warmup * boundary_wait
-
-            # `downstream` is the time of a micro-batch from a stage to the last one and back.
-            downstream = round_trip_share.sum(axis=0) - upstream - load
-
-            # While the first micro-batch is downstream, the stage has only `warmup` forward passes
-            # to run, and then idles. While the last one is, it has as many backward passes.
-            first_idle = np.maximum(downstream - warmup * (forward + boundary_wait), 0)
-            last_idle = downstream - warmup * (backward + boundary_wait)
-
-            # The two idle times add up only if not all micro-batches are in flight at once.
-            idles_twice = batches > self.depths[:, None]
-            end_via_last_stage = passes_end + np.where(idles_twice, first_idle, 0) + last_idle
-            passes_end = np.maximum(passes_end + first_idle, end_via_last_stage)
+            downstream = there_and_back.sum(axis=0) - upstream - load
+            passes_end, end_via_last_stage = self._plain_ends(
+                passes_end, downstream, forward, backward
+            )
         else:
             passes_end[:-1] = np.maximum(passes_end[:-1], self._end_by_loss(costs, upstream))
+            end_via_last_stage = np.zeros((1, 1))  # Such paths are not tracked.
 
         if not self.blocks_sends:
             # A boundary carries one transfer at a time, so it may be the bottleneck itself.
-            sending_time = batches * self.chunks * self.busy[: self.stages - 1, None]
+            sending_time = self.batches * self.chunks * self.busy[: self.stages - 1, None]
             passes_end[:-1] = np.maximum(passes_end[:-1], upstream[:-1] + sending_time)
 
-        # A stage starts to close before `passes_end`, while the last micro-batch is still on its
-        # way back to the first stage. `tail` is the part of the closing time that remains after it.
-        way_back = costs.backward[0] + outbound
-        tail = costs.closing - (way_back.cumsum(axis=0) - way_back - inbound_wait)
+        # Step 4. A stage starts to close once the last micro-batch has left it, and so has a head
+        # start on `passes_end`.
+        head_start = _sum_over_earlier_stages(costs.backward[0] + outbound) - inbound_wait
+        closing_left = costs.closing - head_start
 
-        # A path can end at the bottleneck or upstream of it; from the last stage, at any stage.
-        ending_upstream = passes_end + np.maximum.accumulate(tail, axis=0)
-        return np.asarray(np.maximum(ending_upstream, end_via_last_stage + tail.max(axis=0)))
+        # A path can end at any stage that the last micro-batch passes on its way back: the
+        # bottleneck and those before it, or all stages if it comes from the last one.
+        ending_upstream = passes_end + np.maximum.accumulate(closing_left, axis=0)
+        ending_anywhere = end_via_last_stage + closing_left.max(axis=0)
+        return np.asarray(np.maximum(ending_upstream, ending_anywhere))
+
+    def _plain_ends(
+        self,
+        end_without_idling: FloatArray,
+        downstream: FloatArray,
+        forward: FloatArray,
+        backward: FloatArray,
+    ) -> tuple[FloatArray, FloatArray]:
+        """Return `passes_end` with the idle time of plain 1F1B, as `[bottleneck stage, plan]`.
+
+        The first result is over all paths. The second is over those on which the last micro-batch
+        visits the last stage. `downstream` is the time from a stage to the last one and back.
+        """
+        boundary_wait = self.boundary_wait[:, None]
+        warmup = self.depths[:, None] - 1  # The further micro-batches in flight.
+
+        # With blocking sends, one exchange normally carries an activation and a gradient. Those of
+        # the warm-up travel separately, and so wait once more.
+        busy_end = end_without_idling + warmup * boundary_wait
+
+        # While the first micro-batch is downstream, the stage has only `warmup` forward passes to
+        # run, and then idles. While the last one is, it has as many backward passes.
+        first_idle = np.maximum(downstream - warmup * (forward + boundary_wait), 0)
+        last_idle = downstream - warmup * (backward + boundary_wait)
+
+        # If all micro-batches are in flight at once, the idle times overlap, so only one counts.
+        idles_twice = self.batches > self.depths[:, None]
+        end_via_last_stage = busy_end + np.where(idles_twice, first_idle, 0) + last_idle
+        return np.maximum(busy_end + first_idle, end_via_last_stage), end_via_last_stage
 
     def _end_by_loss(self, costs: StageCosts, upstream: FloatArray) -> FloatArray:
-        """Return a bound on the end of interleaved passes, for each stage but the last.
+        """Return a bound on `passes_end` with interleaving, for each stage but the last.
 
-        The model's last chunk computes the loss, for groups of as many micro-batches as there are
-        stages. A stage k places upstream can overlap only 2 k runs of its earlier chunks with
-        each group but one. The rest of these chunks adds to the time of all losses. This is
-        inequality 3 of `proofs.layouts.period`.
+        1. The model's last chunk computes the loss of each micro-batch. With p stages, it does so
+           for groups of p micro-batches in a row.
+        2. During a group, a stage that has k later stages can run its own last chunk, but only
+           2 k runs of its earlier chunks. That overlap occurs in every group but one.
+        3. The other runs of its earlier chunks are exposed: they add to the time of the losses.
         """
         batches = self.batches
-        later_stages = np.arange(self.stages - 1, 0, -1)[:, None]
-
         chunk_work = costs.forward + costs.backward  # [turn, stage, plan]
-        loss_chunk = chunk_work[-1, -1]
-        upstream_chunks = chunk_work[:, :-1]  # Those of all stages but the last.
+        loss_time = batches * chunk_work[-1, -1]
 
-        overlapping_chunks = 2 * later_stages * (batches // self.stages - 1)
-        overlapped = overlapping_chunks * upstream_chunks.max(axis=0)
-        earlier_turns = batches * upstream_chunks[:-1].sum(axis=0) - overlapped
-        return np.asarray(upstream[:-1] + batches * loss_chunk + earlier_turns)
+        work = chunk_work[:, :-1]  # Without the last stage.
+        later_stages = np.arange(self.stages - 1, 0, -1)[:, None]
+        groups = batches // self.stages
+        overlapping_runs = 2 * later_stages * (groups - 1)
+        overlapped_time = overlapping_runs * work.max(axis=0)
+
+        earlier_chunks_time = batches * work[:-1].sum(axis=0)
+        exposed_time = earlier_chunks_time - overlapped_time
+        return np.asarray(upstream[:-1] + loss_time + exposed_time)
 
     def simulate(self, costs: StageCosts, tick: Callable[[], None] = lambda: None) -> FloatArray:
         """Return the iteration time of each plan; `tick` is called often, and may raise to stop."""
@@ -431,29 +460,21 @@ class PlacedPipeline:
         kind in an average layer. Without it, every chunk is taken to be the cheapest run of its
         length, so that the times are lower bounds.
         """
-        layer_costs = self.part_costs[:, :, :, LAYER_KINDS]
-
         # A stage has the most layers if all others have their minimum.
         max_layers = self.view.layers - self.min_layers.sum() + self.min_layers.max()
 
-        # For each layer count, chunks have `small_size` layers, and `large_chunks` have one more.
-        small_size, large_chunks = np.divmod(np.arange(max_layers + 1), self.chunks)
-        large_size = np.where(large_chunks, small_size + 1, small_size)
+        # The chunks of a stage differ by at most one layer. For example, 7 layers in 3 chunks have
+        # a `small_size` of 2, and one large chunk of 3.
+        small_size, large_count = np.divmod(np.arange(max_layers + 1), self.chunks)
+        large_size = np.where(large_count, small_size + 1, small_size)
 
-        # `by_size` is the costs of one chunk, as `[recomputation, cluster, stage, size, metric]`.
-        # With `windows`, the product first has an axis for the runs of each size, of which the
-        # cheapest counts.
-        sizes = np.minimum(np.arange(small_size[-1] + 2), self.view.layers)
-        if mix is None:
-            by_size = (self.windows[sizes] @ layer_costs[:, :, :, None]).min(axis=4)
-        else:
-            by_size = sizes[:, None] * (mix @ layer_costs)[:, :, :, None]
+        # From here on, the last two axes are `[layer count, metric]`.
+        by_size = self._costs_by_chunk_size(small_size[-1] + 1, mix)
         small = by_size[:, :, :, small_size]
         large = by_size[:, :, :, large_size]
 
-        # Count all chunks as small, and add the difference for the large ones. The axis `size` has
-        # become the layer count of the stage.
-        remainder = large_chunks[:, None] * (large - small)
+        # Count all chunks as small, and add the difference for the large ones.
+        remainder = large_count[:, None] * (large - small)
         totals = self.fixed[:, :, :, None] + self.chunks * small + remainder
         memory = totals[..., RESIDENT] + self.depths[:, None] * large[..., ACTIVATIONS]
 
@@ -463,6 +484,17 @@ class PlacedPipeline:
         closing = (totals[..., SYNC] + totals[..., UPDATE]).max(axis=1)
         load = np.where(fits, work, np.inf).min(axis=0) + self.boundary_wait[:, None]
         return load, closing.min(axis=0)
+
+    def _costs_by_chunk_size(self, max_size: int, mix: FloatArray | None) -> FloatArray:
+        """Return the costs of one chunk, as `[recomputation, cluster, stage, size, metric]`."""
+        layer_costs = self.part_costs[:, :, :, LAYER_KINDS]
+        sizes = np.minimum(np.arange(max_size + 1), self.view.layers)
+        if mix is not None:
+            average_layer = mix @ layer_costs
+            return np.asarray(sizes[:, None] * average_layer[:, :, :, None])
+
+        by_run = self.windows[sizes] @ layer_costs[:, :, :, None]  # [..., size, run, metric]
+        return np.asarray(by_run.min(axis=4))
 
 
 class Candidate(NamedTuple):

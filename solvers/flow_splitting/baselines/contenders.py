@@ -10,9 +10,6 @@ that `planner compare` shows by default.
 A flow is pinned if the plan fixes its path, and hashed if ECMP chooses it. `workload.routes` says
 what a plan may fix: a path for each flow (`per_flow`), one next hop for each switch and target
 (`per_target`), or next hops for only some targets, with ECMP for the rest (`per_target_or_ecmp`).
-
-A fabric may consist of parallel networks (planes), with a port of each NIC in each. Stock NCCL
-stripes a flow equally over these ports, whereas our plans may be allowed to choose among them.
 """
 
 from collections.abc import Mapping
@@ -76,35 +73,52 @@ def contender(instance: FlowSplitting, scheme: Contender, options: Mapping[str, 
     """
     if scheme.method == "ecmp":
         return _ecmp(instance, scheme, options)
-
-    # Ethereal splits flows and chooses their paths, which routes per target cannot express.
-    if scheme.name == "ethereal" and instance.workload.routes != "per_flow":
-        return replace(scheme, changes=_unrestricted(instance))
-
-    # A scheme is a relaxation if it allows every compared plan, so that it bounds them all. Only
-    # spraying is listed as one. If the user has set `pin`, that entry of `SCHEMES` is kept.
-    if scheme.is_relaxation and not instance.pin:
-        # Spraying keeps NCCL's equal stripes over the planes. A plan that chooses ports can relieve
-        # a weak plane and so beat it. In that case, spraying is not a relaxation.
-        is_relaxation = _keeps_nccl_ports(instance)
-        return replace(scheme, changes=_unrestricted(instance), is_relaxation=is_relaxation)
-
+    if scheme.name == "ethereal":
+        return _ethereal(instance, scheme)
+    if scheme.is_relaxation:
+        return _spraying(instance, scheme)
     if scheme.name == "pinned":
-        # Routes per target can be loaded into switches, so they are preferred where they exist.
-        is_loadable = instance.topology.kind == "leaf_spine" and _can_list_flows(instance)
-        routes = "per_target" if is_loadable else "per_flow"
-        changes = FREE | {"workload.splitting": "whole", "workload.routes": routes}
-        return replace(
-            scheme, changes=changes, meaning=f"{scheme.meaning}; {PINNING_NEEDS[routes]}"
-        )
-
-    # With `may_hash`, the instance already lets a plan leave targets to ECMP, and needs no change.
-    if scheme.name == "pinned_or_ecmp" and not instance.view.may_hash:
-        if reason := instance.why_not_hashed(instance.view):
-            raise CapabilityError(f"`{scheme.name}` does not apply: {reason}. Use `pinned`.")
-        changes = {"workload.splitting": "whole", "workload.routes": "per_target_or_ecmp"}
-        return replace(scheme, changes=changes)
+        return _pinned(instance, scheme)
+    if scheme.name == "pinned_or_ecmp":
+        return _pinned_or_ecmp(instance, scheme)
     return scheme
+
+
+def _ethereal(instance: FlowSplitting, scheme: Contender) -> Contender:
+    """Let Ethereal split flows and choose their paths, which routes per target cannot express."""
+    if instance.workload.routes == "per_flow":
+        return scheme
+    return replace(scheme, changes=_unrestricted(instance))
+
+
+def _spraying(instance: FlowSplitting, scheme: Contender) -> Contender:
+    """Adapt spraying, which usually is a relaxation: no compared plan can be faster."""
+    if instance.pin:
+        return scheme  # Its changes, `FREE`, keep the paths that the user has fixed.
+
+    # Spraying uses a NIC's ports as NCCL does. A plan that chooses its ports may thus be faster.
+    is_relaxation = _keeps_nccl_ports(instance)
+    return replace(scheme, changes=_unrestricted(instance), is_relaxation=is_relaxation)
+
+
+def _pinned(instance: FlowSplitting, scheme: Contender) -> Contender:
+    """Pin whole flows, if possible by routes per target, since switches can load these."""
+    is_loadable = instance.topology.kind == "leaf_spine" and _can_list_flows(instance)
+    routes = "per_target" if is_loadable else "per_flow"
+    changes = FREE | {"workload.splitting": "whole", "workload.routes": routes}
+    return replace(scheme, changes=changes, meaning=f"{scheme.meaning}; {PINNING_NEEDS[routes]}")
+
+
+def _pinned_or_ecmp(instance: FlowSplitting, scheme: Contender) -> Contender:
+    """Let a plan leave some targets to ECMP."""
+    is_already_allowed = instance.view.may_hash
+    if is_already_allowed:
+        return scheme
+
+    if reason := instance.why_not_hashed(instance.view):
+        raise CapabilityError(f"`{scheme.name}` does not apply: {reason}. Use `pinned`.")
+    changes = {"workload.splitting": "whole", "workload.routes": "per_target_or_ecmp"}
+    return replace(scheme, changes=changes)
 
 
 def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
@@ -116,13 +130,13 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
     workload = instance.workload
 
     # InfiniBand forwards by destination, so it has no hash that queue pairs or hosts could steer.
-    # Tuning also returns `None` if the flows are not hashed, or are too many to sample.
-    hashing = ["ecmp"]
-    if not instance.is_infiniband and tune_queue_pairs(instance) is not None:
-        hashing.append("ecmp_tuned")
-    existing_schemes = list(hashing)
-    if "ethereal" in methods and not instance.is_infiniband:
-        existing_schemes.append("ethereal")
+    can_steer_hash = not instance.is_infiniband
+    ecmp_rows = ["ecmp"]
+    if can_steer_hash and tune_queue_pairs(instance) is not None:
+        ecmp_rows.append("ecmp_tuned")
+    existing_rows = list(ecmp_rows)
+    if can_steer_hash and "ethereal" in methods:
+        existing_rows.append("ethereal")
 
     # Our routes leave some targets to ECMP where that is possible, and otherwise pin all of them.
     can_leave_to_ecmp = not instance.why_not_hashed(instance.view)
@@ -130,52 +144,56 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
 
     # Imported forwarding tables and training jobs always get the fully pinned plan as a row.
     if instance.topology.forwarding is not None:
-        return ["tables", *hashing, "pinned", our_routes, "adaptive"]
+        return ["tables", *ecmp_rows, "pinned", our_routes, "adaptive"]
     if workload.training is not None:
-        return [*existing_schemes, "pinned", our_routes, "adaptive"]
+        return [*existing_rows, "pinned", our_routes, "adaptive"]
 
     if workload.routes == "per_target_or_ecmp":
-        return [*existing_schemes, our_routes, "spraying"]
+        return [*existing_rows, our_routes, "spraying"]
 
-    # Collectives and routes per target on a fabric are compared by scheme and by method.
+    # Collectives and routes per target on a fabric also get a row for each method.
     if instance.view.fabric and (workload.collective or workload.routes == "per_target"):
         if not can_leave_to_ecmp:
-            return [*existing_schemes, "spraying", *methods]
-        return [*existing_schemes, our_routes, "spraying", *methods]
+            return [*existing_rows, "spraying", *methods]
+        return [*existing_rows, our_routes, "spraying", *methods]
 
     # Otherwise the rows are the methods themselves, with tuned ECMP beside ECMP.
     rows = []
     for name in methods:
-        rows += hashing if name == "ecmp" else [name]
+        rows += ecmp_rows if name == "ecmp" else [name]
     return rows
 
 
 def _ecmp(instance: FlowSplitting, scheme: Contender, user_options: Mapping[str, Any]) -> Contender:
-    """Return the scheme `ecmp` or `ecmp_tuned` for an instance.
+    """Return the scheme `ecmp` or `ecmp_tuned` for an instance."""
 
-    The method `ecmp` has two forms of result. Under `per_target_or_ecmp`, it can usually return a
-    plan that only says that all flows are hashed (`ecmp.as_plan`), which is valid for the instance
-    as it is. Otherwise it returns the explicit paths of one random hash. These may violate the
-    instance's restrictions on splitting and routes, so the scheme lifts them.
-    """
-    routes = instance.workload.routes
-    options: dict[str, Any] = {}
-    meaning = scheme.meaning
+    def with_options(options: dict[str, Any], meaning: str) -> Contender:
+        # Explicit paths may violate the instance's restrictions on splitting and routes.
+        needs_changes = _samples_paths(instance, {**user_options, **options})
+        changes = _unrestricted(instance) if needs_changes else {}
+        return replace(scheme, changes=changes, options=options, meaning=meaning)
 
     # An infeasible instance has no times to tune by, so `ecmp_tuned` is then plain ECMP.
     if scheme.name == "ecmp_tuned" and not is_infeasible(instance):
-        options, meaning = _tuned_options(instance, user_options)
-    elif routes == "per_flow" and _keeps_nccl_ports(instance):
-        # The instance already allows a path per flow, and uses the ports as ECMP does.
-        return scheme
-    elif routes == "per_target_or_ecmp":
+        return with_options(*_tuned_options(instance, user_options))
+
+    routes = instance.workload.routes
+    if routes == "per_flow" and _keeps_nccl_ports(instance):
+        return scheme  # The instance already allows all that ECMP does.
+
+    if routes == "per_target_or_ecmp":
         # Unless the user says otherwise, a connection has one queue pair, as is NCCL's default.
         options = {"queue_pairs": user_options.get("queue_pairs", 1)}
-        meaning = "each of NCCL's connections is hashed onto a shortest path"
+        return with_options(options, "each of NCCL's connections is hashed onto a shortest path")
+    return with_options({}, scheme.meaning)
 
-    is_plan = ecmp.as_plan(instance, {**user_options, **options}) is not None
-    changes = {} if is_plan else _unrestricted(instance)
-    return replace(scheme, changes=changes, options=options, meaning=meaning)
+
+def _samples_paths(instance: FlowSplitting, options: Mapping[str, Any]) -> bool:
+    """Return whether the method `ecmp` will return the explicit paths of a random hash.
+
+    Otherwise it returns a plan that only says that all flows are hashed.
+    """
+    return ecmp.as_plan(instance, options) is None
 
 
 def _tuned_options(
@@ -192,8 +210,8 @@ def _tuned_options(
     options: dict[str, Any] = {"queue_pairs": tuning.count}
     if tuning.is_weighted:
         options["weighted"] = True
-    if ecmp.as_plan(instance, {**user_options, **options}) is None:
-        # The method will sample explicit paths. It draws as many random hashes as the tuning did.
+    if _samples_paths(instance, {**user_options, **options}):
+        # The method draws as many random hashes as the tuning did.
         options["draws"] = tuning.times[tuning.count].draws
 
     meaning = f"{tuning.scheme} with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
@@ -207,7 +225,11 @@ def _tuned_options(
 
 
 def _keeps_nccl_ports(instance: FlowSplitting) -> bool:
-    """Return whether our plans use the ports of a NIC as stock NCCL does, without choosing."""
+    """Return whether our plans use the ports of a NIC as stock NCCL does, without choosing.
+
+    A fabric may consist of parallel networks (planes), with a port of each NIC in each. NCCL
+    stripes a flow equally over these ports, whereas a plan may be allowed to choose among them.
+    """
     # `under_nccl` removes the choice of ports, and returns the same object if none is removed.
     return instance.under_nccl is instance
 
@@ -220,6 +242,6 @@ def _can_list_flows(instance: FlowSplitting) -> bool:
 def _unrestricted(instance: FlowSplitting) -> dict[str, Any]:
     """Return the changes that allow any split over paths, but keep NCCL's stripes over planes."""
     if instance.planes and instance.planes.striped:
-        # These are the two further changes by which `under_nccl` removes the choice of ports.
+        # Stock NCCL neither chooses ports nor follows the user's pins.
         return FREE | {"workload.chooses_ports": False, "pin": {}}
     return FREE

@@ -3,26 +3,14 @@
 A *pool* is a cluster of identical nodes, and its speed is a factor on the predicted speed of its
 GPUs. A pipeline runs at the pace of its busiest stage, so a run reveals the speed of the pool that
 is its bottleneck. `loading_plans` proposes one such trial run per pool, and `with_fitted_speeds`
-fits the speeds to the measured runs. The speeds are relative to the fastest pool; an error that all
-runs share is left to `costs.corrections`.
+fits the speeds, relative to the fastest pool, to the measured runs.
 
 A *layout* here is a choice of parallelism degrees and pools. Runs of one layout with different
 layer partitions share that layout's prediction error, so the differences between them weigh most.
-Differences between layouts have a smaller weight and a robust (Cauchy) loss.
-
-Let r be log(measured / predicted) of a plan at the speeds s, let m be the mean of r in a layout,
-and M the median of r over the plans that use several pools. The fit minimises
-
-      sum over plans     ((r - m) / NOISE)^2
-    + sum over layouts   log(1 + ((m - M) / LAYOUT_ERROR)^2)
-    + sum over pools     (log(s / lowest s) / SPEED_SPREAD)^2.
-
-Each measured run has a record, `measured_on`, with the time that was predicted for it. The fitted
-speeds are stored in that record too.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from statistics import median
 from typing import Any
 
@@ -53,11 +41,13 @@ from planner.solvers.heterogeneous_training.search.layouts.narrowing import (
 from planner.solvers.heterogeneous_training.search.layouts.parameters import ALONE_STEPS
 
 OVERLOAD = 1.45
-"""A pool's trial is the best plan if the other pools were this much slower than predicted."""
+"""To overload one pool, a trial is planned as if the others were this many times slower."""
 LAYOUT_ERROR = 0.05
 """Assumed standard deviation of log(measured / predicted) between layouts."""
 SPEED_SPREAD = 0.5
 """Assumed standard deviation of the logarithm of a pool's speed."""
+SPEED_RANGE = (0.1, 10)
+"""Limits on the speeds during the fit."""
 PROBE_SPEEDUP = 1.1
 MIN_RESPONSE = 1.04
 """A pool's speed is known if raising it by `PROBE_SPEEDUP` speeds up some run by this factor."""
@@ -93,20 +83,23 @@ def loading_plans(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterat
 def with_fitted_speeds(instance: HeterogeneousTraining) -> list[dict[str, Any]]:
     """Return the instance's measurements as JSON data, with the fitted speeds in `measured_on`.
 
-    The fit starts from the uncorrected predictions, so it replaces an earlier fit. A run whose
-    prediction has changed since it was recorded takes no part, and is returned unchanged.
+    A run's record `measured_on` holds the time that was predicted for it. If that prediction has
+    changed since, the run takes no part, and is returned unchanged. The fit starts from the
+    uncorrected predictions, so it replaces an earlier fit.
     """
     view = instance.view.uncorrected
     without_measurements = varied(instance, measurements=(), training=view.training)
 
-    fitted_records = []  # The `measured_on` of each run that takes part.
+    # Group the times of the runs that take part by layout and plan, and note their records.
+    fitted_records = []
     layouts: dict[object, Timings] = defaultdict(lambda: defaultdict(list))
     if len(view.clusters) > 1:
         for trial in instance.view.corrections.timed:
             plan = trial.plan
             predicted = evaluate(without_measurements, plan).objective.value or 0
             if trial.is_current(predicted):
-                fitted_records.append(trial.on)
+                measured_on = trial.on
+                fitted_records.append(measured_on)
                 layout = Degrees.of(plan), frozenset(plan.clusters)
                 layouts[layout][plan].append(trial.seconds)
 
@@ -131,6 +124,15 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
     """Return each pool's speed relative to the fastest, and the pools whose speed no run reveals.
 
     Both are empty if the runs cannot determine the speeds, or if speeds do not explain the runs.
+
+    The *error* of a plan is log(measured time / time predicted at the speeds). The fit minimises
+    the sum of three kinds of term:
+
+    1. For each plan, ((its error - mean error of its layout) / NOISE)^2.
+    2. For each layout, the robust Cauchy loss log(1 + d^2). Here d is its mean error less the
+       median error of all plans that span pools, over `LAYOUT_ERROR`.
+    3. For each pool, (log(its speed / lowest speed) / SPEED_SPREAD)^2. Without evidence from the
+       runs, a pool is thus taken to be as slow as the slowest.
     """
     plans = [plan for timings in layouts for plan in timings]
     layout_of = np.array([index for index, timings in enumerate(layouts) for _ in timings], int)
@@ -145,55 +147,63 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
     pools = sorted({pool for plan in plans if len(plan.clusters) > 1 for pool in plan.clusters})
     measured = np.array([median(times) for timings in layouts for times in timings.values()])
 
-    def log_ratios(speeds: FloatArray) -> FloatArray:
-        """Return log(measured / predicted) of each plan, with the pools at these speeds."""
+    def errors_at(speeds: FloatArray) -> FloatArray:
+        """Return the error of each plan, with the pools at these speeds."""
         scaled = _view_at(view, dict(zip(pools, speeds.tolist(), strict=True)))
         return np.asarray(np.log(measured / [Iteration(scaled, plan).time for plan in plans]))
 
     def residuals(speeds: FloatArray) -> FloatArray:
-        """Return the terms whose squares are minimised, beginning with one for each plan."""
-        ratios = log_ratios(speeds / speeds.max())
-        layout_means = np.bincount(layout_of, ratios) / plans_per_layout
-        within_layouts = (ratios - layout_means[layout_of]) / NOISE
+        """Return the values whose squares are the terms 1, 2 and 3, in that order."""
+        errors = errors_at(speeds / speeds.max())
+        layout_means = np.bincount(layout_of, errors) / plans_per_layout
+        within_layouts = (errors - layout_means[layout_of]) / NOISE
 
-        # The square of this term is the Cauchy loss log(1 + deviation^2).
-        deviations = (layout_means - np.median(ratios[spans_pools])) / LAYOUT_ERROR
+        deviations = (layout_means - np.median(errors[spans_pools])) / LAYOUT_ERROR
         between_layouts = np.sign(deviations) * np.sqrt(np.log1p(deviations**2))
 
-        # Without evidence from the runs, a pool is taken to be as slow as the slowest.
         prior = np.log(speeds / speeds.min()) / SPEED_SPREAD
 
-        # The other terms depend only on ratios of speeds, so this one fixes their common scale.
+        # These terms depend only on ratios of speeds, so one more fixes their common scale.
         scale = np.log(speeds).mean()
         return np.concatenate([within_layouts, between_layouts, prior, [scale]])
 
     # Each evaluation simulates all plans, so the tolerances are coarse; they are tuning values.
     start = np.ones(len(pools))
-    fit = least_squares(residuals, start, bounds=(0.1, 10), diff_step=0.01, xtol=2e-3, max_nfev=12)
+    fit = least_squares(
+        residuals, start, bounds=SPEED_RANGE, diff_step=0.01, xtol=2e-3, max_nfev=12
+    )
     speeds = fit.x / fit.x.max()
-    ratios = log_ratios(speeds)
+    errors = errors_at(speeds)
 
     # Speeds do not explain the runs if the link between the pools seems slower than described, or
     # if a run still differs from the others of its layout by more than noise.
-    plan_residuals = fit.fun[: len(plans)]  # (r - m) / NOISE
+    plan_residuals = fit.fun[: len(plans)]
     largest_misfit = NOISE * np.abs(plan_residuals).max()
-    if _suggests_slow_link(ratios, spans_pools) or largest_misfit > LARGEST_NOISE:
+    if _suggests_slow_link(errors, spans_pools) or largest_misfit > LARGEST_NOISE:
         return {}, ()
 
-    # Speed up one pool at a time: if no run responds, that pool was never the bottleneck.
-    probes = np.where(np.eye(len(pools)), PROBE_SPEEDUP * speeds, speeds)  # [probed pool, pool]
-    # A shorter prediction raises r, so a response is the largest speed-up of any plan.
-    responses = np.exp([(log_ratios(probe) - ratios).max() for probe in probes])
-    is_known = responses >= MIN_RESPONSE
+    is_known = _is_bottleneck(speeds, errors, errors_at)
     unknown = tuple(pools[index] for index in np.flatnonzero(~is_known))
     return dict(zip(pools, speeds.round(3).tolist(), strict=True)), unknown
 
 
-def _suggests_slow_link(log_ratios: FloatArray, spans_pools: BoolArray) -> bool:
-    """Return whether runs across pools exceed their predictions far more than runs within one."""
-    ratio_within = SLOWEST_UNTUNED  # The usual worst case, if no run stays within a pool.
-    if not spans_pools.all():
-        ratio_within = np.exp(np.median(log_ratios[~spans_pools]))
+def _is_bottleneck(
+    speeds: FloatArray, errors: FloatArray, errors_at: Callable[[FloatArray], FloatArray]
+) -> BoolArray:
+    """Return for each pool whether speeding it up alone would make some measured plan faster."""
+    # Row i has the speeds of all pools, with only pool i sped up.
+    probes = np.where(np.eye(len(speeds)), PROBE_SPEEDUP * speeds, speeds)
 
-    ratio_across = np.exp(np.median(log_ratios[spans_pools]))
-    return bool(ratio_across > SLOW_LINK * ratio_within)
+    # If a plan's predicted time falls by some factor, its error rises by the logarithm of that.
+    largest_speedup = np.exp([(errors_at(probe) - errors).max() for probe in probes])
+    return np.asarray(largest_speedup >= MIN_RESPONSE)
+
+
+def _suggests_slow_link(errors: FloatArray, spans_pools: BoolArray) -> bool:
+    """Return whether runs across pools exceed their predictions far more than runs within one."""
+    slowdown_within = SLOWEST_UNTUNED  # The usual worst case, if no run stays within a pool.
+    if not spans_pools.all():
+        slowdown_within = np.exp(np.median(errors[~spans_pools]))
+
+    slowdown_across = np.exp(np.median(errors[spans_pools]))
+    return bool(slowdown_across > SLOW_LINK * slowdown_within)

@@ -7,32 +7,15 @@ placement of a stage affects its costs in two ways:
   formulas with the fastest rings that the stage could have.
 - The stage sends to its neighbours. `BestCaseModel.boundary_times` gives the fastest such sends.
 
-What is fastest depends on the kind of stage:
-
-- A `PURE` stage lies in one cluster.
-- A `MIXED` stage has replicas in several clusters. It costs at least as much as its replicas in any
-  one of them, given the fastest rings that leave that cluster.
-- A `SHARING` stage is mixed, and has a neighbour with the same mix in the same NVLink domain. Only
-  then can a mixed stage send over NVLink, but the two stages share the domain's NICs.
-
-The replicas of a stage may also be *spread* round-robin over the nodes of its cluster. Such a stage
-costs at least as much as a pure one, but its sends may be faster.
-
-Besides the kind of stage and the cluster, the arrays of costs have three axes:
-
-- `variant`: the choices that each stage makes for itself, which are TP degree and recomputation.
-- `part`: the parts of the model, which are each kind of layer, the embedding and the output layer.
-- `family`: combinations of parallelism degrees. One call evaluates many of them, provided that they
-  have the same `Style`, that is, the same non-numerical choices such as the sharding.
-
-The imported `Part` has nothing to do with the axis `part`. It is a range of GPUs in one cluster,
-and a `Place` lists the ranges that a stage occupies.
+What is fastest depends on the kind of stage: it may lie in one cluster, or span several. One call
+evaluates many *families*, which are combinations of parallelism degrees. They must have the same
+`Style`, that is, the same non-numerical choices such as the sharding.
 """
 
 import functools
 from collections.abc import Callable, Sequence
 from itertools import product
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -42,7 +25,8 @@ from planner.models.costs.parts import ModelCosts, Ring
 from planner.models.heterogeneous_training.costs.degrees import block_gpus
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
-from planner.models.heterogeneous_training.costs.places import Part, Place
+from planner.models.heterogeneous_training.costs.places import Part as GpuRange
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.search_space.families import (
     Families,
     Style,
@@ -52,7 +36,14 @@ from planner.models.heterogeneous_training.search_space.families import (
 from planner.models.heterogeneous_training.view import View
 
 PURE, MIXED, SHARING = range(3)
-"""The kinds of stage."""
+"""The kinds of stage.
+
+- A `PURE` stage lies in one cluster.
+- A `MIXED` stage has replicas in several clusters. It costs at least as much as its replicas in any
+  one of them, given the fastest rings that leave that cluster.
+- A `SHARING` stage is mixed, and has a neighbour with the same mix in the same NVLink domain. Only
+  then can a mixed stage send over NVLink, but the two stages share the domain's NICs.
+"""
 NEVER = 1e30
 """Seconds of a transfer without a fabric; finite, so that it can be multiplied by zero."""
 
@@ -64,6 +55,9 @@ The first pair reduces within a shard group, which is all replicas unless the sh
 
 class BestCaseCosts(NamedTuple):
     """Seconds and bytes per GPU, as `[kind of stage, cluster, variant, part, family]`.
+
+    A `variant` is what each stage chooses for itself: its TP degree and recomputation. The parts of
+    the model are each kind of layer, the embedding and the output layer.
 
     The fields from `free_memory` on belong to the whole stage, and have no `part` axis.
     """
@@ -98,8 +92,9 @@ class BoundaryTimes(NamedTuple):
     outer: FloatArray
     """From a pure stage to one with GPUs in another cluster."""
     mixed: FloatArray
+    """From a `MIXED` stage."""
     sharing: FloatArray
-    """From a `MIXED` stage, and from a `SHARING` stage."""
+    """From a `SHARING` stage."""
     outer_busy: FloatArray
     """The part of `outer` for which the transfer occupies the link."""
     nic: FloatArray
@@ -117,13 +112,16 @@ class _RingShape(NamedTuple):
 
 
 def _map_distinct_pairs(
-    function: Callable[[int, int], Sequence[float]], a: IntArray, b: IntArray
+    function: Callable[[int, int], Sequence[Any]], a: IntArray, b: IntArray
 ) -> FloatArray:
-    """Return `function(a[i], b[i])` as `[value, i]`, calling it once for each distinct pair."""
+    """Return the array of `function(a[i], b[i])`, calling it once for each distinct pair.
+
+    The axes are reversed: if `function` returns nested lists `[x, y]`, the result is `[y, x, i]`.
+    """
     # Each pair is packed into one integer, with `a` in the upper 32 bits.
     keys, inverse = np.unique(a << 32 | b, return_inverse=True)
     values = [function(key >> 32, key & 0xFFFFFFFF) for key in keys.tolist()]
-    return np.asarray(np.array(values).T[:, inverse])
+    return np.asarray(np.array(values)[inverse.ravel()].T)
 
 
 def _stack_rings(*rings: Ring) -> Ring:
@@ -155,13 +153,14 @@ class BestCaseModel:
     ----------
     clusters
         The indices of the clusters that have nodes, the fastest first. The `cluster` axis of all
-        arrays has this order, and a cluster's place in it is its `rank`.
+        arrays has this order, and a cluster's index on that axis is called its `row`.
     gpus
         The number of GPUs that a plan can use in each of `clusters`.
     may_mix
         Whether there can be mixed stages.
     covers_spread
-        Whether the transfer times also hold for stages that are spread over nodes.
+        Whether the transfer times also hold for *spread* stages, whose replicas go round-robin to
+        the nodes of their cluster. Such a stage is no cheaper than a pure one, except in its sends.
     """
 
     def __init__(self, view: View, *, covers_spread: bool = False) -> None:
@@ -187,50 +186,40 @@ class BestCaseModel:
         mixed_kinds = [MIXED, SHARING] if self.may_mix else []
         costs = self._zero_costs(1 + len(mixed_kinds), len(layouts), len(families.data))
 
-        # Under HSDP a shard group stays in one cluster, and only the rings of its copies cross.
-        crossing_rings = _COPY_RINGS if style.is_hybrid else _SHARD_RINGS
-
         for variant, layout in enumerate(layouts):
             is_supported = is_runnable(self.view, layout)
             shapes = _ring_shapes(layout)
-            ring_tables = [self._pure_ring_table(shape) for shape in shapes]
+            ring_tables = [
+                _map_distinct_pairs(self._cached_pure_rings, shape.stride, shape.members)
+                for shape in shapes
+            ]
 
-            for rank, cluster in enumerate(self.clusters):
+            for row, cluster in enumerate(self.clusters):
                 can_run = is_supported & self.view.prices.can_run(cluster, layout)
 
-                # A pure stage needs enough GPUs, and a fabric for each of its rings.
-                is_possible = can_run & (layout.stage_gpus <= self.gpus[rank])
-                rings = []
-                for table in ring_tables:
-                    latency, per_byte, uses_nics, has_fabric = table[rank]
-                    rings.append(Ring(latency, per_byte, uses_nics > 0))
-                    is_possible &= has_fabric > 0
-                rings += [Ring()] * (len(Rings._fields) - len(rings))  # Absent rings are free.
-                costs.is_possible[PURE, rank, variant] = is_possible
-                rings_by_kind = [Rings(*rings)]
+                pure_rings, can_be_pure = self._pure_stage(row, layout, ring_tables)
+                costs.is_possible[PURE, row, variant] = can_run & can_be_pure
+                rings_by_kind = [pure_rings]
 
-                # A mixed stage has the same rings, except that those which cross between clusters
-                # are replaced.
                 for kind in mixed_kinds:
                     stages_in_domain = 2 if kind == SHARING else 1
-                    rings[crossing_rings] = [
-                        self._mixed_ring(cluster, shape, stages_in_domain)
-                        for shape in shapes[crossing_rings]
-                    ]
+                    rings_by_kind.append(
+                        self._mixed_rings(cluster, style, shapes, pure_rings, stages_in_domain)
+                    )
                     can_mix = self._can_mix(cluster, layout, stages_in_domain)
-                    costs.is_possible[kind, rank, variant] = can_run & can_mix
-                    rings_by_kind.append(Rings(*rings))
+                    costs.is_possible[kind, row, variant] = can_run & can_mix
 
                 # The kinds of stage differ only in their rings, so one call evaluates them all. For
                 # it, each field of `Rings` is stacked over the kinds.
                 stacked_rings = Rings._make(map(_stack_rings, *rings_by_kind))
-                self._fill(costs, rank, variant, layout, stacked_rings)
+                self._fill(costs, row, variant, layout, stacked_rings)
         return costs
 
     def _zero_costs(self, kind_count: int, variant_count: int, family_count: int) -> BestCaseCosts:
         """Return arrays of zeros for `costs` to fill."""
         shape = kind_count, len(self.clusters), variant_count
-        part_count = len(np.bincount(self.view.prices.kinds)) + len((EMBEDDING, OUTPUT))
+        layer_kind_count = len(np.bincount(self.view.prices.kinds))
+        part_count = layer_kind_count + len((EMBEDDING, OUTPUT))
 
         # Five fields have a `part` axis, and five belong to the whole stage.
         per_part = np.zeros((5, *shape, part_count, family_count))
@@ -239,12 +228,12 @@ class BestCaseModel:
         return costs._replace(is_possible=np.zeros((*shape, family_count), bool))
 
     def _fill(
-        self, best_case: BestCaseCosts, rank: int, variant: int, layout: Layout, rings: Rings
+        self, best_case: BestCaseCosts, row: int, variant: int, layout: Layout, rings: Rings
     ) -> None:
         """Write the costs of one cluster and one variant into `best_case`, for all stage kinds."""
-        cluster = self.clusters[rank]
+        cluster = self.clusters[row]
         costs: ModelCosts = self.view.prices.costs(cluster, layout, rings)
-        entry = slice(None), rank, variant
+        entry = slice(None), row, variant
 
         for part_index, part in enumerate([*costs.layers, costs.embedding, costs.output]):
             best_case.forward[*entry, part_index] = part.forward
@@ -269,31 +258,58 @@ class BestCaseModel:
         has_fabric = self.view.network.mixed_rate(cluster, 1) > 0
         return np.asarray(has_fabric & has_gpus & (block < layout.stage_gpus))
 
-    def _pure_ring_table(self, shape: _RingShape) -> FloatArray:
-        """Return the ring of a pure stage, as `[cluster, value, family]`.
+    def _pure_stage(
+        self, row: int, layout: Layout, ring_tables: list[FloatArray]
+    ) -> tuple[Rings, BoolArray]:
+        """Return the rings of a pure stage, and whether its cluster has the GPUs and fabrics.
 
-        The four values are the ring's latency, its seconds per byte, whether it uses NICs, and
-        whether it has a fabric at all. The last two are stored as 0 or 1.
+        `ring_tables` has the values of `_pure_rings` for each ring, as `[value, cluster, family]`.
         """
-        values = _map_distinct_pairs(self._cached_pure_rings, shape.stride, shape.members)
-        return values.reshape(len(self.clusters), 4, -1)
+        is_possible: BoolArray = np.asarray(layout.stage_gpus <= self.gpus[row])
+        rings = []
+        for table in ring_tables:
+            latency, per_byte, uses_nics, has_fabric = table[:, row]
+            rings.append(Ring(latency, per_byte, uses_nics > 0))
+            is_possible = is_possible & (has_fabric > 0)
 
-    def _pure_rings(self, stride: int, members: int) -> list[float]:
-        """Return one family's column of `_pure_ring_table`, as a flat list.
+        rings += [Ring()] * (len(Rings._fields) - len(rings))  # Absent rings are free.
+        return Rings(*rings), is_possible
 
-        The ring is placed on the first GPUs of each cluster.
+    def _pure_rings(self, stride: int, members: int) -> list[list[float]]:
+        """Return four values for a ring on the first GPUs of each cluster.
+
+        They are its latency, its seconds per byte, whether it uses NICs, and whether it has a
+        fabric at all.
         """
-        values: list[float] = []
+        by_cluster: list[list[float]] = []
         for cluster in self.clusters:
-            place = Place(stride, (Part(cluster, first=0, replicas=members),))
+            place = Place(stride, (GpuRange(cluster, first=0, replicas=members),))
             ring = self.view.prices.gradient_ring(place)
             if ring is None:
-                values += [0, 0, False, False]
+                by_cluster.append([0, 0, False, False])
             else:
-                values += [ring.latency, ring.per_byte, ring.fabric != INSIDE, True]
-        return values
+                by_cluster.append([ring.latency, ring.per_byte, ring.fabric != INSIDE, True])
+        return by_cluster
 
-    def _mixed_ring(self, cluster: int, shape: _RingShape, stages_in_domain: int) -> Ring:
+    def _mixed_rings(
+        self,
+        cluster: int,
+        style: Style,
+        shapes: list[_RingShape],
+        pure_rings: Rings,
+        stages_in_domain: int,
+    ) -> Rings:
+        """Return the rings of a mixed stage: as `pure_rings`, except those that cross clusters."""
+        # Under HSDP a shard group stays in one cluster, and only the rings of its copies cross.
+        crossing = _COPY_RINGS if style.is_hybrid else _SHARD_RINGS
+
+        rings = list(pure_rings)
+        rings[crossing] = [
+            self._crossing_ring(cluster, shape, stages_in_domain) for shape in shapes[crossing]
+        ]
+        return Rings(*rings)
+
+    def _crossing_ring(self, cluster: int, shape: _RingShape, stages_in_domain: int) -> Ring:
         """Return a lower bound on the costs of any ring through this cluster and another."""
         rate = self.view.network.mixed_rate(cluster, shape.stride, stages_in_domain)
         rate = np.maximum(rate, 1.0)  # It is 0 without a fabric, which `_can_mix` excludes.
@@ -321,19 +337,11 @@ class BestCaseModel:
         shares_domain = (2 * families.stage_gpus <= domain_gpus) | self.covers_spread
         inner = np.where(shares_domain, np.minimum(in_domain, over_nics), over_nics)
 
-        # A boundary takes as long as its slowest replica, and a mixed stage that is not `SHARING`
-        # has some replica that sends over NICs. If the neighbour has the same mix, that send stays
-        # within the cluster. Otherwise some replica sends between two clusters, which may be any
-        # two, so the minimum is over all clusters.
-        mixed = np.minimum(in_cluster, outer.min(axis=0))
-
-        # With interleaving, `busy` assumes that two boundaries share the link between clusters. The
-        # embedding exchange follows the last pass, and so has that link to itself.
-        exchanged_bytes = self.view.prices.exchanged_bytes
-        unshared_busy = busy
-        if is_interleaved and exchanged_bytes:
-            unshared_busy, _, _ = self._send_table(families, is_interleaved=False)
-        _, in_cluster_unshared, outer_unshared = unshared_busy
+        # A boundary takes as long as its slowest replica, and some replica of a `MIXED` stage sends
+        # over NICs. It sends within the cluster if the neighbour has the same mix, and otherwise
+        # between two clusters, which may be any two.
+        between_any_clusters = outer.min(axis=0)
+        mixed = np.minimum(in_cluster, between_any_clusters)
 
         return BoundaryTimes(
             inner=inner,
@@ -343,20 +351,32 @@ class BestCaseModel:
             outer_busy=sent * outer_busy,
             nic=over_nics,
             nic_busy=sent * np.minimum(in_cluster_busy, outer_busy),
-            exchange=exchanged_bytes * np.minimum(in_cluster_unshared, outer_unshared),
+            exchange=self._exchange_time(families, busy, is_interleaved),
         )
+
+    def _exchange_time(
+        self, families: Families, busy: FloatArray, is_interleaved: bool
+    ) -> FloatArray:
+        """Return the time of a tied embedding's all-reduce over NICs, given the sends' `busy`."""
+        exchanged_bytes = self.view.prices.exchanged_bytes
+        if is_interleaved and exchanged_bytes:
+            # Interleaved boundaries share the link between clusters. The exchange follows the last
+            # pass, and so has that link to itself, as a boundary of a plain pipeline has.
+            busy, _, _ = self._send_table(families, is_interleaved=False)
+
+        _, in_cluster_busy, outer_busy = busy
+        return np.asarray(exchanged_bytes * np.minimum(in_cluster_busy, outer_busy))
 
     def _send_table(self, families: Families, is_interleaved: bool) -> FloatArray:
         """Return `_best_sends` for every family, as `[coefficient, distance, cluster, family]`."""
         best_sends = functools.partial(self._cached_best_sends, is_interleaved)
-        table = _map_distinct_pairs(best_sends, families.tensor, families.data * families.context)
+        replicas = families.data * families.context
+        return _map_distinct_pairs(best_sends, families.tensor, replicas)
 
-        # Restore the axes `[cluster, distance, coefficient]` of the flat lists, and reverse them.
-        by_cluster = table.reshape(len(self.clusters), 3, 3, -1)
-        return by_cluster.transpose(2, 1, 0, 3)
-
-    def _best_sends(self, is_interleaved: bool, tensor: int, replicas: int) -> list[float]:
-        """Return the costs of the fastest sends, flattened from `[cluster, distance, coefficient]`.
+    def _best_sends(
+        self, is_interleaved: bool, tensor: int, replicas: int
+    ) -> list[list[list[float]]]:
+        """Return the costs of the fastest sends, as `[cluster, distance, coefficient]`.
 
         The distances are: within an NVLink domain, within the cluster, and out of the cluster. The
         coefficients are `busy` and `handling` in seconds per byte, and `latency` in seconds.
@@ -378,7 +398,7 @@ class BestCaseModel:
 
         def stage(cluster: int, first_gpu: int, replica_count: int) -> Place:
             """Return a stage on consecutive GPUs of one cluster."""
-            return Place(tensor, (Part(cluster, first_gpu, replica_count),))
+            return Place(tensor, (GpuRange(cluster, first_gpu, replica_count),))
 
         def border_stages(cluster: int) -> list[Place]:
             """Return the stages of a cluster that may send fastest to another cluster."""
@@ -387,7 +407,7 @@ class BestCaseModel:
                 return [place, place._replace(spread=tensor)]
             return [place]
 
-        values: list[float] = []
+        by_cluster = []
         for cluster in self.clusters:
             in_next_domain = stage(cluster, network.width[cluster], replicas)
             elsewhere: list[Place] = []
@@ -396,9 +416,10 @@ class BestCaseModel:
                     elsewhere += border_stages(other)
 
             # Within a domain: from one replica to the GPUs right after it.
-            values += fastest([stage(cluster, 0, 1)], [stage(cluster, tensor, 1)])
+            in_domain = fastest([stage(cluster, 0, 1)], [stage(cluster, tensor, 1)])
             # Within the cluster: from a whole stage to one that starts in the next domain.
-            values += fastest([stage(cluster, 0, replicas)], [in_next_domain])
+            in_cluster = fastest([stage(cluster, 0, replicas)], [in_next_domain])
             # Out of the cluster: to whichever other cluster is fastest to reach.
-            values += fastest(border_stages(cluster), elsewhere)
-        return values
+            outer = fastest(border_stages(cluster), elsewhere)
+            by_cluster.append([in_domain, in_cluster, outer])
+        return by_cluster

@@ -1,34 +1,21 @@
 """Lagrangian relaxation of the assignment of pipeline stages to slots of GPUs.
 
-`period` limits the number of layers that a stage can hold within a given time. This module decides
-whether any assignment of the stages to GPUs could then hold all layers of the model.
+Given a limit on the layers that a stage can hold in each *slot* (GPUs for one stage),
+`covers_model` tests whether any assignment of the stages to slots could hold the whole model.
 
-The GPUs of each cluster are divided into *slots*, each large enough for one stage. A stage earns a
-profit, such as the number of layers that it can hold. The profit depends on the stage's slot, on
-its *variant* (TP degree and recomputation), and on where it lies in the pipeline. To keep the
-arrays small, a run of consecutive stages is treated alike, as one *position*.
-
-No slot can serve two stages. This constraint is relaxed by charging any multiplier u >= 0 for each
-slot. Every stage then takes the slot with its best profit less u, whatever the others take. A real
-assignment pays for each slot at most once, so (Geoffrion 1974)
+Call the layers that a stage holds its profit. No slot can serve two stages, but this constraint is
+relaxed by charging a multiplier u >= 0 for each slot. Every stage then takes the slot with its best
+profit less u. A real assignment pays for each slot at most once, so (Geoffrion 1974)
 
     total profit <= sum over slots of u + sum over stages of max over slots of (profit - u).
 
 For example, take three stages, one slot for 8 layers and five slots for 3. With u = 5 on the first
-slot and 0 on the others, the bound is 5 + 3 x 3 = 14 layers. If the bound is less than the model's
-layers, the configuration has no plan.
+slot and 0 on the others, the bound is 5 + 3 x 3 = 14 layers, so a model of 15 layers has no plan.
 
-A stage is *pure* if it lies in one cluster, and *mixed* if its replicas span several. There are
-three types of slot:
-
-- `INNER`: for a pure stage whose neighbours may be in the same cluster.
-- `EDGE`: for a pure stage next to another cluster. A cluster has at most two edge slots, and none
-  if it could hold the whole pipeline.
-- `MIXED_SLOT`: for a mixed stage, from the GPUs that the pure slots leave over. Arrays of costs
-  have two entries for it: without and with a neighbour in the same NVLink domain.
-
-Many configurations are treated at once. Unless noted, arrays are `[type of slot, cluster, variant,
-position, configuration]`, or broadcast to that. The clusters are sorted from fastest to slowest.
+Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`, or broadcast
+to that. Clusters are sorted from fastest to slowest. A *variant* is a stage's TP degree and
+recomputation, a *position* is a run of consecutive stages that are treated alike, and a
+*configuration* is a choice of parallelism degrees.
 """
 
 from collections.abc import Callable, Iterator
@@ -40,7 +27,13 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 
 INNER, EDGE, MIXED_SLOT = range(3)
-"""The types of slot."""
+"""The types of slot. A stage is *pure* if it lies in one cluster, and *mixed* if it spans several.
+
+- `INNER` is for a pure stage whose neighbours may be in the same cluster.
+- `EDGE` is for a pure stage next to another cluster. A cluster has at most two edge slots, and none
+  if it could hold the whole pipeline.
+- `MIXED_SLOT` is for a mixed stage, and consists of GPUs that the pure slots leave over.
+"""
 
 _CHOICE_AXES = (0, 1, 2)
 """The axes over which a stage chooses: type of slot, cluster and variant."""
@@ -51,9 +44,8 @@ _SLACK = 1e-9
 _UNUSABLE = -1e7
 """The profit of a forbidden assignment: below any real one, in layers or seconds."""
 _SHORTAGE_PROFIT = _UNUSABLE / 2
-"""The marginal profit if there are too few usable slots. Each usable slot then gets a huge
-multiplier, which makes the bound hugely negative. The half keeps the profit of such a slot, less
-its multiplier, above `_UNUSABLE`."""
+"""Stands for the profit of a missing slot, if there are fewer usable slots than stages. It is above
+`_UNUSABLE`, so that stages still prefer a usable slot to a forbidden one."""
 
 
 @dataclass(frozen=True)
@@ -78,7 +70,8 @@ class _Arrays:
 class LayerWeighting(_Arrays):
     """A weight for each kind of layer, and the minimum costs per unit of weight.
 
-    Each weighting gives a surrogate constraint: the stages must hold the model's total weight.
+    Where layers differ, counting them is too coarse. If a dense layer weighs 1 and an MoE layer 3,
+    say, the stages must be able to hold a total weight of 14 for 2 dense and 4 MoE layers.
     """
 
     model_weight: FloatArray
@@ -106,9 +99,6 @@ class Relaxation(_Arrays):
     Types of slot that an instance cannot have are left out. A stage's *load* is its time per
     micro-batch, and its *work* is the forward and backward part of that. The *round trip* R is the
     sum of all loads.
-
-    This module uses the weightings, the slots, `stage_counts`, `min_layers`, `fixed_load` and
-    `layers_work`. The other times are coefficients with which `period` limits each stage's layers.
     """
 
     stages: IntArray
@@ -134,6 +124,11 @@ class Relaxation(_Arrays):
 
     fixed_load: FloatArray
     """The load of a stage without layers."""
+    layers_work: FloatArray
+    """The work of all layers, each on its fastest slot."""
+
+    # This module only carries the remaining fields. The caller derives the limits on each stage's
+    # layers from them.
     transfers: FloatArray
     """The part of `fixed_load` for which the stage waits at its boundaries."""
     fixed_closing: FloatArray
@@ -143,10 +138,8 @@ class Relaxation(_Arrays):
     sending_time: FloatArray
     """Minimum time until the first stage ends its passes, at the pace of the slowest boundary."""
 
-    layers_work: FloatArray
-    """The work of all layers, each on its fastest slot."""
     min_round_trip: FloatArray
-    """A lower bound on the round trip R, which is the sum of all loads."""
+    """A lower bound on the round trip R."""
     round_trips: FloatArray
     periods: FloatArray
     """Plain 1F1B takes at least `round_trips` times R plus `periods` times the largest load."""
@@ -159,11 +152,11 @@ class Relaxation(_Arrays):
     output_work: FloatArray
     """Minimum work of the output layer and the loss."""
     lead_share: FloatArray
-    """The first chunks of stages whose loads add up to P take at least this share of P/v."""
     lead_deficit: FloatArray
-    """They also take at least P/v less this time. Both limits allow for unequal layers."""
+    """If some stages have the total load P, equal chunks would take P/v for the first chunk of
+    each. Unequal ones take at least `lead_share` P/v, and at least P/v - `lead_deficit`."""
     empty_chunk: FloatArray
-    """The further time that they save if the model's first chunk holds only the embedding."""
+    """The time that the model's first chunk saves if it holds only the embedding."""
 
 
 class _Assignment(NamedTuple):
@@ -203,8 +196,8 @@ def _forbid_clusters_without_exit(
 ) -> None:
     """Clear `is_usable` for the pure stages of each cluster that a pipeline could not leave.
 
-    If a cluster with edge slots has any pure stage, one of them is on an edge. So an edge must be
-    usable with some variant and at some position.
+    A cluster with edge slots cannot hold the whole pipeline. So if it has pure stages, one of them
+    is next to another cluster, and needs an edge slot that is usable.
     """
     # These arrays are `[cluster, configuration]`.
     has_usable_edge = is_usable[EDGE].any(axis=(1, 2))
@@ -237,26 +230,13 @@ def round_trip_bound(
 ) -> FloatArray:
     """Return a lower bound on the round trip R, if no stage holds more weight than `limit`.
 
-    A stage that holds the weight w adds `excess` w + `fixed_load` to `layers_work`. The w add up to
-    the model's weight W. Dualising that constraint with any `reward` per unit of weight gives
-
-        R >= layers_work + reward W - max of the sum over stages of (reward - excess) w - fixed_load
-
-    The maximum is over the assignments of stages to slots, and `_max_profit` bounds it.
+    1. A stage that holds the weight w adds `excess` w + `fixed_load` to `layers_work`.
+    2. The w add up to the model's weight W, so adding reward x (W - sum of w) changes nothing,
+       whatever the `reward` is.
+    3. Call (reward - excess) w - fixed_load the profit of a stage. Then
+       R = layers_work + reward W - total profit, and `_max_profit` bounds the total profit.
     """
-    # The weight that a slot can hold, and its excess work per unit of weight, at their best over
-    # positions and variants. Both become `[type of slot, cluster, configuration]`.
-    stage_capacity = np.maximum(limit.max(axis=_POSITION_AXIS), 0)
-    slot_capacity = (stage_capacity / relaxation.slots_per_stage).max(axis=_VARIANT_AXIS)
-    slot_capacity = _merge_mixed(slot_capacity, np.max)
-    slot_excess = _merge_mixed(weighting.excess.min(axis=(_VARIANT_AXIS, _POSITION_AXIS)), np.min)
-
-    # To choose the reward, fill the slots in ascending order of excess until they hold the model.
-    # The reward is the excess of the last slot that this takes.
-    order = np.argsort(slot_excess.reshape(-1, len(relaxation.stages)), axis=0)
-    cumulative_capacity = _in_order(slot_capacity * relaxation.slots, order).cumsum(axis=0)
-    is_enough = cumulative_capacity >= weighting.model_weight - _SLACK
-    reward = _at_marginal_slot(slot_excess, order, is_enough)
+    reward = _marginal_excess(relaxation, weighting, limit)
 
     # A stage takes all the weight that it can if that pays, and otherwise as little as it may.
     min_weight = weighting.min_weight * relaxation.min_layers
@@ -264,6 +244,23 @@ def round_trip_bound(
     profit = (reward - weighting.excess) * weight - relaxation.fixed_load
     max_profit = _max_profit(relaxation, np.where(limit > _UNUSABLE, profit, _UNUSABLE))
     return np.asarray(relaxation.layers_work + reward * weighting.model_weight - max_profit)
+
+
+def _marginal_excess(
+    relaxation: Relaxation, weighting: LayerWeighting, limit: FloatArray
+) -> FloatArray:
+    """Return the excess of the last slot needed, if the fastest slots are filled first."""
+    # The weight that a slot can hold, and its excess work per unit of weight, at their best over
+    # positions and variants. Both become `[type of slot, cluster, configuration]`.
+    stage_capacity = np.maximum(limit.max(axis=_POSITION_AXIS), 0)
+    slot_capacity = (stage_capacity / relaxation.slots_per_stage).max(axis=_VARIANT_AXIS)
+    slot_capacity = _merge_mixed(slot_capacity, np.max)
+    slot_excess = _merge_mixed(weighting.excess.min(axis=(_VARIANT_AXIS, _POSITION_AXIS)), np.min)
+
+    order = np.argsort(slot_excess.reshape(-1, len(relaxation.stages)), axis=0)
+    cumulative_capacity = _in_order(slot_capacity * relaxation.slots, order).cumsum(axis=0)
+    is_enough = cumulative_capacity >= weighting.model_weight - _SLACK
+    return _at_marginal_slot(slot_excess, order, is_enough)
 
 
 def _max_profit(problem: Relaxation | _Assignment, profit: FloatArray) -> FloatArray:
@@ -301,47 +298,67 @@ def _multipliers(
 ) -> Iterator[FloatArray]:
     """Yield heuristic multipliers, as `[type of slot, cluster, configuration]`.
 
-    Any multipliers give a valid bound. These come from a greedy assignment, which takes slots in
-    descending order of a typical profit until every stage has one. The multiplier of a slot is
-    the amount by which its typical profit exceeds that of the *marginal* slot, the last one taken.
-    """
-    # The first typical profit is the mean over the stages. A forbidden position would swamp that
-    # mean, so it counts as the lowest real profit, or as 0 if that is lower. A slot on which all
-    # positions are forbidden gets `_SHORTAGE_PROFIT`.
-    best_profit = np.maximum(profit.max(axis=_POSITION_AXIS), _SHORTAGE_PROFIT)
-    real_profit = np.where(profit > _UNUSABLE, profit, 0)
-    lowest_profit = real_profit.min(axis=(*_CHOICE_AXES, _POSITION_AXIS), initial=0)
-    position_profit = problem.stage_counts * np.maximum(profit, lowest_profit)
-    mean_profit = np.minimum(position_profit.sum(axis=_POSITION_AXIS) / problem.stages, best_profit)
+    Any multipliers give a valid bound. These follow the example at the top of the module:
 
-    # The second is the best profit over the positions between the first and the last stage.
+    1. Give each slot one typical profit for all positions: there 8 or 3.
+    2. Take the best slots until every stage has one. The last one sets the *marginal* profit: 3.
+    3. A slot's multiplier is its surplus over the marginal profit: 5 or 0.
+    """
+    # Two kinds of typical profit are tried: the mean over all stages, and the best profit between
+    # the first and the last stage.
+    mean_profit = _mean_profit(problem, profit)
     middle_profit = profit[:, :, :, 1:-1].max(axis=_POSITION_AXIS, initial=_UNUSABLE)
     middle_profit = np.maximum(middle_profit, mean_profit)
 
-    # If stages take different numbers of slots, the greedy order is rough. Then fractions of the
-    # marginal profit are tried as well.
+    # If stages take different numbers of slots, step 2 is rough. Then fractions of the marginal
+    # profit are tried as well.
     marginal_shares = (1.0, 0.5, 0.0) if sizes_differ else (1.0,)
 
     for typical_profit in (mean_profit, middle_profit):
-        slot_profit = typical_profit.max(axis=_VARIANT_AXIS)
-        has_mixed_slots = len(slot_profit) > MIXED_SLOT
-        if has_mixed_slots:
-            # A mixed stage can take any slot.
-            slot_profit = np.maximum(slot_profit, slot_profit[MIXED_SLOT])
-
-        order = np.argsort(-slot_profit.reshape(-1, len(problem.stages)), axis=0)
-        is_enough = _in_order(problem.slots, order).cumsum(axis=0) >= problem.stages - _SLACK
-        marginal_profit = _at_marginal_slot(slot_profit, order, is_enough)
-        has_slot_for_every_stage = is_enough[-1]
-        marginal_profit = np.where(has_slot_for_every_stage, marginal_profit, _SHORTAGE_PROFIT)
-
+        marginal_profit = _marginal_profit(problem, typical_profit)
         for share in marginal_shares:
             surplus = (typical_profit - share * marginal_profit) / problem.slots_per_stage
             yield np.maximum(surplus.max(axis=_VARIANT_AXIS), 0)
 
 
+def _mean_profit(problem: Relaxation | _Assignment, profit: FloatArray) -> FloatArray:
+    """Return the mean profit over the stages, which removes the axis of the positions."""
+    # A forbidden position would swamp the mean, so it counts as a low but ordinary profit.
+    allowed_profit = np.where(profit > _UNUSABLE, profit, 0)
+    low_profit = allowed_profit.min(axis=(*_CHOICE_AXES, _POSITION_AXIS), initial=0)
+    position_profit = problem.stage_counts * np.maximum(profit, low_profit)
+    mean_profit = position_profit.sum(axis=_POSITION_AXIS) / problem.stages
+
+    # A slot that is forbidden at every position counts as missing, and gets `_SHORTAGE_PROFIT`.
+    best_profit = np.maximum(profit.max(axis=_POSITION_AXIS), _SHORTAGE_PROFIT)
+    return np.asarray(np.minimum(mean_profit, best_profit))
+
+
+def _marginal_profit(problem: Relaxation | _Assignment, typical_profit: FloatArray) -> FloatArray:
+    """Return the profit of the last slot needed, if the stages take the most profitable slots.
+
+    With too few slots it is `_SHORTAGE_PROFIT`. Each slot then gets a huge multiplier, which more
+    stages pay than there are slots, so the bound becomes hugely negative.
+    """
+    slot_profit = typical_profit.max(axis=_VARIANT_AXIS)
+    has_mixed_slots = len(slot_profit) > MIXED_SLOT
+    if has_mixed_slots:
+        # A mixed stage can take any slot.
+        slot_profit = np.maximum(slot_profit, slot_profit[MIXED_SLOT])
+
+    order = np.argsort(-slot_profit.reshape(-1, len(problem.stages)), axis=0)
+    is_enough = _in_order(problem.slots, order).cumsum(axis=0) >= problem.stages - _SLACK
+    marginal_profit = _at_marginal_slot(slot_profit, order, is_enough)
+    has_slot_for_every_stage = is_enough[-1]
+    return np.where(has_slot_for_every_stage, marginal_profit, _SHORTAGE_PROFIT)
+
+
 def _merge_mixed(values: FloatArray, best: Callable[..., FloatArray]) -> FloatArray:
-    """Reduce the two entries for mixed stages to the `best` one, since they use the same slots."""
+    """Return `values` with a single entry for `MIXED_SLOT`.
+
+    Costs and limits have two entries for a mixed stage: without and with a neighbour in the same
+    NVLink domain. Both use the same slots, so only the `best` one counts.
+    """
     has_mixed_slots = len(values) > MIXED_SLOT
     if not has_mixed_slots:
         return values
@@ -349,30 +366,40 @@ def _merge_mixed(values: FloatArray, best: Callable[..., FloatArray]) -> FloatAr
 
 
 def _supply_value(slots: FloatArray, multiplier: FloatArray) -> FloatArray:
-    """Return the maximum sum of multipliers over the slots that one pipeline can occupy.
-
-    This is the term "sum over slots of u" of the bound. Without mixed stages, it is that plain sum.
-    A mixed stage counts under the slowest of its clusters, and pays that cluster's multiplier for
-    `MIXED_SLOT`. But its GPUs may come from the mixed slots, or from pure slots that no pure stage
-    takes. So each slot is valued at the most that a stage on it could pay.
-    """
+    """Return the term "sum over slots of u": the most that the stages of a pipeline could pay."""
     has_mixed_slots = len(slots) > MIXED_SLOT
     if not has_mixed_slots:
         return np.asarray((slots * multiplier).sum(axis=(0, 1)))
 
-    # If a cluster has several pure stages, the first and the last of them take its edge slots, and
-    # each inner slot goes to a pure or a mixed stage. If it has none, mixed stages may take all its
-    # slots. With one pure stage, the value is at most the larger of these two cases.
-    inner, edge, mixed = multiplier
-    with_pure_stages = slots[INNER] * np.maximum(inner, mixed) + slots[EDGE] * edge
-    without_pure_stages = (slots[INNER] + slots[EDGE]) * mixed
-    pure_slot_value = np.maximum(with_pure_stages, without_pure_stages)
+    # A mixed stage pays the `MIXED_SLOT` multiplier of its slowest cluster, whichever slot it
+    # takes. So each slot is valued at the most that a stage on it could pay.
+    pure_value = _pure_slots_value(slots, multiplier)
+    mixed_value = _mixed_slots_value(slots[MIXED_SLOT], multiplier[MIXED_SLOT])
+    return np.asarray((pure_value + mixed_value).sum(axis=0))
 
-    # The leftover GPUs are collected from the fastest cluster on, and each mixed slot is listed
-    # under the cluster that completes it. A stage on that slot reaches this cluster or a slower
-    # one. So the slot gets the largest multiplier from its own cluster to the last.
-    mixed_slot_value = np.maximum.accumulate(mixed[::-1], axis=0)[::-1]
-    return np.asarray((pure_slot_value + slots[MIXED_SLOT] * mixed_slot_value).sum(axis=0))
+
+def _pure_slots_value(slots: FloatArray, multiplier: FloatArray) -> FloatArray:
+    """Return the most that is paid for a cluster's pure slots, as `[cluster, configuration]`."""
+    inner, edge, mixed = multiplier
+
+    # With several pure stages, two of them take the edge slots. Any stage may take an inner slot.
+    with_pure_stages = slots[INNER] * np.maximum(inner, mixed) + slots[EDGE] * edge
+    # Without pure stages, mixed ones may take all slots.
+    without_pure_stages = (slots[INNER] + slots[EDGE]) * mixed
+
+    # With a single pure stage, the payment is at most the larger of the two.
+    return np.asarray(np.maximum(with_pure_stages, without_pure_stages))
+
+
+def _mixed_slots_value(mixed_slots: FloatArray, multiplier: FloatArray) -> FloatArray:
+    """Return the most that is paid for the mixed slots. All arrays are `[cluster, configuration]`.
+
+    The leftover GPUs are collected from the fastest cluster on, and a mixed slot is listed under
+    the cluster that completes it. The slowest cluster of a stage on that slot is this one or a
+    later one. With the multipliers (1, 4, 2), the slots are thus worth (4, 4, 2) each.
+    """
+    largest_from_here_on = np.maximum.accumulate(multiplier[::-1], axis=0)[::-1]
+    return np.asarray(mixed_slots * largest_from_here_on)
 
 
 def _in_order(values: FloatArray | IntArray, order: IntArray) -> Any:
@@ -384,10 +411,10 @@ def _in_order(values: FloatArray | IntArray, order: IntArray) -> Any:
     return values.take(order * config_count + np.arange(config_count))
 
 
-def _at_marginal_slot(values: FloatArray, order: IntArray, is_enough: BoolArray) -> Any:
+def _at_marginal_slot(values: FloatArray, order: IntArray, is_enough: BoolArray) -> FloatArray:
     """Return each configuration's value at the first slot in `order` at which `is_enough` holds."""
     # Find the rank in `order`, then the slot with that rank, and then its value. The first two are
     # `[1, configuration]`, since `_in_order` takes a matrix of indices.
     marginal_rank = is_enough.argmax(axis=0)[None]
     marginal_slot = _in_order(order, marginal_rank)
-    return _in_order(values, marginal_slot)[0]
+    return np.asarray(_in_order(values, marginal_slot)[0])

@@ -57,17 +57,11 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     flow = flow[largest_first]
     size = size[largest_first]
 
-    # For each choice, list the upward tiers whose links depend on it, from the hosts to the core.
-    # The core switch affects only the links above the pod, the spine also those above the leaf, and
-    # the lane also the NIC's port. Any ports are the last two tiers of `routes.ends`.
-    core_tiers = [] if routes.fabric.core is None else [_POD_TIER]
-    spine_tiers = [_LEAF_TIER, *core_tiers]
-    port_tiers = [] if routes.fabric.port is None else [len(routes.ends) - 2]
-    lane_tiers = [*port_tiers, *spine_tiers]
+    lane_tiers, spine_tiers, core_tiers = _tiers_by_choice(routes)
     lanes, spines, cores, _ = routes.shape
 
     # Subflows are in the same group while all their decisions agree, and each decision is balanced
-    # within every group. The decisions are the digits of `choice` and `group`, in a mixed radix.
+    # within every group. Each decision appends a digit: half 1 and then spine 2 of 3 is spine 5.
     group = np.zeros_like(flow)
     choices = []
     for tiers, options in (lane_tiers, lanes), (spine_tiers, spines), (core_tiers, cores):
@@ -80,6 +74,21 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
 
     lane, spine, core = choices
     return Routed(flow, routes.number(lane, spine, core, lane), size)
+
+
+def _tiers_by_choice(routes: Routes) -> tuple[list[int], list[int], list[int]]:
+    """Return the upward tiers whose links depend on the lane, on the spine and on the core switch.
+
+    Each list runs from the hosts to the core.
+    """
+    core_tiers = [] if routes.fabric.core is None else [_POD_TIER]
+    spine_tiers = [_LEAF_TIER, *core_tiers]
+    if routes.fabric.port is None:
+        return spine_tiers, spine_tiers, core_tiers
+
+    # The lane also decides the NIC's port. The ports, up and down, are the last two tiers.
+    port_tier = len(routes.ends) - 2
+    return [port_tier, *spine_tiers], spine_tiers, core_tiers
 
 
 def _colour_subflows(
@@ -104,8 +113,7 @@ def _colour_subflows(
     active = np.flatnonzero(uses_tier[flow])
     active_flow = flow[active]
 
-    # Blocks are formed by one key after another: the flow, unless each has a single subflow, and
-    # then the host, leaf or pod of each tier. Adding 1 gives the key 0 where a tier is skipped.
+    # The keys for steps 1 and 2. Adding 1 to the ends gives the key 0 where a tier is skipped.
     has_split_flows = len(flow) > len(routes.routed)
     flow_keys = [active_flow] if has_split_flows else []
     sender_keys = [routes.ends[tier][active_flow] + 1 for tier in tiers]
@@ -142,26 +150,35 @@ def _blocks(group: IntArray, keys: list[IntArray], size: int) -> IntArray:
     leftover = np.arange(len(group))
     for level, key in enumerate(keys):
         # Sort into buckets of equal group and key. Subflows that also use the next tier come last
-        # in their bucket, so that they are the ones that are left over. The last key has no next
-        # one, and using it again leaves the order within a bucket as it is.
+        # in their bucket, so that they are the ones that are left over.
         bucket = group[leftover] * (key.max(initial=0) + 1) + key[leftover]
-        next_key = keys[min(level + 1, len(keys) - 1)]
-        uses_next_tier = next_key[leftover] > 0
-        order = np.argsort(2 * bucket + uses_next_tier, kind="stable")
+        sort_key = 2 * bucket
+        if level + 1 < len(keys):
+            uses_next_tier = keys[level + 1][leftover] > 0
+            sort_key = sort_key + uses_next_tier
+        order = np.argsort(sort_key, kind="stable")
         leftover = leftover[order]
 
         # Cut each bucket into consecutive blocks of `size`.
-        bucket_start = np.flatnonzero(np.diff(bucket[order], prepend=-1))
-        bucket_size = np.diff(bucket_start, append=len(leftover))
-        position = np.arange(len(leftover))
-        rank_in_bucket = position - np.repeat(bucket_start, bucket_size)
-        first_of_block = position - rank_in_bucket % size
+        rank_in_bucket, bucket_size = _rank_and_bucket_size(bucket[order])
+        first_of_block = np.arange(len(leftover)) - rank_in_bucket % size
         block[leftover] = leftover[first_of_block]
 
         # The last block of a bucket may be incomplete. Its subflows go on to the next key.
         in_full_blocks = bucket_size - bucket_size % size
-        leftover = leftover[rank_in_bucket >= np.repeat(in_full_blocks, bucket_size)]
+        leftover = leftover[rank_in_bucket >= in_full_blocks]
     return block
+
+
+def _rank_and_bucket_size(bucket: IntArray) -> tuple[IntArray, IntArray]:
+    """Return each item's rank in its bucket, and that bucket's size, given the sorted buckets.
+
+    The buckets 4, 4, 4, 7 give the ranks 0, 1, 2, 0 and the sizes 3, 3, 3, 1.
+    """
+    start = np.flatnonzero(np.diff(bucket, prepend=-1))
+    size = np.diff(start, append=len(bucket))
+    rank = np.arange(len(bucket)) - np.repeat(start, size)
+    return rank, np.repeat(size, size)
 
 
 def _colour_edges(left: IntArray, right: IntArray, colours: int) -> IntArray:
@@ -192,6 +209,7 @@ def rehash_broken(routes: Routes, subflows: Routed, rng: np.random.Generator) ->
     route = subflows.route.copy()
     unchecked = np.arange(len(subflows.flow))
     while True:
+        # The width of a path is the rate of its slowest link.
         is_down = routes.width(subflows.flow[unchecked], route[unchecked]) == 0
         if not is_down.any():
             return subflows._replace(route=route)
@@ -209,10 +227,10 @@ def _draw_route(routes: Routes, flow: IntArray, rng: np.random.Generator) -> Int
         stays_in_pod = routes.ends[_POD_TIER][flow] < 0
         core[stays_in_pod] = 0
 
-    # A flow within one leaf goes directly from port to port of one plane, skipping the spine. If
-    # one of these ports is down (the path's width, or slowest rate, is 0), it keeps the drawn
-    # route, which may change planes at a spine.
+    # A flow within one leaf skips the spine and keeps its lane, if that direct path works.
+    # Otherwise it keeps the drawn route, which may change planes at a spine.
     stays_in_leaf = routes.ends[_LEAF_TIER][flow] < 0
     direct_route = routes.number(up, np.zeros_like(spine), core, up)
-    is_direct = stays_in_leaf & (routes.width(flow, direct_route) > 0)
+    direct_path_works = routes.width(flow, direct_route) > 0
+    is_direct = stays_in_leaf & direct_path_works
     return routes.number(up, np.where(is_direct, 0, spine), core, np.where(is_direct, up, down))

@@ -4,16 +4,12 @@ The LP divides the demand of each pair of leaves among the spines, and minimises
 rate) of the busiest link. Interchangeable leaves and spines are merged into classes (`orbits.py`).
 
 `FlowLP` offers four solvers, from cheap to exact. Each returns a `FractionalSolution`, whose time
-is the target for rounding:
+is the *target* that the caller then tries to reach with a real routing:
 
-- `at_lower_bound` assumes that the closed-form bound can be reached;
+- `at_lower_bound` assumes that a closed-form bound, which needs no LP, can be reached;
 - `shared_by_rate` splits every pair in proportion to the link rates;
 - `approximate` runs iterative scaling;
 - `solve` calls HiGHS.
-
-Dual values become link lengths. Their metric bound, the sum of demand times distance over the sum
-of rate times length, can be verified without a solver. The closed-form bound needs no LP. It is the
-larger of the best simple proof and the NIC time, which the hosts' own links need for their traffic.
 """
 
 import functools
@@ -45,11 +41,11 @@ from planner.solvers.flow_splitting.search.by_pair.orbits import (
 
 # The limits on variables and the stopping rules are tuning values.
 MAX_DIRECT_COLUMNS = 20_000
-"""Variables up to which the LP is solved exactly without trying an approximation first."""
+"""With more variables, the LP `is_large`: an approximation is tried before the exact solver."""
 MAX_QUICK_COLUMNS = 100_000
-"""Up to this many variables the LP takes seconds."""
+"""With more variables, the LP takes more than a few seconds."""
 MAX_COLUMNS = 1_200_000
-"""Variables above which the LP is only approximated."""
+"""With more variables, the LP is only approximated."""
 
 _COARSE_GAP, _COARSE_ROUNDS = 1e-3, 200
 """Stopping rule of iterative scaling as a first attempt."""
@@ -116,14 +112,19 @@ class FlowLP:
         self.problem: LoadProblem = reduce(demand, fabric.up_total, fabric.down_total, self.classes)
 
         self.simple_proof = best_simple_proof(view, step)
-        self.lower_bound = max(self.simple_proof.value, nic_time(view, step) or 0.0)
+        self.lower_bound = self._closed_form_bound()
 
-        # A proof's value is rounded down to be safe, so no routing quite meets it. The degree bound
-        # is the largest demand over capacity of a leaf or pair. If it is only just above the proof,
-        # it is taken for the unrounded value, and becomes the target instead.
-        degree = self.problem.degree() if len(self.problem.amount) else 0.0
-        if self.lower_bound < degree <= self.lower_bound * (1 + LP_TOLERANCE):
-            self.lower_bound = degree
+    def _closed_form_bound(self) -> float:
+        """Return the larger of the simple proof and the time that the hosts' NICs need."""
+        proven_time = max(self.simple_proof.value, nic_time(self.view, self.step) or 0.0)
+
+        # A proof is rounded down to be safe, so no routing quite meets it. The degree bound, the
+        # largest demand over capacity of a leaf or pair, is not rounded. Where the two differ only
+        # by that rounding, the degree bound is the better target.
+        degree_bound = self.problem.degree() if len(self.problem.amount) else 0.0
+        if proven_time < degree_bound <= proven_time * (1 + LP_TOLERANCE):
+            return degree_bound
+        return proven_time
 
     @property
     def columns(self) -> int:
@@ -135,11 +136,6 @@ class FlowLP:
         """Whether solving the LP takes so long that other ways are tried first."""
         return self.columns > MAX_DIRECT_COLUMNS
 
-    @property
-    def is_huge(self) -> bool:
-        """Whether solving the LP takes more than a few seconds."""
-        return self.columns > MAX_QUICK_COLUMNS
-
     def at_lower_bound(self, run: Run) -> FractionalSolution:
         """Return the closed-form bound as the target, whether or not it is feasible."""
         return FractionalSolution(
@@ -147,8 +143,11 @@ class FlowLP:
         )
 
     def shared_by_rate(self, run: Run) -> FractionalSolution:
-        """Return shares in proportion to the link rates, and their time unless the LP is huge."""
-        if self.is_huge:
+        """Return shares in proportion to the link rates, with their time as the target.
+
+        For a very large LP that time is not computed, and the target is the closed-form bound.
+        """
+        if self.columns > MAX_QUICK_COLUMNS:
             return self.at_lower_bound(run)
         return FractionalSolution(
             self._time_by_rate(), self.simple_proof, self._shares(None), is_reached=True
@@ -156,7 +155,7 @@ class FlowLP:
 
     def solve_or_approximate(self, run: Run) -> FractionalSolution:
         """Return the optimum of a small LP, or a time that is worth trying for a large one."""
-        return self.solve(run) if self.columns <= MAX_DIRECT_COLUMNS else self.approximate(run)
+        return self.approximate(run) if self.is_large else self.solve(run)
 
     def approximate(self, run: Run, *, thorough: bool = False) -> FractionalSolution:
         """Return a proven bound, and shares that nearly meet it, by iterative scaling.
@@ -180,10 +179,7 @@ class FlowLP:
             return self.approximate(run, thorough=True)
 
         solution = solve_load_lp(
-            self.problem,
-            run,
-            lower_bound=self.lower_bound,
-            vertex=self.columns <= MAX_DIRECT_COLUMNS,
+            self.problem, run, lower_bound=self.lower_bound, vertex=not self.is_large
         )
         if solution is None:
             return self.approximate(run, thorough=True)
@@ -193,27 +189,36 @@ class FlowLP:
         self, solution: LoadSolution, *, aim_at_bound: bool = False
     ) -> FractionalSolution:
         """Add the proof and the target: the solution's own time, unless `aim_at_bound`."""
-        # The duals can only prove more than the closed-form bound if the solution exceeds it.
-        proof: StepProof = self.simple_proof
-        if solution.value > self.lower_bound * (1 + _SOLVER_TOLERANCE):
-            metric = self._prove(solution)
-            if metric is not None and metric.value > proof.value:
-                proof = metric
-
-        # The target is the solution's own time, but never below what is proven. A time within the
-        # tolerance of the closed-form bound is replaced by the proven time.
+        proof = self._best_proof(solution)
         proven_time = max(self.lower_bound, proof.value)
-        time = max(solution.value, proven_time)
-        if aim_at_bound or time <= self.lower_bound * (1 + LP_TOLERANCE):
-            time = proven_time
+        target = proven_time if aim_at_bound else self._corrected_time(solution, proven_time)
 
-        is_reached = solution.value <= time * (1 + LP_TOLERANCE)
+        is_reached = solution.value <= target * (1 + LP_TOLERANCE)
         return FractionalSolution(
-            time, proof, self._shares(solution), is_reached=is_reached, backends=solution.backends
+            target, proof, self._shares(solution), is_reached=is_reached, backends=solution.backends
         )
 
+    def _corrected_time(self, solution: LoadSolution, proven_time: float) -> float:
+        """Return a solution's time, corrected for the solver's tolerance by what is proven."""
+        time = max(solution.value, proven_time)
+        meets_closed_form_bound = time <= self.lower_bound * (1 + LP_TOLERANCE)
+        return proven_time if meets_closed_form_bound else time
+
+    def _best_proof(self, solution: LoadSolution) -> StepProof:
+        """Return the stronger of the simple proof and the proof from a solution's duals."""
+        # The duals can only prove more than the closed-form bound if the solution exceeds it.
+        if solution.value > self.lower_bound * (1 + _SOLVER_TOLERANCE):
+            metric = self._prove(solution)
+            if metric is not None and metric.value > self.simple_proof.value:
+                return metric
+        return self.simple_proof
+
     def _prove(self, solution: LoadSolution) -> MetricProof | None:
-        """Return the metric bound that the duals of the links give, if they give one."""
+        """Return the metric bound that the duals of the links give, if they give one.
+
+        The duals serve as link lengths. The bound is the sum of demand times distance over the sum
+        of rate times length, and can be verified without a solver.
+        """
         up, down = solution.up_length, solution.down_length
         scale = max(float(up.max(initial=0.0)), float(down.max(initial=0.0)))
         if scale <= 0:
@@ -235,9 +240,10 @@ class FlowLP:
         if solution is None:
             return SpineShares(self.classes, row, lambda: share_by_rate(problem))
 
-        amounts = solution.amounts
+        # The solution lists its entries; put them into a table [row, spine class].
+        entries = solution.amounts
         amount = np.zeros((len(problem.amount), spine_classes))
-        amount[row[amounts.source, amounts.target], amounts.spine] = amounts.size
+        amount[row[entries.source, entries.target], entries.spine] = entries.size
         total = amount.sum(axis=1, keepdims=True)
         normalised = np.divide(amount, total, out=np.zeros_like(amount), where=total > 0)
 

@@ -44,6 +44,9 @@ SUBTREES_PER_MOVE = 6
 PATIENCE = 40
 """Moves without progress after which a target is abandoned."""
 
+_NEARLY_ZERO = 1e-300
+"""Replaces an inverse load that is not positive, since 0 times an infinite capacity is NaN."""
+
 
 def packed_trees(
     view: NetworkView, rng: np.random.Generator, stop: Callable[[], bool]
@@ -67,11 +70,7 @@ def packed_trees(
         # own length is never used.
         length = distance - distance[np.maximum(parent, 0)]
 
-        # The shortest-path tree achieves this target. Without the centre's row and column, its
-        # Laplacian has an inverse whose diagonal holds the distances from the centre. No eigenvalue
-        # of that inverse exceeds its trace, the sum of these distances.
-        achieved = 1 / float(distance.sum())
-
+        achieved = _first_target(distance)
         rise = FIRST_RISE
         while rise > LAST_RISE and not stop():
             tree = _TreePacking(graph, centre, parent, length, target=achieved * (1 + rise))
@@ -85,6 +84,16 @@ def packed_trees(
         yield is_tree_edge
         if stop():
             return
+
+
+def _first_target(distance: FloatArray) -> float:
+    """Return a target that the shortest-path tree achieves, given the distances from its centre.
+
+    1. Delete the centre's row and column from the tree's Laplacian, and invert the rest.
+    2. The diagonal of that inverse holds the distances, so no eigenvalue exceeds their sum.
+    3. The lowest eigenvalue before the inversion is thus at least 1 over that sum.
+    """
+    return 1 / float(distance.sum())
 
 
 def _centres(graph: Any) -> list[int]:
@@ -104,11 +113,12 @@ def _centres(graph: Any) -> list[int]:
     weighted_degree = graph.power(-1.0).sum(axis=1)
     keys = [-weighted_degree, eccentricity]
 
-    # Among the centres of spanning stars, prefer the one whose longest edge is shortest.
-    # Row v of the CSR matrix has one entry for each neighbour of v.
-    is_star_centre = np.diff(graph.indptr) == nodes - 1
+    # A node that is adjacent to all others is the centre of a spanning star. Among such nodes,
+    # prefer the one whose longest edge is shortest.
+    degree = np.diff(graph.indptr)
+    is_star_centre = degree == nodes - 1
     if is_star_centre.any():
-        longest_edge = np.maximum.reduceat(graph.data, graph.indptr[:-1])
+        longest_edge = np.maximum.reduceat(graph.data, graph.indptr[:-1])  # Maximum of each row.
         keys.insert(0, np.where(is_star_centre, longest_edge, np.inf))
 
     # Take the best node of each ranking, then the second best of each, and so on.
@@ -119,11 +129,15 @@ def _centres(graph: Any) -> list[int]:
 
 
 class _Move(NamedTuple):
-    """A new parent for the subtree of `node`; the move with the lowest utilisation is best."""
+    """A new parent for the subtree of `node`; the move with the lowest score is best."""
 
-    utilisation: float
-    """The subtree's load over the parent's capacity. It is a random number between 1 and 2 if other
-    subtrees must be ejected, and infinite if there is no move."""
+    score: float
+    """One of three cases:
+
+    - below 1 if the subtree fits: its load over the new parent's capacity;
+    - a random number between 1 and 2 if other subtrees must be ejected;
+    - infinite if there is no move.
+    """
     node: int
     entry: int
     """Position of the edge to the new parent in the CSR arrays of the graph."""
@@ -176,7 +190,7 @@ class _TreePacking:
             subtree = self._subtree(next(reversed(self.overloaded)))
             sample = rng.permutation(len(subtree))[:SUBTREES_PER_MOVE].tolist()
             move = min(self._best_move(subtree[index], rng) for index in sample)
-            if move.utilisation < math.inf:
+            if move.score < math.inf:
                 self._reattach(move.node, move.entry)
             elif len(subtree) <= SUBTREES_PER_MOVE:
                 break  # The sample was the whole subtree, so no move exists.
@@ -192,24 +206,26 @@ class _TreePacking:
         """Return the move of a node's subtree to the neighbour where it fits best.
 
         If it fits nowhere, pick a random neighbour at which it would fit after ejecting others.
+        `node` must lie in the subtree of an overloaded node. All capacities there are 0, so the
+        new parent is never a descendant, and no move closes a cycle.
         """
         first, last = self.graph.indptr[node : node + 2]
         neighbours = self.graph.indices[first:last]
         edge_length = self.graph.data[first:last]
 
-        # `inverse_load` is 1 / load(node) under each new parent, or nearly 0 if that edge is so
-        # long that `node` itself would be overloaded. `fit` is the parent's capacity over this
-        # load, so the subtree fits where it exceeds 1. No move can close a cycle: `node` lies in
-        # the subtree of an overloaded node, where all capacities are 0, so its descendants have a
-        # `fit` of 0.
-        inverse_load = np.maximum(1 / self.mass[node] - self.target * edge_length, 1e-300)
-        fit = np.where(inverse_load > 1e-300, inverse_load * self.capacity[neighbours], 0.0)
-        best = int(fit.argmax())
-        if fit[best] > 1:
-            return _Move(1 / float(fit[best]), node, first + best)
+        # The load of `node` depends on the edge to its new parent. Some edges are so long that
+        # `node` itself would be overloaded.
+        inverse_load = np.maximum(1 / self.mass[node] - self.target * edge_length, _NEARLY_ZERO)
+        is_short_enough = inverse_load > _NEARLY_ZERO
+
+        capacity_per_load = np.where(is_short_enough, inverse_load * self.capacity[neighbours], 0.0)
+        best = int(capacity_per_load.argmax())
+        if capacity_per_load[best] > 1:
+            return _Move(1 / float(capacity_per_load[best]), node, first + best)
 
         # These neighbours could take the load if other subtrees left their branch.
-        ejecting = np.flatnonzero((fit > 0) & (inverse_load * self.max_capacity[neighbours] > 1))
+        fits_alone = inverse_load * self.max_capacity[neighbours] > 1
+        ejecting = np.flatnonzero((capacity_per_load > 0) & fits_alone)
         if not len(ejecting):
             return _Move(math.inf, node, 0)
         return _Move(1 + rng.random(), node, first + int(ejecting[rng.integers(len(ejecting))]))
@@ -240,9 +256,12 @@ class _TreePacking:
         while self.parent[top] != self.centre:
             top = self.parent[top]
         branch = self._subtree(top)
-        mass, load = self.mass, self.load
+        self._update_loads(branch)
+        self._update_capacities(branch)
 
-        # Masses and loads, from the leaves up.
+    def _update_loads(self, branch: list[int]) -> None:
+        """Apply the recurrence for masses and loads, from the leaves up."""
+        mass, load = self.mass, self.load
         for node in reversed(branch):
             mass[node] = 1 + sum([load[child] for child in self.children[node]])
             inverse_load = 1 / mass[node] - self.target * self.length[node]
@@ -251,17 +270,25 @@ class _TreePacking:
             if inverse_load <= 0:
                 self.overloaded[node] = None
 
-        # Capacities, from the top down. A node's load may grow by the capacity of its parent, up to
-        # `max_load`. By the recurrence, it has that load at the mass 1 / (s length + 1 / max_load),
-        # and its capacity is that mass less its present one.
+    def _update_capacities(self, branch: list[int]) -> None:
+        """Recompute the capacities, from the top down.
+
+        1. A node's load may grow by the capacity of its parent, up to `max_load`.
+        2. Solved for the mass, the recurrence is mass = 1 / (s * length + 1 / load). With
+           `max_load`, it gives the largest mass that the node may have.
+        3. The node's capacity is that mass less its present one.
+        """
+        mass, load = self.mass, self.load
         for node in branch:
             parent = self.parent[node]
-            # A load of zero marks an overloaded node.
-            if not load[node] or self.capacity[parent] <= 0:
+            is_overloaded = not load[node]
+            if is_overloaded or self.capacity[parent] <= 0:
                 self.capacity[node] = self.max_capacity[node] = 0.0
                 continue
+
             scaled_length = self.target * self.length[node]
             max_load = self.capacity[parent] + load[node]
             self.capacity[node] = 1 / (scaled_length + 1 / max_load) - mass[node]
-            # The same if the node is alone in its subtree, and so has a mass of 1.
+            # Without other subtrees, the load may reach the parent's `max_capacity`, and the
+            # present mass is 1.
             self.max_capacity[node] = 1 / (scaled_length + 1 / self.max_capacity[parent]) - 1

@@ -54,8 +54,9 @@ _FIRST_MARGIN = 0.08
 _KIND_GAP = 0.005
 """The gap at which the search within a kind stops."""
 _TIME_SHARE = 0.5
-"""Of the time that the main search has left; verification needs the rest."""
+"""Share of the remaining time for finding the simplest plan; verification needs the rest."""
 _KINDS_SEARCHED = 2 * RUNNERS_UP
+"""The most kinds that are searched, besides those of measured plans."""
 _STEPS = STEPS_PER_SECOND / 4
 """Effort of each pass over the configurations, per cluster and for up to four clusters."""
 
@@ -95,6 +96,15 @@ class Alternatives:
     """The search for plans that are not much slower than a `given` one.
 
     If that plan `is_optimal`, its own kind is not searched again.
+
+    Attributes
+    ----------
+    _list_margin, _listed_below
+        The shortlist covers the plans that are at most this share slower than the given one, that
+        is, those below this time. It starts narrow, and may be widened to `RUNNER_UP_MARGIN`.
+    _search
+        The layout search that holds the shortlist and builds the candidates. Its list `measured`
+        has the time and the plan of each run that the user has measured.
     """
 
     def __init__(
@@ -106,8 +116,6 @@ class Alternatives:
         self.run.budget = replace(self.run.budget, gap=_KIND_GAP)
         self._given = given
 
-        # This sets `_search`, the layout search that builds the candidates. Its list `measured` has
-        # the time and the plan of each run that the user has measured.
         self._shortlist(_FIRST_MARGIN)
         self._plans = [given, *map(TimedPlan._make, self._search.measured)]
         """The given plan, the plans with measured times, and the results of the searches."""
@@ -123,6 +131,11 @@ class Alternatives:
         """The fastest plan so far."""
         return min(self._plans, key=by_time)
 
+    @property
+    def _can_widen(self) -> bool:
+        """Whether a wider shortlist is still to be tried."""
+        return self._list_margin < RUNNER_UP_MARGIN
+
     def runners_up(self, *shown: PipelinePlan) -> list[TimedPlan]:
         """Return the best plans of the fastest kinds other than those of `shown`, in order."""
         seen_kinds = {self._kind_of(plan) for plan in shown}
@@ -136,16 +149,7 @@ class Alternatives:
                 ranking = self._ranking_with(ranking, kind, start=None)
 
         for _ in range(_KINDS_SEARCHED):
-            # Once the ranking is full, a further kind must beat its last entry.
-            cutoff = ranking[-1].time if len(ranking) == RUNNERS_UP else math.inf
-            leader = self._best_candidate(seen_kinds, cutoff)
-
-            # The shortlist covers only the plans below `self._cutoff`. If the ranking would accept
-            # slower ones, and the shortlist has no candidate left, it is widened once.
-            wider_list_may_help = cutoff > self._cutoff and self._margin < RUNNER_UP_MARGIN
-            if leader is None and wider_list_may_help:
-                self._shortlist(RUNNER_UP_MARGIN)
-                leader = self._best_candidate(seen_kinds, cutoff)
+            leader = self._next_leader(seen_kinds, ranking)
             if leader is None:
                 break
 
@@ -156,18 +160,10 @@ class Alternatives:
 
     def simplest(self, margin: float = SIMPLICITY_MARGIN) -> TimedPlan:
         """Return the plan of the least `Complexity` within a share `margin` of the fastest."""
-        if margin > self._margin:
+        if margin > self._list_margin:
             self._shortlist(RUNNER_UP_MARGIN)
 
-        cutoff = self.fastest.time * (1 + margin)
-        count_of = partial(parallelism_count, self.view)
-        max_count = count_of(Degrees.of(self.fastest.plan))
-        close_configs = [degrees for degrees, bound in self._bounds.items() if bound < cutoff]
-        for count, configs in groupby(sorted(close_configs, key=count_of), count_of):
-            if count > max_count:
-                break
-            if self._find_simplest_below(list(configs), cutoff):
-                break
+        self._search_simple_plans(cutoff=self.fastest.time * (1 + margin))
 
         cutoff = self.fastest.time * (1 + margin)  # That search may have found a faster plan.
         close_plans = [timed for timed in self._plans if timed.time <= cutoff]
@@ -179,19 +175,16 @@ class Alternatives:
         return Kind.of(self.view.given, Degrees.of(plan))
 
     def _shortlist(self, margin: float) -> None:
-        """List the configurations that may be within a margin of the given plan.
+        """List the configurations that may be within a margin of the given plan."""
+        self._list_margin = margin
 
-        `_cutoff` becomes the time at that margin, and `_search` a search for all plans below it.
-        """
-        self._margin = margin
-
-        # Shortlists are cached by their cutoff. It is rounded because the search and the
+        # This time is the key of a cache of shortlists. It is rounded because the search and the
         # evaluator time the same plan differently in the last digits.
-        self._cutoff = float(f"{self._given.time * (1 + margin):.9g}")
+        self._listed_below = float(f"{self._given.time * (1 + margin):.9g}")
 
         may_spread = bool(self._given.plan.spread)
         search = collecting_search(
-            self.instance, self.run.part(), self._cutoff, may_spread=may_spread
+            self.instance, self.run.part(), self._listed_below, may_spread=may_spread
         )
         self._search = search
         self._bounds = dict(search.by_bound(search.shortlist))
@@ -211,30 +204,42 @@ class Alternatives:
             self._candidate_cache[degrees] = [candidate for candidate in built if candidate.fits]
         return self._candidate_cache[degrees]
 
-    def _best_candidate(self, excluded: set[Kind], cutoff: float) -> Candidate | None:
-        """Return the best candidate below `cutoff` outside the excluded kinds, or `None`."""
-        can_widen = self._margin < RUNNER_UP_MARGIN
+    def _next_leader(self, seen_kinds: set[Kind], ranking: list[TimedPlan]) -> Candidate | None:
+        """Return the best candidate of an unseen kind that could enter the ranking, or `None`."""
+        # Once the ranking is full, a further kind must beat its last entry.
+        entry_time = ranking[-1].time if len(ranking) == RUNNERS_UP else math.inf
+        leader = self._best_candidate(seen_kinds, entry_time)
+
+        accepts_unlisted_plans = entry_time > self._listed_below
+        if leader is None and accepts_unlisted_plans and self._can_widen:
+            self._shortlist(RUNNER_UP_MARGIN)
+            leader = self._best_candidate(seen_kinds, entry_time)
+        return leader
+
+    def _best_candidate(self, excluded: set[Kind], entry_time: float) -> Candidate | None:
+        """Return the best candidate below `entry_time` outside the excluded kinds, or `None`."""
+        is_ranking_full = entry_time < math.inf
+        is_last_chance = not is_ranking_full and not self._can_widen
+
         best = None
+        time_to_beat = min(entry_time, self._listed_below)
         for degrees, bound in self._bounds.items():
-            to_beat = min(cutoff, self._cutoff)
-            if bound * (1 + _KIND_GAP) >= to_beat or self._kinds[degrees] in excluded:
+            if bound * (1 + _KIND_GAP) >= time_to_beat or self._kinds[degrees] in excluded:
                 continue
 
-            # Once the effort is spent, only cached candidates are compared, provided that there is
-            # a fallback: a wider shortlist to try, or a finite `cutoff`, which means that the
-            # ranking is full or a candidate has been found.
-            is_spent = self._ranking_steps > self._effort
-            has_fallback = can_widen or cutoff < math.inf
-            may_skip = is_spent and has_fallback
-            if may_skip and degrees not in self._candidate_cache:
+            # Building candidates takes effort. On the last chance to fill the ranking, it goes on
+            # beyond the limit until there is one.
+            has_effort_left = self._ranking_steps <= self._effort
+            may_build = has_effort_left or (is_last_chance and best is None)
+            if not may_build and degrees not in self._candidate_cache:
                 continue
 
             steps_before = self._search.steps
             candidate = min(self._candidates(degrees), key=by_time, default=None)
             self._ranking_steps += self._search.steps - steps_before
-            if candidate and candidate.time < to_beat:
+            if candidate and candidate.time < time_to_beat:
                 best = candidate
-                cutoff = candidate.time
+                time_to_beat = candidate.time
         return best
 
     def _ranking_with(
@@ -258,17 +263,29 @@ class Alternatives:
         if start:
             search.improve_and_submit(start)
 
-        # The brief search reuses the rows of the shortlist that have this kind, where they suffice.
+        # The search may reuse the shortlisted configurations of this kind, instead of listing anew.
         is_of_kind = np.array([other == kind for other in self._kinds.values()], bool)
         search_within(search, self._search, is_of_kind)
 
-        # The search was also given the measured plans, and its best may be one of another kind.
+        # The search was also given the measured plans, so its best plan may be of another kind.
         plan = search.solution
         if plan is None or self._kind_of(plan) != kind:
             return None
         best = TimedPlan(search.objective, plan)
         self._plans.append(best)
         return best
+
+    def _search_simple_plans(self, cutoff: float) -> None:
+        """Add to `_plans` a plan within `cutoff` with the fewest parallelisms, if one is found."""
+        count_of = partial(parallelism_count, self.view)
+        count_of_fastest = count_of(Degrees.of(self.fastest.plan))
+        close_configs = [degrees for degrees, bound in self._bounds.items() if bound < cutoff]
+
+        for count, configs in groupby(sorted(close_configs, key=count_of), count_of):
+            if count > count_of_fastest:
+                return
+            if self._find_simplest_below(list(configs), cutoff):
+                return
 
     def _find_simplest_below(self, configs: list[Degrees], cutoff: float) -> bool:
         """Simulate candidates, the simplest first, and store the first that meets the cutoff.
