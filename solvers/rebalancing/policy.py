@@ -152,18 +152,20 @@ def next_map(
     # The search minimised a bound for the forecast, so its result is checked on the recorded steps.
     old_peaks = peak_sums(steps, layers, old)
     new_peaks = peak_sums(steps, layers, new)
-    is_improved = new_peaks < old_peaks * (1 - 1e-9)
-    total_gain = (old_peaks - new_peaks)[is_improved].sum()
-    min_gain = MIN_GAIN * np.sqrt(drift / DRIFT) * old_peaks.sum()
+    is_accepted = new_peaks < old_peaks * (1 - 1e-9)
 
-    # Under a tight limit each call gains little, but the gains of many calls add up.
-    is_gain_too_small = total_gain < min_gain and not _uses_up_moves(old, new, max_moves)
-    lowers_peaks = is_improved & (not is_gain_too_small)
+    # A small total gain is not worth the moves, unless the limit on moves kept it small. In that
+    # case, the gains of many calls add up.
+    total_gain = (old_peaks - new_peaks)[is_accepted].sum()
+    min_gain = MIN_GAIN * np.sqrt(drift / DRIFT) * old_peaks.sum()
+    if total_gain < min_gain and not _uses_up_moves(old, new, max_moves):
+        is_accepted[:] = False
 
     # Gathering a group on one node saves traffic between nodes, even if the peaks rise.
-    gathers_group = _has_spread_group(old, nodes, groups) & (regrouped != old).any(axis=(1, 2))
+    is_regrouped = (regrouped != old).any(axis=(1, 2))
+    gathers_group = _has_spread_group(old, nodes, groups) & is_regrouped
+    is_accepted |= gathers_group
 
-    is_accepted = lowers_peaks | gathers_group
     result[layers[is_accepted]] = new[is_accepted].reshape(-1, current.shape[1])
     return result
 

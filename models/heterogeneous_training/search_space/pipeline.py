@@ -285,6 +285,7 @@ class PlacedPipeline:
         passes = chunks[_PASSES] + self.handoff[:, :, None, :, None]
 
         # The model's first chunk also runs the embedding, and its last chunk the output layer.
+        # The last axes of `passes` are `[turn, stage, plan]`.
         first = 0
         last = -1
         part_passes = self.part_costs.transpose(4, 0, 1, 2, 3)[_PASSES]  # [..., stage, part]

@@ -326,7 +326,7 @@ class BestCaseModel:
         """Return the times to send `sent` bytes between stages with their family's TP degree."""
         busy, handling, latency = self._send_table(families, is_interleaved)
 
-        # Each coefficient has a row for three distances: within an NVLink domain, within the
+        # Each coefficient is given for three distances: within an NVLink domain, within the
         # cluster, and out of the cluster. A send takes `latency` + bytes x (`busy` + `handling`).
         in_domain, in_cluster, outer = latency + sent * (busy + handling)
         _, in_cluster_busy, outer_busy = busy

@@ -337,8 +337,8 @@ def _mean_profit(problem: Relaxation | _Assignment, profit: FloatArray) -> Float
 def _marginal_profit(problem: Relaxation | _Assignment, typical_profit: FloatArray) -> FloatArray:
     """Return the profit of the last slot needed, if the stages take the most profitable slots.
 
-    With too few slots it is `_SHORTAGE_PROFIT`. Each slot then gets a huge multiplier, which more
-    stages pay than there are slots, so the bound becomes hugely negative.
+    With too few slots it is `_SHORTAGE_PROFIT`. Each usable slot then gets a huge multiplier. The
+    bound adds it once per slot but subtracts it once per stage, and so becomes hugely negative.
     """
     slot_profit = typical_profit.max(axis=_VARIANT_AXIS)
     has_mixed_slots = len(slot_profit) > MIXED_SLOT
