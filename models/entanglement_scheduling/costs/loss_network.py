@@ -12,10 +12,6 @@ from a guess of all fit probabilities, `equilibrium` repeats these steps until t
 All functions work on P allocations of memories to n routers at once. There are R streams (the
 requests of one caller to one destination) and S request sizes. An axis of length 2 is the router's
 role on a route: an end needs one memory per unit of size, and a swapping router needs two.
-
-`Traffic` describes the streams. Its `need` (2, S) is the memories of a request by role and size,
-and its `share` (R, S) the probability of each size. Its sparse matrix `roles` (R, 2n) has a one for
-each router on a stream's route, in the column of the router's role.
 """
 
 from typing import NamedTuple
@@ -27,10 +23,14 @@ from planner.models.entanglement_scheduling.compiled.traffic import Traffic
 
 MAX_ITERATIONS = 500
 """A tuning value. An allocation that needs more iterations is reported as not converged."""
+FIRST_STEP = 0.5
 STEP_RANGE = (0.05, 10.0)
-"""Limits of the relaxation factor, which damps oscillation and speeds up slow drift."""
+"""Limits of the step size, which damps oscillation and speeds up slow drift."""
 NEVER = 1e-100
 """Stands for zero in a denominator or a logarithm."""
+
+_PER_ALLOCATION = (1, 2, 3)
+"""The axes to reduce for one value per allocation, in an array of the shape (P, n, 2, S)."""
 
 
 class Equilibrium(NamedTuple):
@@ -60,53 +60,38 @@ def equilibrium(
 
     """
     allocations = len(memories)
-    need = traffic.need
-    streams_by_role = traffic.roles.T  # (2n, R)
+    need = traffic.need  # (2, S): the memories of a request, by role and size.
     can_ever_fit = need <= memories[..., None, None]  # (P, n, 2, S)
 
-    # The recursion assumes unbounded Poisson traffic, so it predicts refusals even at a router with
-    # memories for all its callers. A router counts as refusing only if two reservations can meet
-    # there (`is_contended`), and it has fewer than the `ample` memories with which it would refuse
-    # hardly any. Others are passed with 0 memories, for which the recursion gives a fit of 1.
-    can_refuse = traffic.is_contended & (memories < traffic.ample)
-    scarce_memories = np.where(can_refuse, memories, 0)
+    # The recursion gives a router with 0 memories a fit probability of 1, so 0 means no refusals.
+    scarce_memories = np.where(_can_refuse(traffic, memories), memories, 0)
 
-    # A request that is larger than a router has a fit probability of 0. Only `_grants` is given
-    # that value; `log_fit` stays finite, because the iteration divides by the probabilities.
     log_fit = np.where(can_ever_fit, start, 0.0)
     last_residual = np.zeros_like(log_fit)
-    step = np.full(allocations, 0.5)
+    step = np.full(allocations, FIRST_STEP)
     grants = np.zeros((allocations, len(traffic.use)))
     active = np.arange(allocations)  # The allocations that have not converged yet.
-    per_allocation = (1, 2, 3)  # The axes of `log_fit` after the first.
 
     for iteration in range(MAX_ITERATIONS):
         current = log_fit[active]
+
+        # Step 1. A request that is larger than a router is never granted.
         grants_by_size = _grants(traffic, np.where(can_ever_fit[active], current, -np.inf))
         grants[active] = grants_by_size.sum(axis=2)
 
-        # A stream's load in erlangs is its grant rate times the duration of a reservation. A router
-        # carries the loads of all streams that pass it. Dividing by its own fit probability gives
-        # the load that it is offered.
-        stream_loads = grants_by_size * traffic.duration[:, None]
-        carried = np.array([streams_by_role @ load for load in stream_loads])
-        offered = carried.reshape(current.shape) * np.exp(-current)
+        # Steps 2 and 3.
+        offered = _offered_erlangs(traffic, grants_by_size, current)
         target = kaufman_roberts(offered, need, scarce_memories[active]).clip(np.log(NEVER))
         residual = target - current
 
-        # The Barzilai-Borwein step is (s . y) / (y . y). The last move s was the last step times
-        # the last residual, and y is the `fall` in the residual since then.
         if iteration > 0:
-            fall = last_residual[active] - residual
-            progress = (last_residual[active] * fall).sum(axis=per_allocation)
-            secant = step[active] * progress / ((fall**2).sum(axis=per_allocation) + NEVER)
-            step[active] = np.where(secant > 0, secant.clip(*STEP_RANGE), 1)
+            step[active] = _barzilai_borwein_step(step[active], last_residual[active], residual)
         last_residual[active] = residual
 
         moved = current + step[active, None, None, None] * residual
         log_fit[active] = moved.clip(np.log(NEVER), 0)
 
-        active = active[abs(residual).max(axis=per_allocation) > tolerance]
+        active = active[abs(residual).max(axis=_PER_ALLOCATION) > tolerance]
         if not len(active):
             break
 
@@ -114,71 +99,136 @@ def equilibrium(
     return Equilibrium(grants, log_fit, has_converged)
 
 
+def _can_refuse(traffic: Traffic, memories: IntArray) -> BoolArray:
+    """Return whether the refusals of each router are modelled, (P, n).
+
+    Poisson traffic is unbounded, so it would cause refusals even at a router with memories for all
+    its callers. A router therefore refuses only if two reservations can meet there, and it has
+    fewer than the `ample` memories that practically always suffice.
+    """
+    return np.asarray(traffic.is_contended & (memories < traffic.ample))
+
+
 def _grants(traffic: Traffic, log_fit: FloatArray) -> FloatArray:
     """Return the grants per second of each stream and size, (P, R, S)."""
-    # The probability that an attempt has a given size, and fits at every router of its route.
+    # `traffic.roles` (R, 2n) marks the routers of each route with their roles, so a product with it
+    # sums along the routes.
     sizes = len(traffic.sizes)
     log_route_fit = [traffic.roles @ by_router.reshape(-1, sizes) for by_router in log_fit]
-    accepted = np.exp(log_route_fit) * traffic.share
+
+    # The probability that an attempt has a given size, and fits at every router of its route.
+    size_probability = traffic.share
+    accepted = np.exp(log_route_fit) * size_probability
+
     tries_per_grant = 1 / (accepted.sum(axis=2) + NEVER)
+    retrying_rate = _attempt_rate_with_retries(traffic, tries_per_grant)
 
-    # Without refusals, a caller starts one reservation every `cycle` seconds. Each refusal adds a
-    # pause of `retry` seconds.
-    seconds_per_grant = traffic.cycle + traffic.retry * (tries_per_grant - 1)
-
-    # A caller that retries keeps its destination until it is granted, so all its streams get
-    # equally many grants. Each gets one per `caller_seconds` (P, callers), the sum of the times
-    # above over the caller's streams. These are consecutive: `first` has the first stream of each
-    # caller, and `caller` the caller of each stream.
-    caller_seconds = np.add.reduceat(seconds_per_grant, traffic.first, axis=1)
-    retrying_rate = tries_per_grant / caller_seconds[:, traffic.caller]
-
-    # Poisson streams attempt at the fixed rate `arrivals` instead, which is 0 for all others.
+    # Poisson streams do not retry, and attempt at the fixed rate `arrivals`. It is 0 for others.
     attempt_rate = np.where(traffic.arrivals, traffic.arrivals, retrying_rate)
     return np.asarray(attempt_rate[..., None] * accepted)
+
+
+def _attempt_rate_with_retries(traffic: Traffic, tries_per_grant: FloatArray) -> FloatArray:
+    """Return the attempts per second of each stream, (P, R), if its caller retries until granted.
+
+    The caller keeps its destination while it retries, so all its streams get equally many grants.
+    If a grant takes 2 s on one stream and 3 s on the caller's other one, each gets one every 5 s.
+    """
+    # A grant takes `cycle` seconds without refusals. Each refusal adds a pause of `retry` seconds.
+    seconds_per_grant = traffic.cycle + traffic.retry * (tries_per_grant - 1)
+
+    # The streams of a caller are consecutive, so `reduceat` sums them, giving (P, callers).
+    first_stream_of_caller = traffic.first
+    caller_seconds = np.add.reduceat(seconds_per_grant, first_stream_of_caller, axis=1)
+    return np.asarray(tries_per_grant / caller_seconds[:, traffic.caller])
+
+
+def _offered_erlangs(traffic: Traffic, grants: FloatArray, log_fit: FloatArray) -> FloatArray:
+    """Return the load offered to each router, (P, n, 2, S), from the grants per second (P, R, S).
+
+    A router carries the loads of all streams that pass it. It carries only what fits, so the
+    offered load is the carried load divided by the router's own fit probability.
+    """
+    stream_erlangs = grants * traffic.duration[:, None]
+    streams_by_role = traffic.roles.T  # (2n, R)
+    carried = np.array([streams_by_role @ erlangs for erlangs in stream_erlangs])
+    return np.asarray(carried.reshape(log_fit.shape) * np.exp(-log_fit))
+
+
+def _barzilai_borwein_step(
+    last_step: FloatArray, last_residual: FloatArray, residual: FloatArray
+) -> FloatArray:
+    """Return the step size (s . y) / (y . y) of each allocation, or 1 if that is not positive.
+
+    Here s = last_step * last_residual is the last move, and y is the fall of the residual.
+    """
+    y = last_residual - residual
+    s_dot_y = last_step * (last_residual * y).sum(axis=_PER_ALLOCATION)
+    y_dot_y = (y**2).sum(axis=_PER_ALLOCATION)
+    step = s_dot_y / (y_dot_y + NEVER)
+    return np.where(step > 0, step.clip(*STEP_RANGE), 1)
 
 
 def kaufman_roberts(erlangs: FloatArray, need: IntArray, memories: IntArray) -> FloatArray:
     """Return the log probability that `need` (2, S) memories are free, for `erlangs` (P, n, 2, S).
 
-    With a(b) erlangs of requests for b memories, the recursion k g(k) = sum of b a(b) g(k - b)
-    gives the relative probability g(k) that k memories are busy. If G is the cumulative sum of g,
-    then b of a router's C memories are free with probability G(C - b) / G(C). The value for b > C
-    is that for b = C. `memories` (P, n) holds C, and the result has the shape of `erlangs`.
+    Let a router have C memories, and be offered a(b) erlangs of requests for b memories.
+
+    1. The relative probability g(k) that k memories are busy follows from g(0) = 1 and the
+       recursion k g(k) = sum over b of b a(b) g(k - b).
+    2. With G(k) = g(0) + ... + g(k), b memories are free with probability G(C - b) / G(C).
+
+    For example, C = 2 and a(1) = 1 give g = 1, 1, 0.5. One memory is free with probability 2 / 2.5.
+
+    `memories` (P, n) holds C. A need above C counts as C. The result has the shape of `erlangs`.
     """
-    # The routers of all allocations become columns, the largest first. Step k of the recursion
-    # then concerns only the leading columns, which have C >= k.
-    order = np.argsort(-memories, axis=None)
-    capacity = memories.ravel()[order]
-    routers = len(order)
-    max_capacity = capacity[0]
+    # The routers of all allocations become columns, the largest first.
+    largest_first = np.argsort(-memories, axis=None)
+    capacity = memories.ravel()[largest_first]
+    routers = len(largest_first)
+
+    # The coefficients b a(b) of the recursion, with a row for each b from `max_need` down to 1.
     max_need = need.max()
+    coefficients = np.zeros((max_need, routers))
+    for role, b in enumerate(need):
+        memory_load = (erlangs[..., role, :] * b).reshape(routers, -1)  # (routers, S)
+        coefficients[max_need - b] += memory_load[largest_first].T
 
-    # Row max_need - b holds b a(b), so that the rows line up with g(k - max_need) ... g(k - 1).
-    load = np.zeros((max_need, routers))
-    for role, sizes in enumerate(need):
-        memory_load = (erlangs[..., role, :] * sizes).reshape(routers, -1)  # (routers, S)
-        load[max_need - sizes] += memory_load[order].T
+    log_cumulative = _log_cumulative_occupancy(coefficients, capacity)
+    max_busy = (capacity - need.reshape(-1, 1)).clip(0)  # C - b, (2S, routers)
+    log_fit = log_cumulative[max_busy, np.arange(routers)] - log_cumulative[-1]
 
-    # Row max_need + k of `g` is g(k), after zeros for negative k. To prevent overflow, the rows
-    # that step k reads are kept divided by G(k - 1). The step thus yields g(k) / G(k - 1), and 1
-    # plus that is G(k) / G(k - 1). Dividing by this growth rescales the rows for the next step.
+    original_order = np.argsort(largest_first)
+    return np.asarray(log_fit.T[original_order].reshape(erlangs.shape))
+
+
+def _log_cumulative_occupancy(coefficients: FloatArray, capacity: IntArray) -> FloatArray:
+    """Return log G(k) of `kaufman_roberts` as [k, router]; the last row is log G(C) for all.
+
+    The routers are sorted by falling `capacity` C. Since g would overflow, the recursion is
+    rescaled as it goes. For each k:
+
+    1. The earlier values of g are held divided by G(k - 1), so it yields g(k) / G(k - 1).
+    2. One plus that is the growth G(k) / G(k - 1).
+    3. Dividing by the growth leaves the values divided by G(k), as the next step needs them.
+
+    G(k) is then the product of the growths up to k.
+    """
+    max_need, routers = coefficients.shape
+    max_capacity = capacity[0]
+
+    # The rows are g(-max_need) ... g(max_capacity), and g is 0 for negative k.
     g = np.zeros((max_need + max_capacity + 1, routers))
     g[max_need] = 1
-    growth = np.ones((max_capacity + 1, routers))  # Row k is G(k) / G(k - 1).
-    levels = np.arange(1, max_capacity + 1)
-    # For k = 1, 2, ..., the number of routers with C >= k.
-    columns_by_level = np.searchsorted(-capacity, -levels, "right").tolist()
-    for k, columns in enumerate(columns_by_level, 1):
+    growth = np.ones((max_capacity + 1, routers))
+
+    # Step k concerns only the routers with C >= k, which are the leading columns.
+    all_k = np.arange(1, max_capacity + 1)
+    columns_by_step = np.searchsorted(-capacity, -all_k, "right").tolist()
+    for k, columns in enumerate(columns_by_step, 1):
         window = g[k : k + max_need + 1, :columns]  # g(k - max_need) ... g(k)
-        window[-1] = np.einsum("br,br->r", load[:, :columns], window[:-1]) / k
+        window[-1] = np.einsum("br,br->r", coefficients[:, :columns], window[:-1]) / k
         growth[k, :columns] += window[-1]
         window /= growth[k, :columns]
 
-    # Row k of `log_total` is log G(k). It is constant from k = C on, so the last row is log G(C).
-    log_total = np.log(growth).cumsum(axis=0)
-    max_busy = (capacity - need.reshape(-1, 1)).clip(0)  # C - b, (2S, routers)
-    log_fit = log_total[max_busy, np.arange(routers)] - log_total[-1]
-
-    original_order = np.argsort(order)
-    return np.asarray(log_fit.T[original_order].reshape(erlangs.shape))
+    return np.asarray(np.log(growth).cumsum(axis=0))

@@ -7,12 +7,8 @@ by critical paths of the schedule, and a `Candidate` is a partition with its sco
 bisects on the time with a greedy probe, as in chains-on-chains partitioning (Pinar and Aykanat
 2004). `descend_by_score` then moves one layer at a time.
 
-A stage's *load* is its time for one micro-batch, and its *closing* time is its gradient
-synchronisation and update. The *exposed synchronisation* is the part of the closing time that
-outlasts the backward passes of the stages before it. An interleaved stage has several *chunks*.
-
 A partition that overflows memory gets a penalty of at least `OUT_OF_MEMORY` seconds, so it ranks
-after all that fit. Layers of one *kind*, such as dense or MoE, cost the same.
+after all that fit.
 """
 
 import math
@@ -32,6 +28,10 @@ from planner.solvers.heterogeneous_training.search.layouts import parameters
 
 _BACKWARD_SHARE = 2 / 3
 """The share of the backward pass in a stage's load: it takes about twice the forward pass."""
+_SYNC_PENALTY = OUT_OF_MEMORY / 2
+"""The penalty for exceeding a limit on synchronisation, which is better than overflowing memory."""
+_MIN_GAIN = 1e-12
+"""The share of the score by which a move must lower it."""
 
 
 def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
@@ -40,15 +40,15 @@ def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     longest = paths.max(axis=0)
 
     # If several stages have the longest path, relieving one of them leaves `longest` unchanged, and
-    # a descent would stall. So the score also counts the bottlenecks. The ratio of a stage's path
-    # to the longest, raised to a high power, is 1 for a bottleneck and near 0 for a much faster
-    # stage. `tie_break` is thus 0 if all stages are bottlenecks, and near -1 if only a few are.
-    tie_break = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0) - 1
+    # a descent would stall. So a plan with fewer bottlenecks gets a small discount. The high power
+    # is 1 for a bottleneck, and near 0 for a much faster stage.
+    bottleneck_share = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0)
+    discount = parameters.TIE_BREAK_WEIGHT * (1 - bottleneck_share)
 
     # `costs.overflow` is the memory over each stage's limit, as a share of that limit.
     overflow = np.maximum(costs.overflow, 0).sum(axis=0)
     penalty = np.where(overflow > 0, OUT_OF_MEMORY * (1 + overflow), 0)
-    return np.asarray(longest * (1 + parameters.TIE_BREAK_WEIGHT * tie_break) + penalty)
+    return np.asarray(longest * (1 - discount) + penalty)
 
 
 def best_partition(pipeline: PlacedPipeline, layers: IntArray) -> Candidate:
@@ -59,7 +59,9 @@ def best_partition(pipeline: PlacedPipeline, layers: IntArray) -> Candidate:
 
 def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
     """Return the best of several greedy partitions; `None` if there are too few layers."""
-    # Both tables are [stage, layer count], for layers with the model's mean mix of kinds.
+    # A stage's load is its time for one micro-batch. Its closing time is its gradient
+    # synchronisation and update. Both are [stage, layer count], for layers with the model's mean
+    # mix of kinds, such as dense and MoE.
     layers_by_kind = np.bincount(pipeline.view.prices.kinds)
     load, closing = pipeline.costs_by_layer_count(layers_by_kind / layers_by_kind.sum())
 
@@ -70,49 +72,60 @@ def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
     if spare_layers == 0:
         return best_partition(pipeline, pipeline.min_layers[None])
 
-    # cost[s, n] is the load of stage s once it takes its n-th layer. `load` is infinite where n
-    # layers of the mean size overflow memory. The actual layers may be smaller and still fit, so
-    # such a count stays available as a last resort, at a finite penalty that rises with n.
-    layer_counts = np.arange(load.shape[1])
-    cost = np.where(np.isfinite(load), load, OUT_OF_MEMORY * (1 + layer_counts))
-
-    # A stage already has its first `min_layers` layers, so `_allocate` must not choose them again.
-    is_required = layer_counts <= pipeline.min_layers[:, None]
-    cost[is_required] = np.inf
-
-    # The first partition balances the loads. The others also avoid exposed synchronisation,
-    # which is estimated from the loads of the first.
-    by_load = _allocate(pipeline, cost, spare_layers)
-    partitions = [by_load]
-
-    # After a stage's last pass, the stages before it still make one backward pass each, of their
-    # first chunk. That hides as much of the stage's closing time. Infinite loads are capped, so
-    # that the differences below are defined.
-    stages = np.arange(pipeline.stages)
-    chunk_load = np.minimum(load[stages, by_load], OUT_OF_MEMORY) / pipeline.chunks
-    upstream_load = chunk_load.cumsum() - chunk_load
-    exposed_sync = closing - _BACKWARD_SHARE * upstream_load[:, None]  # [stage, layer count]
-
-    if pipeline.chunks > 1:
-        # Balance the critical path through each stage: all its micro-batches, one round trip
-        # through the earlier stages, and its exposed synchronisation.
-        path = pipeline.batches * cost + upstream_load[:, None] + np.maximum(exposed_sync, 0)
-        partitions.append(_allocate(pipeline, path, spare_layers))
-
-    # Balance the loads under several limits on the exposed synchronisation.
-    max_exposed = exposed_sync[stages, by_load].max()
-    bottleneck_work = pipeline.batches * pipeline.chunks * chunk_load.max()
-    if max_exposed > parameters.NEGLIGIBLE_SYNC * bottleneck_work:
-        for limit in parameters.SYNC_LIMITS:
-            # To exceed the limit is still better than to overflow memory.
-            penalty = np.where(exposed_sync > limit * max_exposed, OUT_OF_MEMORY / 2, 0)
-            partitions.append(_allocate(pipeline, cost + penalty, spare_layers))
-
+    partitions = _greedy_partitions(pipeline, load, closing, spare_layers)
     best = best_partition(pipeline, np.array(partitions))
+
     has_unequal_layers = len(layers_by_kind) > 1
     if has_unequal_layers and pipeline.chunks == 1:
         return bisect_partition(best)
     return best
+
+
+def _greedy_partitions(
+    pipeline: PlacedPipeline, load: FloatArray, closing: FloatArray, spare_layers: int
+) -> list[IntArray]:
+    """Return the partition that balances the loads, and variants that also weigh closing times."""
+    penalised_load = _with_penalties(load, pipeline.min_layers)
+    balanced = _allocate(pipeline, penalised_load, spare_layers)
+    partitions = [balanced]
+
+    # The variants estimate the other stages' times from `balanced`. An interleaved stage has
+    # several chunks of layers; any other stage is one chunk.
+    stages = np.arange(pipeline.stages)
+    chunk_seconds = np.minimum(load[stages, balanced], OUT_OF_MEMORY) / pipeline.chunks
+    upstream_seconds = chunk_seconds.cumsum() - chunk_seconds  # One chunk of each earlier stage.
+
+    # While a stage closes, the earlier stages still make one backward pass each. The rest of its
+    # closing time is its exposed synchronisation, as [stage, layer count].
+    exposed_sync = closing - _BACKWARD_SHARE * upstream_seconds[:, None]
+
+    if pipeline.chunks > 1:
+        # Balance the critical path through each stage: all its micro-batches, one round trip
+        # through the earlier stages, and its exposed synchronisation.
+        own_seconds = pipeline.batches * penalised_load
+        path = own_seconds + upstream_seconds[:, None] + np.maximum(exposed_sync, 0)
+        partitions.append(_allocate(pipeline, path, spare_layers))
+
+    # Balance the loads under several limits on the exposed synchronisation, unless it is tiny.
+    max_exposed = exposed_sync[stages, balanced].max()
+    bottleneck_seconds = pipeline.batches * pipeline.chunks * chunk_seconds.max()
+    if max_exposed > parameters.NEGLIGIBLE_SYNC * bottleneck_seconds:
+        for share in parameters.SYNC_LIMITS:
+            penalty = np.where(exposed_sync > share * max_exposed, _SYNC_PENALTY, 0)
+            partitions.append(_allocate(pipeline, penalised_load + penalty, spare_layers))
+    return partitions
+
+
+def _with_penalties(load: FloatArray, min_layers: IntArray) -> FloatArray:
+    """Return the loads [stage, layer count] as costs from which `_allocate` can choose."""
+    # `load` is infinite where layers of the mean size overflow memory. The actual layers may be
+    # smaller and still fit, so such a count stays available at a finite, rising penalty.
+    layer_counts = np.arange(load.shape[1])
+    cost: FloatArray = np.where(np.isfinite(load), load, OUT_OF_MEMORY * (1 + layer_counts))
+
+    # A stage already has its first `min_layers` layers, so they must not be chosen again.
+    cost[layer_counts <= min_layers[:, None]] = np.inf
+    return cost
 
 
 def _allocate(pipeline: PlacedPipeline, cost: FloatArray, spare_layers: int) -> IntArray:
@@ -120,6 +133,7 @@ def _allocate(pipeline: PlacedPipeline, cost: FloatArray, spare_layers: int) -> 
 
     `cost` is `[stage, layer count]` and rises along each row. So the greedy choices are the
     smallest entries of the whole table, and each of them adds one layer to the stage of its row.
+    With the rows [2, 4, 6] and [3, 6, 9], three layers take 2, 3 and 4: the first stage gets two.
     """
     smallest_entries = np.argpartition(cost, spare_layers - 1, axis=None)[:spare_layers]
     stage_of_entry = smallest_entries // cost.shape[1]  # From flat indices to rows.
@@ -177,28 +191,38 @@ def _probe(pipeline: PlacedPipeline, intervals: IntervalCosts, seconds: float) -
 def neighbours(pipeline: PlacedPipeline, layers: IntArray) -> IntArray:
     """Return a partition, and those that move one layer to another stage, as `[plan, stage]`."""
     donors = np.flatnonzero(layers > pipeline.min_layers)
-
     if len(donors) * pipeline.stages > parameters.MAX_LAYER_MOVES:
-        # There are too many moves, so only some stages give up a layer: the most urgent ones (that
-        # overflow, or have the longest paths), and the one with the most exposed synchronisation.
-        # The last axis of the costs is the plan, of which there is only one.
-        costs = pipeline.stage_costs(layers[None])
-        penalty = OUT_OF_MEMORY * np.maximum(costs.overflow[:, 0], 0)
-        urgency = pipeline.path_bounds(costs)[:, 0] + penalty
+        donors = _most_urgent_donors(pipeline, layers, donors)
+    return np.vstack([layers, layers + _single_layer_moves(donors, pipeline.stages)])
 
-        # As an estimate, the backward passes of the first chunks up to a stage hide its closing.
-        first_chunk_backward = costs.backward[0, :, 0]  # From [chunk, stage, plan] to [stage].
-        exposed_sync = costs.closing[:, 0] - first_chunk_backward.cumsum()
 
-        max_donors = max(parameters.MAX_LAYER_MOVES // pipeline.stages, 2)
-        slowest = donors[np.argsort(-urgency[donors])[: max_donors - 1]]
-        donors = np.append(slowest, donors[exposed_sync[donors].argmax()])
+def _most_urgent_donors(pipeline: PlacedPipeline, layers: IntArray, donors: IntArray) -> IntArray:
+    """Return the few stages among `donors` that most need to give up a layer."""
+    # The last axis of the costs is the plan, of which there is only one.
+    costs = pipeline.stage_costs(layers[None])
+    max_donors = max(parameters.MAX_LAYER_MOVES // pipeline.stages, 2)
 
-    # `moves` is [pair of donor and receiver, stage], with -1 at the donor and +1 at the receiver.
-    # A row is all zeros if the two are the same stage, and is then dropped.
-    unit = np.eye(pipeline.stages, dtype=np.int64)
-    moves = (unit - unit[donors, None]).reshape(-1, pipeline.stages)
-    return np.vstack([layers, layers + moves[moves.any(axis=1)]])
+    # All but one are the stages that overflow memory, or have the longest paths.
+    penalty = OUT_OF_MEMORY * np.maximum(costs.overflow[:, 0], 0)
+    urgency = pipeline.path_bounds(costs)[:, 0] + penalty
+    slowest = donors[np.argsort(-urgency[donors])[: max_donors - 1]]
+
+    # The last is the stage whose closing time most outlasts the backward passes up to it.
+    first_chunk_backward = costs.backward[0, :, 0]  # From [chunk, stage, plan] to [stage].
+    overhang = costs.closing[:, 0] - first_chunk_backward.cumsum()
+    return np.append(slowest, donors[overhang[donors].argmax()])
+
+
+def _single_layer_moves(donors: IntArray, stages: int) -> IntArray:
+    """Return the changes `[move, stage]` that pass one layer from a donor to another stage.
+
+    For the donor 0 among three stages, they are [-1, 1, 0] and [-1, 0, 1].
+    """
+    gain = np.eye(stages, dtype=np.int64)  # [receiver, stage]
+    loss = gain[donors, None]  # [donor, 1, stage]
+    moves = (gain - loss).reshape(-1, stages)
+    is_between_two_stages = moves.any(axis=1)
+    return np.asarray(moves[is_between_two_stages])
 
 
 def descend_by_score(candidate: Candidate, spend: Callable[[int], None]) -> Candidate:
@@ -208,12 +232,18 @@ def descend_by_score(candidate: Candidate, spend: Callable[[int], None]) -> Cand
     microseconds of each iteration.
     """
     pipeline = candidate.pipeline
-    for _ in range(2 * pipeline.stages - 2):
+    boundaries = pipeline.stages - 1
+    for _ in range(2 * boundaries):
         partitions = neighbours(pipeline, candidate.layers)
-        spend(300 + partitions.size * (3 + pipeline.chunks) // 12)
+        spend(_scoring_microseconds(partitions, pipeline.chunks))
 
         best = best_partition(pipeline, partitions)
-        if best.time >= candidate.time * (1 - 1e-12):
+        if best.time >= candidate.time * (1 - _MIN_GAIN):
             break
         candidate = best
     return candidate
+
+
+def _scoring_microseconds(partitions: IntArray, chunks: int) -> int:
+    """Estimate the time to score some partitions; the coefficients are tuning values."""
+    return 300 + partitions.size * (3 + chunks) // 12

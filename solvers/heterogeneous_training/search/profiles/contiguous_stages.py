@@ -1,4 +1,4 @@
-"""Search stages over contiguous placements: beam search, then branch and bound.
+"""Beam search, and then branch and bound, over contiguous placements of a pipeline.
 
 In a *contiguous* placement, the pipeline visits each cluster at most once and takes consecutive
 GPUs. Each *configuration* (parallelism degrees and number of stages) has a *stage graph*, whose
@@ -8,7 +8,7 @@ The beam searches find good plans and so lower the cutoff, which keeps the graph
 the exact search. With many clusters, a graph over all their orders is *oversized*: too large to
 build. Single orders of the clusters are therefore searched too.
 
-The functions that take only a `ProfileSearch` are search stages, which `method` runs in sequence.
+The phases of the search run in the order of this file, from `list_open_configs` on.
 Effort is counted in steps of a few nanoseconds, and all constants here are tuning values.
 """
 
@@ -33,22 +33,33 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
 )
 
 FIND_STEPS = 18 * STEPS_PER_SECOND
+"""Effort of the beam search, without a time limit."""
 PROOF_STEPS = 8 * STEPS_PER_SECOND
-"""Effort of the beam search and of branch and bound, without a time limit."""
+"""Effort of branch and bound, without a time limit."""
 MANY_CLUSTERS = 4
 """Clusters from which a few fixed orders are searched before all orders."""
 _PENALTY_PER_STAGE = 1.03
 """Factor per pipeline stage on the estimate by which configurations are ordered."""
 
-# Shares of the available time at which the search stages end; verification needs the rest.
+# Shares of the available time at which the phases end; verification needs the rest.
 _SORTED_DEADLINE = 0.25
 _BEAM_DEADLINE = 0.45
 _PROOF_DEADLINE = 0.65
 
-# The backoff is the share by which the bound to prove is lowered when its proof is too long.
+# The passes of branch and bound. `MAX_STEPS` is the default limit for a single configuration.
+_FIRST_PASS_TIME_SHARE = 0.03
+_LATE_START_DIVISOR = 8
+_PASS_GROWTH = 4
+_MAX_PASS_STEPS = 8 * MAX_STEPS
+
+# The backoff is the share by which the bound to prove is lowered after a failed attempt.
 _FIRST_BACKOFF = 0.002
 _BACKOFF_GROWTH = 1.6
 _BACKOFF_PER_OVERSIZED_GRAPH = 0.03
+
+# Once a pass has spent its effort, the bound to prove is also lowered for every further step.
+_OVERRUN_BACKOFF_PER_EFFORT = 0.1
+_MAX_OVERRUN_BACKOFF = 0.05
 
 
 def sorted_orders(view: View) -> list[Order]:
@@ -102,17 +113,17 @@ def search_configs(search: ProfileSearch, orders: Sequence[Order], effort: float
 
 
 def list_open_configs(search: ProfileSearch) -> None:
-    """List the configurations for the later search stages, which do nothing without them.
-
-    None are listed if the preceding search on the pooled relaxation has closed the gap, or if it
-    has found a plan for an instance that is too large for the contiguous search.
-    """
-    # `pooled_bounds` is empty unless the search on the pooled relaxation has run.
-    has_pooled_plan = search.pooled_bounds and search.solution
-    if search.is_closed or (has_pooled_plan and not suits_contiguous_search(search.view)):
+    """List the configurations for the later phases, which do nothing without them."""
+    if search.is_closed:
         return
 
-    # The later stages get their own deadlines, even if the pooled search ran out of time.
+    # An earlier search, on a relaxation that pools similar clusters, may have found a plan. That
+    # plan stays if the instance is too large for the contiguous search.
+    has_pooled_plan = search.pooled_bounds and search.solution
+    if has_pooled_plan and not suits_contiguous_search(search.view):
+        return
+
+    # The later phases get their own deadlines, even if the earlier search ran out of time.
     search.stopped_by = None
     search.restart_clock()
     search.list_configs()
@@ -168,66 +179,96 @@ def perturb_cluster_order(search: ProfileSearch) -> None:
 def branch_and_bound(search: ProfileSearch) -> None:
     """Search every configuration exactly; under a time limit, repeat with more effort."""
     search.set_deadline(_PROOF_DEADLINE)
-    seconds = search.available_seconds
 
-    # Under a time limit, the first pass gets the steps of at most 3 % of the time.
-    effort = PROOF_STEPS
-    if seconds is not None:
-        effort = min(effort, 0.03 * seconds * STEPS_PER_SECOND + 1)
-    if search.stopped_by:  # An earlier search stage has already run out of time.
-        effort /= 8
-
-    # A pass with too little effort proves a bound below the cutoff. Under a time limit it is then
-    # repeated with four times the effort, until the deadline raises `StoppedError` or the effort
-    # reaches eight times `MAX_STEPS`, the default limit for one configuration.
+    # The deadline ends this loop by raising `StoppedError`.
+    effort = _first_pass_effort(search)
     while True:
-        bound = exhaust_configs(search, effort)
-        if bound >= search.cutoff or not seconds or effort >= 8 * MAX_STEPS:
+        proved_bound = exhaust_configs(search, effort)
+        is_complete = proved_bound >= search.cutoff
+        if is_complete or not search.available_seconds or effort >= _MAX_PASS_STEPS:
             break
-        effort *= 4
+        effort *= _PASS_GROWTH
+
+
+def _first_pass_effort(search: ProfileSearch) -> float:
+    """Return the steps of the first pass of branch and bound, which is brief if time is short."""
+    effort = PROOF_STEPS
+    seconds = search.available_seconds
+    if seconds is not None:
+        effort = min(effort, _FIRST_PASS_TIME_SHARE * seconds * STEPS_PER_SECOND + 1)
+    if search.stopped_by:  # An earlier phase has already run out of time.
+        effort /= _LATE_START_DIVISOR
+    return effort
 
 
 def exhaust_configs(search: ProfileSearch, effort: float) -> float:
-    """Run branch and bound on every configuration; return the bound for contiguous plans.
+    """Run one pass of branch and bound; return the lower bound that holds for contiguous plans.
 
-    The `goal` is the bound to prove, at first the time of the best plan. A lower goal prunes more
-    and is cheaper to prove. So it is lowered whenever an attempt runs out of steps, and after every
-    attempt once the whole `effort` is spent. The later configurations keep the lowered goal.
-
-    Each configuration comes with an initial lower `bound`. `search.proved` holds the bounds that
-    branch and bound has proved since.
+    The *goal* is the bound to prove, at first the cutoff. A lower goal prunes more, so it is
+    lowered where the proof is too long. The result is the lowest bound of any configuration, so the
+    later configurations need to reach only the lowered goal.
     """
     max_steps = search.steps + effort
     goal = math.inf
-    for bound, config in search.configs:
-        backoff = _FIRST_BACKOFF
+    for initial_bound, config in search.configs:
         goal = min(goal, search.cutoff)
-        while search.proved.get(config, bound) < goal:
-            steps_before = search.steps
-            oversized_before = search.oversized_graphs
-
-            # An attempt gets an eighth of the remaining steps, within a lower and an upper limit.
-            allowance = min(max((max_steps - steps_before) / 8, effort / 200), MAX_STEPS / 2)
-            try:
-                _exhaust_config(search, config, goal, allowance)
-            except SpentError:
-                # The attempt was too large. The goal falls by the share `backoff`, which grows with
-                # each failure, and is larger if the graph could not even be built.
-                if search.oversized_graphs > oversized_before:
-                    backoff = max(backoff, _BACKOFF_PER_OVERSIZED_GRAPH * search.oversized_graphs)
-                if search.solution:
-                    goal = max(bound, goal / (1 + backoff))
-                else:
-                    goal = bound  # Without a plan, there is no finite goal to lower gradually.
-                backoff *= _BACKOFF_GROWTH
-
-            if steps_before > max_steps:
-                # The effort is spent. Each further attempt lowers the goal by up to 5 %, in
-                # proportion to its steps, so that the remaining configurations finish quickly.
-                goal /= 1 + min(0.1 * (search.steps - steps_before) / effort, 0.05)
-            goal = min(goal, search.cutoff)
-
+        goal = _prove_or_lower_goal(search, config, initial_bound, goal, effort, max_steps)
     return search.contiguous_bound()
+
+
+def _prove_or_lower_goal(
+    search: ProfileSearch,
+    config: Configuration,
+    initial_bound: float,
+    goal: float,
+    effort: float,
+    max_steps: float,
+) -> float:
+    """Try ever lower goals until one is proved for a configuration, and return that goal.
+
+    The whole pass has `effort` steps, which are spent when `search.steps` reaches `max_steps`.
+    """
+    backoff = _FIRST_BACKOFF
+    while search.proved.get(config, initial_bound) < goal:
+        steps_before = search.steps
+        oversized_before = search.oversized_graphs
+
+        allowance = _attempt_allowance(max_steps - steps_before, effort)
+        try:
+            _exhaust_config(search, config, goal, allowance)
+        except SpentError:
+            is_oversized = search.oversized_graphs > oversized_before
+            if is_oversized:  # The graph could not even be built, so the goal must fall further.
+                backoff = max(backoff, _BACKOFF_PER_OVERSIZED_GRAPH * search.oversized_graphs)
+            goal = _goal_after_failure(search, goal, backoff, initial_bound)
+            backoff *= _BACKOFF_GROWTH
+
+        if steps_before > max_steps:
+            goal = _goal_after_overrun(goal, search.steps - steps_before, effort)
+        goal = min(goal, search.cutoff)  # A better plan lowers the cutoff.
+    return goal
+
+
+def _attempt_allowance(steps_left: float, effort: float) -> float:
+    """Return the steps for one attempt: an eighth of those left in the pass, within limits."""
+    fewest = effort / 200
+    most = MAX_STEPS / 2
+    return min(max(steps_left / 8, fewest), most)
+
+
+def _goal_after_failure(
+    search: ProfileSearch, goal: float, backoff: float, initial_bound: float
+) -> float:
+    """Return a lower goal, but none below `initial_bound`, which needs no proof."""
+    if not search.solution:  # There is no finite goal to lower gradually.
+        return initial_bound
+    return max(initial_bound, goal / (1 + backoff))
+
+
+def _goal_after_overrun(goal: float, extra_steps: float, effort: float) -> float:
+    """Lower the goal for the steps taken beyond a pass's effort, so that the pass ends soon."""
+    backoff = min(_OVERRUN_BACKOFF_PER_EFFORT * extra_steps / effort, _MAX_OVERRUN_BACKOFF)
+    return goal / (1 + backoff)
 
 
 def _exhaust_config(
