@@ -8,52 +8,8 @@ a dynamic program computes the best quality that u slots of its communication qu
 bound is the least u that reaches the required fidelity.
 
 Quality is measured by the height of a pair, the largest of its four Bell probabilities. The height
-is at least the fidelity, and equals it for fresh pairs, which are Werner states. BBPSSW, DEJMPS and
-EPL are the three schemes of distillation.
-
-End nodes
----------
-Let B(u) be the greatest height of a pair with one end at v that took at most u slots of v. Such a
-pair results from one of four steps:
-
-- A generation on a link at v takes at least the slots of its setting.
-- A swap at another node saves v no slots. Each probability of the result is an average of those of
-  either input, so the height does not rise.
-- Waiting mixes the four probabilities, and lowers the height.
-- A distillation of two pairs that took u1 and u2 slots takes u1 + u2, and may raise the height.
-
-Hence B is the closure of the generations under distillation.
-
-Cut vertices
-------------
-Let X(u) be the greatest height of a pair that joins the two sides of v and took at most u slots of
-v. As above, only two steps matter: a swap at v of one pair from each side, and a distillation of
-two joining pairs. So X is the closure under distillation of the swaps of B(u1) on one side and
-B(u2) on the other, with u = u1 + u2. A swap of Werner states multiplies their Werner parameters. Of
-other states with the heights M1 and M2, it gives at most M1 M2 + (1 - M1)(1 - M2).
-
-Bounds on a distillation
-------------------------
-- If BBPSSW is the only scheme, all states are Werner states, and its own formula is used. It grows
-  with both fidelities above 1/2.
-- EPL takes two fresh single-click pairs, and waiting only lowers its result. It thus counts as one
-  generation with the slots of both.
-- DEJMPS gives at most M1 M2 / (M1 M2 + (1 - M1)(1 - M2)) for heights of 1/2 or more.
-
-The bound on DEJMPS follows in four steps:
-
-1. DEJMPS groups the four Bell states into two parities, and succeeds if those of its inputs agree.
-   Take one parity, and let p >= q be an input's probabilities of its two states. The success
-   probability is then N = (p1 + q1)(p2 + q2) + (1 - p1 - q1)(1 - p2 - q2).
-2. The larger of the two output probabilities that come from this parity is (p1 p2 + q1 q2) / N.
-3. Numerator and denominator are linear in each q. The quotient is therefore monotone in each q,
-   and greatest at an end of its range: q = 0 or q = 1 - p.
-4. With E = p1 p2 + (1 - p1)(1 - p2), the four cases give p1 p2 / E, p1, p2 and E. For p1 and p2
-   from 1/2 on, the first is the largest. It grows with both, and they are at most M1 and M2.
-
-By the same quotient, a pair of height 1/2 or less improves no other pair, and two of them give no
-height above 1/2. They are therefore ignored for a target above 1/2. For a target up to 1/2, the
-bound is one generation of the shortest setting on each side.
+is at least the fidelity, and equals it for fresh pairs, which are Werner states. `_end_heights` is
+the dynamic program for an end node, and `_cut_heights` the one for a cut vertex.
 """
 
 from functools import lru_cache
@@ -73,6 +29,8 @@ MAX_SLOTS = 4096
 """Size of the dynamic program; larger requirements are truncated, which keeps the bound valid."""
 FIRST_SIZE = 64
 """Size with which the program of a cut vertex begins, since its time is quadratic in the size."""
+SEPARABLE = 0.5
+"""A pair up to this height is not entangled, and improves no other pair in a distillation."""
 
 FreshPairs = tuple[tuple[int, float], ...]
 """(slots, fidelity) of the elementary pairs on one side of a node."""
@@ -100,7 +58,7 @@ def least_use(
     min_fidelity
         Required fidelity, with or without decoherence.
     schemes
-        Distillation schemes that protocols may use.
+        Distillation schemes that protocols may use, among `bbpssw`, `dejmps` and `epl`.
 
     Returns
     -------
@@ -109,23 +67,27 @@ def least_use(
         entry is `MAX_SLOTS` if the fidelity takes more slots than that, or cannot be reached.
 
     """
-    target_fidelity = min_fidelity - ROUNDING
+    min_height = min_fidelity - ROUNDING
     schemes = tuple(sorted(schemes))  # They are part of the caches' keys.
 
     slots: dict[int, int] = {}
     for node, links in end_links(network, source, target).items():
         pairs = _fresh_pairs(network, links, schemes)
-        slots[node] = _slots_at_end(pairs, schemes, target_fidelity)
+        slots[node] = _slots_at_end(pairs, schemes, min_height)
 
     for node, sides in cut_sides(network, source, target).items():
         left = _fresh_pairs(network, sides.towards_source, schemes)
         right = _fresh_pairs(network, sides.towards_target, schemes)
-        slots[node] = _slots_at_cut(left, right, schemes, target_fidelity, FIRST_SIZE)
+        slots[node] = _slots_at_cut(left, right, schemes, min_height, FIRST_SIZE)
     return slots
 
 
 def _fresh_pairs(network: Network, links: tuple[int, ...], schemes: tuple[str, ...]) -> FreshPairs:
-    """Return the pairs that some links generate, and the EPL distillations of two such pairs."""
+    """Return the pairs that some links generate, and the EPL distillations of two such pairs.
+
+    EPL takes two fresh single-click pairs, and waiting only lowers its result. It thus counts as
+    one generation with the slots of both.
+    """
     settings = [setting for link in links for setting in network.settings[link]]
     pairs = {(setting.slots, setting.fidelity) for setting in settings}
     if "epl" in schemes:
@@ -145,107 +107,137 @@ def _epl(first: LinkSetting, second: LinkSetting) -> tuple[int, float]:
 
 
 @lru_cache(maxsize=4096)
-def _slots_at_end(pairs: FreshPairs, schemes: tuple[str, ...], target: float) -> int:
-    """Return the least u with B(u) >= target."""
-    if target <= 0.5:
+def _slots_at_end(pairs: FreshPairs, schemes: tuple[str, ...], min_height: float) -> int:
+    """Return the fewest slots of an end node that can give `min_height`."""
+    if min_height <= SEPARABLE:  # Any protocol needs at least one generation.
         return min((slots for slots, _ in pairs), default=MAX_SLOTS)
-    return _first_reach(_end_heights(pairs, schemes, target, MAX_SLOTS), target)
+    return _first_reach(_end_heights(pairs, schemes, min_height, MAX_SLOTS), min_height)
 
 
 @lru_cache(maxsize=4096)
 def _slots_at_cut(
-    left: FreshPairs, right: FreshPairs, schemes: tuple[str, ...], target: float, size: int
+    left: FreshPairs, right: FreshPairs, schemes: tuple[str, ...], min_height: float, size: int
 ) -> int:
-    """Return the least u with X(u) >= target, enlarging the table of `size` slots as needed."""
-    if target <= 0.5:
-        return _slots_at_end(left, schemes, target) + _slots_at_end(right, schemes, target)
+    """Return the fewest slots of a cut vertex that can give `min_height`, trying `size` first."""
+    if min_height <= SEPARABLE:  # Any protocol needs at least one generation on each side.
+        return _slots_at_end(left, schemes, min_height) + _slots_at_end(right, schemes, min_height)
 
-    # The swap lowers the height, so the tables of both sides must go beyond `target`.
-    left_height = _end_heights(left, schemes, target=1.0, size=size)
-    right_height = _end_heights(right, schemes, target=1.0, size=size)
-    useful_right = _useful_slots(right_height)
-
-    # swapped[u] is the greatest height of one swap at the node, of pairs that take u slots in all.
-    swapped = np.zeros(size + 1)
-    for left_slots in _useful_slots(left_height).tolist():
-        right_slots = useful_right[useful_right + left_slots <= size]
-        heights = _swap_bound(float(left_height[left_slots]), right_height[right_slots], schemes)
-        np.maximum.at(swapped, right_slots + left_slots, heights)
-
-    # A table that misses the target gives `MAX_SLOTS`, so the recursion ends at that size.
-    slots = _first_reach(_close_under_distillation(swapped, schemes, target), target)
+    # A table that misses the height gives `MAX_SLOTS`, so the recursion ends at that size.
+    slots = _first_reach(_cut_heights(left, right, schemes, min_height, size), min_height)
     if slots <= size:
         return slots
-    return _slots_at_cut(left, right, schemes, target, 4 * size)
+    return _slots_at_cut(left, right, schemes, min_height, 4 * size)
 
 
-def _useful_slots(height: FloatArray) -> IntArray:
-    """Return the u at which a table of heights rises to a value above 1/2."""
-    return np.flatnonzero((np.diff(height, prepend=0.0) > 0) & (height > 0.5))
-
-
-def _first_reach(height: FloatArray, target: float) -> int:
-    """Return the least u with height[u] >= target, or `MAX_SLOTS` if there is none."""
-    reached = np.flatnonzero(height >= target)
+def _first_reach(height: FloatArray, min_height: float) -> int:
+    """Return the least u with height[u] >= min_height, or `MAX_SLOTS` if there is none."""
+    reached = np.flatnonzero(height >= min_height)
     return int(reached[0]) if reached.size else MAX_SLOTS
 
 
 @lru_cache(maxsize=4096)
 def _end_heights(
-    pairs: FreshPairs, schemes: tuple[str, ...], target: float, size: int
+    pairs: FreshPairs, schemes: tuple[str, ...], stop_at: float, size: int
 ) -> FloatArray:
-    """Return B(u) for u up to `size`; it is exact until it reaches `target`."""
+    """Return for u = 0 ... `size` the greatest height of a pair at a node, within u of its slots.
+
+    The pair results from four kinds of step:
+
+    1. A generation on a link at the node takes at least the slots of its setting.
+    2. A distillation of two pairs takes the slots of both, and may raise the height.
+    3. A swap at another node saves no slots. Each probability of the result is an average of those
+       of either input, so the height does not rise.
+    4. Waiting mixes the four probabilities, and lowers the height.
+
+    So only generations and distillations count. The table is exact until it reaches `stop_at`.
+    """
     fresh = np.zeros(size + 1)
     for slots, fidelity in pairs:
         if slots <= size:
             fresh[slots] = max(fresh[slots], fidelity)
 
-    height = _close_under_distillation(fresh, schemes, target)
+    height = _close_under_distillation(fresh, schemes, stop_at)
     height.setflags(write=False)  # The cache shares it between callers.
     return height
 
 
+def _cut_heights(
+    left: FreshPairs, right: FreshPairs, schemes: tuple[str, ...], stop_at: float, size: int
+) -> FloatArray:
+    """Return for u = 0 ... `size` the greatest height of a pair across a cut vertex, in u slots.
+
+    As at an end node, waiting and swaps at other nodes gain nothing. That leaves three steps:
+
+    1. The vertex makes a pair with each of its two sides, as an end node would.
+    2. It swaps the two, which gives a pair across it and takes the slots of both.
+    3. Such pairs are distilled.
+
+    The table is exact until it reaches `stop_at`.
+    """
+    # Step 1. The swap lowers the height, so these tables must not stop early.
+    left_height = _end_heights(left, schemes, stop_at=1.0, size=size)
+    right_height = _end_heights(right, schemes, stop_at=1.0, size=size)
+
+    # Step 2.
+    swapped = np.zeros(size + 1)
+    useful_right = _useful_slots(right_height)
+    for left_slots in _useful_slots(left_height).tolist():
+        right_slots = useful_right[useful_right + left_slots <= size]
+        heights = _swap_bound(float(left_height[left_slots]), right_height[right_slots], schemes)
+        np.maximum.at(swapped, right_slots + left_slots, heights)
+
+    # Step 3.
+    return _close_under_distillation(swapped, schemes, stop_at)
+
+
+def _useful_slots(height: FloatArray) -> IntArray:
+    """Return the u at which a table of heights rises to a value above `SEPARABLE`."""
+    return np.flatnonzero((np.diff(height, prepend=0.0) > 0) & (height > SEPARABLE))
+
+
 def _close_under_distillation(
-    undistilled: FloatArray, schemes: tuple[str, ...], target: float
+    undistilled: FloatArray, schemes: tuple[str, ...], stop_at: float
 ) -> FloatArray:
     """Return for each u the greatest height that distillation reaches within u slots.
 
     `undistilled[u]` is the height of an input pair that takes u slots, or 0 if there is none. The
-    computation stops once it reaches `target`.
+    computation ends once it reaches the height `stop_at`.
     """
     # The formula of BBPSSW needs Werner states, which the other two schemes do not produce.
     distil = _dejmps_bound if "dejmps" in schemes or "epl" in schemes else _bbpssw
     height = np.maximum.accumulate(undistilled)
-    entangled = np.flatnonzero(height > 0.5)
+    entangled = np.flatnonzero(height > SEPARABLE)
     if not entangled.size:
         return height
 
-    # `cheapest` is the least u with a height above 1/2, and so the least that an input takes.
-    # `last_rise` is the greatest u known so far at which the height rises.
-    cheapest = int(entangled[0])
-    last_rise = int(np.flatnonzero(np.diff(height, prepend=0.0)).max())
-    for slots in range(2 * cheapest, len(height)):
+    min_input_slots = int(entangled[0])
+    last_rise = int(np.flatnonzero(np.diff(height, prepend=0.0)).max())  # The last u that gains.
+    for slots in range(2 * min_input_slots, len(height)):
         height[slots] = max(height[slots], height[slots - 1])
 
-        # Try every split slots = u1 + u2 with cheapest <= u1 <= u2. `smaller` has the heights at
-        # rising u1, and `larger` those at the matching, falling u2.
-        smaller = height[cheapest : slots // 2 + 1]
-        larger = height[slots - cheapest : slots - slots // 2 - 1 : -1]
-        distilled = float(distil(smaller, larger).max())
+        # Try every division of the slots between two inputs. For 9 slots and inputs of at least 3,
+        # `cheaper` has the heights at 3 and 4 slots, and `dearer` those at 6 and 5.
+        half = slots // 2
+        cheaper = height[min_input_slots : half + 1]
+        dearer = height[slots - min_input_slots : slots - half - 1 : -1]
+        distilled = float(distil(cheaper, dearer).max())
         if distilled > height[slots] + ROUNDING:
             height[slots] = distilled
             last_rise = slots
 
-        # No input gains from more than `last_rise` slots. Beyond twice that number, every useful
-        # pair of inputs has therefore been tried.
-        if height[slots] >= target or slots > 2 * last_rise:
+        # No input gains from more than `last_rise` slots, so no two gain from more than twice that.
+        has_tried_all_inputs = slots > 2 * last_rise
+        if height[slots] >= stop_at or has_tried_all_inputs:
             height[slots:] = np.maximum(height[slots:], height[slots])
             break
     return height
 
 
 def _bbpssw(first: FloatArray, second: FloatArray) -> FloatArray:
-    """Return the fidelities after BBPSSW distillation of Werner states with these fidelities."""
+    """Return the fidelities after BBPSSW distillation of Werner states with these fidelities.
+
+    The result grows with both fidelities above 1/2, so the best inputs give the best output.
+    """
     # b and c are the probabilities of each of the three wrong Bell states, in the two inputs.
     # The denominator is the success probability, (first + b)(second + c) + (2 b)(2 c), expanded.
     b, c = (1 - first) / 3, (1 - second) / 3
@@ -255,14 +247,33 @@ def _bbpssw(first: FloatArray, second: FloatArray) -> FloatArray:
 
 
 def _dejmps_bound(first: FloatArray, second: FloatArray) -> FloatArray:
-    """Return upper bounds on the heights after DEJMPS distillation of pairs with these heights."""
+    """Return upper bounds on the heights after DEJMPS distillation of pairs with these heights.
+
+    The bound is f(x, y) = x y / (x y + (1 - x)(1 - y)). For example, f(0.8, 0.8) = 0.64 / 0.68.
+
+    1. DEJMPS divides the four Bell states into two groups of two, and succeeds if both inputs are
+       in the same group. Take one group, and let p >= q be an input's probabilities of its states.
+    2. The success probability is N = (p1 + q1)(p2 + q2) + (1 - p1 - q1)(1 - p2 - q2).
+    3. The larger of the two output probabilities from this group is (p1 p2 + q1 q2) / N.
+    4. Numerator and denominator are linear in each q. The quotient is therefore greatest at an end
+       of the range of each, q = 0 or q = 1 - p, which leaves four cases:
+
+           q1 = 0,      q2 = 0:       f(p1, p2)
+           q1 = 0,      q2 = 1 - p2:  p2
+           q1 = 1 - p1, q2 = 0:       p1
+           q1 = 1 - p1, q2 = 1 - p2:  p1 p2 + (1 - p1)(1 - p2)
+
+    5. For p1 and p2 from 1/2 on, the first case is the largest. It grows with p1 and p2, which are
+       at most the heights of the inputs.
+    """
     both = first * second
     return np.asarray(both / (both + (1 - first) * (1 - second)))
 
 
 def _swap_bound(first: float, second: FloatArray, schemes: tuple[str, ...]) -> FloatArray:
     """Return upper bounds on the heights after swaps of pairs with these heights."""
-    # Two errors cancel if they are equal, which for Werner states has the probability 1/3.
+    # The result is right if both inputs are, or if both have the same error. Werner states have
+    # three equally likely errors; in other states the errors may always be the same.
     both_wrong = (1 - first) * (1 - second)
     are_werner_states = set(schemes) <= {"bbpssw"}
     cancelling = both_wrong / 3 if are_werner_states else both_wrong

@@ -5,12 +5,9 @@ The cost model gives the bytes that one GPU sends in each process group and to t
 result is described by parallelism degrees and message sizes. Otherwise it is a list of node-to-node
 flows. Its sizes are bytes per NIC and iteration.
 
-Throughout, `ports` is the number of NICs of a node, and `index` is the number of a stage. The
-*position* of a node is its place in the rank order. With interleaving, a stage has several *chunks*
-of layers, and sends after each.
-
-A process group has `members` GPUs whose ranks are `stride` apart. The group "experts" makes an
-all-to-all, for which it may use the library DeepEP. All other groups are rings.
+Throughout, `ports` is the number of NICs of a node, and `index` is the number of a stage. A process
+group has `members` GPUs whose ranks are `stride` apart. The group "experts" makes an all-to-all,
+and all other groups are rings.
 """
 
 import math
@@ -39,7 +36,7 @@ from planner.models.topologies.training_traffic import (
 _Node = Counter[int]
 """The number of GPUs that each stage has on one node."""
 _FlowSizes = defaultdict[tuple[int, int], float]
-"""Bytes per iteration, keyed by the positions of the sending and the receiving node."""
+"""Bytes per iteration, keyed by the positions in rank order of the sending and receiving node."""
 
 
 class StageTraffic(NamedTuple):
@@ -48,7 +45,7 @@ class StageTraffic(NamedTuple):
     groups: dict[str, Sent]
     """The shape of each process group, and the bytes per iteration, by the group's name."""
     output: float
-    """Bytes that a GPU outputs per micro-batch and chunk."""
+    """Bytes that a GPU outputs per micro-batch and chunk; an interleaved stage has several."""
 
 
 def training_traffic(
@@ -85,18 +82,18 @@ def tensor_rings(iteration: Iteration, ports: int) -> tuple[Exchange, ...]:
     """Return the traffic of tensor groups that span nodes, estimated from the first stage."""
     view = iteration.view
     layout = iteration.layouts[0]
-    node_gpus = view.clusters[iteration.places[0].parts[0].cluster].gpus_per_node
-    if layout.tensor <= node_gpus:
+    node_size = view.clusters[iteration.places[0].parts[0].cluster].gpus_per_node
+    if layout.tensor <= node_size:
         return ()
 
     # The buffer is a layer's whole output, of which sequence parallelism leaves each GPU a slice.
-    buffer_size = gpu_traffic(iteration, 0, node_gpus).output * layout.sequence_split
+    buffer_size = gpu_traffic(iteration, 0, node_size).output * layout.sequence_split
     all_reduces = 4 * view.layers / layout.pipeline * iteration.batches  # Two per layer and pass.
 
     # A ring all-reduce among n GPUs makes each send 2 (n - 1) / n times the buffer.
     size = all_reduces * buffer_size * 2 * (layout.tensor - 1) / layout.tensor
     sent = Sent(members=layout.tensor, stride=1, size=size)
-    return (_between_nodes("tensor", [sent], node_gpus, ports),)
+    return (_between_nodes("tensor", [sent], node_size, ports),)
 
 
 def gpu_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTraffic:
@@ -107,7 +104,7 @@ def gpu_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTraffi
 
 
 def _layout_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTraffic:
-    """Return `gpu_traffic` under cost model 2."""
+    """Return `gpu_traffic` under the cost model that prices whole layouts, with all groups."""
     view = iteration.view
     layout = iteration.layouts[index]
     cluster = iteration.places[index].parts[0].cluster
@@ -138,10 +135,10 @@ def _per_layer_traffic(iteration: Iteration, index: int) -> StageTraffic:
     return StageTraffic(state_traffic(layout, {"layer": parameters}), output)
 
 
-def _stage_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTraffic:
+def _gpu_traffic_with_domains(iteration: Iteration, index: int, node_gpus: int) -> StageTraffic:
     """Return `gpu_traffic`, corrected for expert groups over NVLink domains of several nodes.
 
-    DeepEP sends a token only once to each NVLink domain, not once to each node.
+    The all-to-all library DeepEP sends a token once to each NVLink domain, not once to each node.
     """
     group_gpus = iteration.layouts[index].expert_gpus
     cluster = iteration.view.clusters[iteration.places[index].parts[0].cluster]
@@ -152,13 +149,15 @@ def _stage_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTra
     if not spans_multi_node_domains:
         return gpu_traffic(iteration, index, node_gpus)
 
-    # With domains in the place of nodes, the size is what goes to the GPUs outside the sender's
-    # domain. The caller will divide it among all GPUs outside the sender's node, which are more. So
-    # it is scaled up by their ratio, and each GPU in another domain receives the right amount.
+    # Treating each domain as a node gives the bytes for all GPUs in other domains.
     stage = gpu_traffic(iteration, index, domain_gpus)
-    sent = stage.groups["experts"]
-    to_all_nodes = sent.size * (group_gpus - node_gpus) / (group_gpus - domain_gpus)
-    stage.groups["experts"] = sent._replace(size=to_all_nodes)
+    to_other_domains = stage.groups["experts"]
+
+    # The result must cover all GPUs on other nodes, so it is extended at the same bytes per GPU.
+    gpus_in_other_domains = group_gpus - domain_gpus
+    gpus_on_other_nodes = group_gpus - node_gpus
+    size = to_other_domains.size * gpus_on_other_nodes / gpus_in_other_domains
+    stage.groups["experts"] = to_other_domains._replace(size=size)
     return stage
 
 
@@ -181,33 +180,41 @@ def _traffic_by_degrees(
     """
     node_counts = Counter(stage for node in nodes for stage in node)
     gpu_counts = {gpus for node in nodes for gpus in node.values()}
-    stage_nodes = max(node_counts.values())
-    node_gpus = max(gpu_counts)
+    nodes_per_stage = max(node_counts.values())
+    node_gpus = max(gpu_counts)  # The GPUs that a stage has on one node.
 
     # Stages that span nodes must all have the same shape, and must not share nodes.
     stages_are_alike = len(set(node_counts.values())) == 1 and len(gpu_counts) == 1
     stages_share_nodes = any(len(node) > 1 for node in nodes)
-    if stage_nodes > 1 and (stages_share_nodes or not stages_are_alike):
+    if nodes_per_stage > 1 and (stages_share_nodes or not stages_are_alike):
         return None
 
-    stages = [_stage_traffic(iteration, index, node_gpus) for index in range(len(iteration.places))]
-    fields: dict[str, Any] = {"nodes": len(nodes), "pipeline": len(nodes) // stage_nodes}
-    if len(nodes) > stage_nodes:
-        sending_nodes = nodes[:-stage_nodes]  # All but those of the last stage.
+    stage_count = len(iteration.places)
+    stages = [
+        _gpu_traffic_with_domains(iteration, index, node_gpus) for index in range(stage_count)
+    ]
+    fields: dict[str, Any] = {"nodes": len(nodes), "pipeline": len(nodes) // nodes_per_stage}
+    if len(nodes) > nodes_per_stage:
+        sending_nodes = nodes[:-nodes_per_stage]  # All but those of the last stage.
         fields |= _pipeline_fields(iteration, stages, sending_nodes, ports)
-    if stage_nodes == 1:  # No process group leaves its node.
+    if nodes_per_stage == 1:  # No process group leaves its node.
         return TrainingTraffic.model_construct(**fields, other=())
 
-    other_exchanges = []
-    for name, first_stage_group in stages[0].groups.items():
-        stride = first_stage_group.stride
-        rank_span = first_stage_group.members * stride
-        if node_gpus % rank_span == 0:  # The group stays within a node.
-            continue
+    group_fields = _group_fields(stages, node_gpus, ports)
+    if group_fields is None:
+        return None
+    return TrainingTraffic.model_construct(**fields, **group_fields)
 
-        spans_whole_nodes = rank_span % node_gpus == 0
-        stride_suits_nodes = node_gpus % stride == 0 or stride % node_gpus == 0
-        if not (spans_whole_nodes and stride_suits_nodes):
+
+def _group_fields(stages: list[StageTraffic], node_gpus: int, ports: int) -> dict[str, Any] | None:
+    """Return the fields of `TrainingTraffic` for the process groups; `None` if one is irregular."""
+    fields: dict[str, Any] = {}
+    other_exchanges = []
+    for name, group in stages[0].groups.items():
+        stays_in_node = node_gpus % (group.members * group.stride) == 0
+        if stays_in_node:
+            continue
+        if not _lines_up_with_nodes(group, node_gpus):
             return None
 
         sent_by_stage = [stage.groups[name] for stage in stages]
@@ -224,7 +231,14 @@ def _traffic_by_degrees(
         else:
             other_exchanges.append(exchange)
 
-    return TrainingTraffic.model_construct(**fields, other=tuple(other_exchanges))
+    return fields | {"other": tuple(other_exchanges)}
+
+
+def _lines_up_with_nodes(group: Sent, node_gpus: int) -> bool:
+    """Return whether a group visits evenly spaced nodes, with equally many members on each."""
+    spans_whole_nodes = (group.members * group.stride) % node_gpus == 0
+    stride_suits_nodes = node_gpus % group.stride == 0 or group.stride % node_gpus == 0
+    return spans_whole_nodes and stride_suits_nodes
 
 
 def _pipeline_fields(
@@ -276,7 +290,7 @@ def _traffic_as_flows(iteration: Iteration, nodes: list[_Node], ports: int) -> T
     """Return the job as node-to-node flows, added up GPU by GPU."""
     stage_count = len(iteration.places)
 
-    # `gpu_positions[stage][gpu]` is the position of the node that has this GPU of the stage.
+    # `gpu_positions[stage][gpu]` is the index in `nodes` of the node with this GPU of the stage.
     gpu_positions: list[list[int]] = [[] for _ in range(stage_count)]
     for position, node in enumerate(nodes):
         for index, gpus in node.items():
@@ -284,10 +298,11 @@ def _traffic_as_flows(iteration: Iteration, nodes: list[_Node], ports: int) -> T
 
     phase_sizes = defaultdict[str, _FlowSizes](lambda: defaultdict(float))
     for index, positions in enumerate(gpu_positions):
-        # An expert group consists of blocks of this size that each lie on one node. DeepEP sends
-        # a token once per block.
-        block = math.gcd(iteration.layouts[index].expert_gpus, *(node[index] for node in nodes))
-        stage = _stage_traffic(iteration, index, block)
+        # Expert groups may straddle nodes unevenly, so they are cut into equal blocks that each lie
+        # on one node. Groups of 12 GPUs on nodes of 8 give blocks of 4. A block counts as a node.
+        gpus_by_node = (node[index] for node in nodes)
+        block_gpus = math.gcd(iteration.layouts[index].expert_gpus, *gpus_by_node)
+        stage = _gpu_traffic_with_domains(iteration, index, block_gpus)
 
         sending_chunks = iteration.plan.interleave
         if index == stage_count - 1:
@@ -303,7 +318,7 @@ def _traffic_as_flows(iteration: Iteration, nodes: list[_Node], ports: int) -> T
 
             for name, sent in stage.groups.items():
                 if sent.size:
-                    partners, size = _group_partners(name, sent, gpu, block)
+                    partners, size = _group_partners(name, sent, gpu, block_gpus)
                     for partner in partners:
                         phase_sizes[name][source, positions[partner]] += size
 
@@ -319,7 +334,7 @@ def _traffic_as_flows(iteration: Iteration, nodes: list[_Node], ports: int) -> T
     return TrainingTraffic.model_construct(nodes=len(nodes), flows=flows)
 
 
-def _group_partners(name: str, sent: Sent, gpu: int, block: int) -> tuple[list[int], float]:
+def _group_partners(name: str, sent: Sent, gpu: int, block_gpus: int) -> tuple[list[int], float]:
     """Return the GPUs of its stage to which `gpu` sends in one group, and the bytes to each."""
     members, stride, size = sent
     member = gpu // stride % members
@@ -329,27 +344,32 @@ def _group_partners(name: str, sent: Sent, gpu: int, block: int) -> tuple[list[i
         next_in_ring = (member + 1) % members
         return [first_gpu + next_in_ring * stride], size
 
-    # `size` covers the members outside this GPU's block. Flows within a node are dropped later.
-    remote_members = members - block // stride
-    return [first_gpu + partner * stride for partner in range(members)], size / remote_members
+    # `size` is the total for the members outside this GPU's block. The members inside it are listed
+    # too, which is harmless because flows within a node are dropped.
+    members_in_block = block_gpus // stride
+    size_per_member = size / (members - members_in_block)
+    return [first_gpu + partner * stride for partner in range(members)], size_per_member
 
 
 def _context_ports(iteration: Iteration, context_phase: Phase, ports: int) -> int:
     """Return how many NICs of the busiest node carry context-parallel rings.
 
-    A GPU sends through its own NIC only, so this follows from the number of GPUs that send.
+    A GPU sends through its own NIC only. So if 2 of a node's 8 GPUs send, a quarter of its NICs
+    are in use. The number of sending GPUs is the node's bytes over those of one GPU.
     """
     clusters = iteration.view.clusters
     places = iteration.places
-    node_gpus = max(clusters[cluster].gpus_per_node for cluster in clusters_of(places))
+    node_size = max(clusters[cluster].gpus_per_node for cluster in clusters_of(places))
 
-    stages = (_stage_traffic(iteration, index, node_gpus) for index in range(len(places)))
-    gpu_bytes = max(stage.groups["context"].size for stage in stages)
-    port_bytes_by_node = np.bincount(context_phase.source, weights=context_phase.size)
-    node_bytes = float(port_bytes_by_node.max()) * ports
+    gpu_bytes = max(
+        _gpu_traffic_with_domains(iteration, index, node_size).groups["context"].size
+        for index in range(len(places))
+    )
+    nic_bytes_by_node = np.bincount(context_phase.source, weights=context_phase.size)
+    node_bytes = float(nic_bytes_by_node.max()) * ports
 
     sending_gpus = max(round(node_bytes / gpu_bytes), 1)
-    return math.ceil(sending_gpus * ports / node_gpus)
+    return math.ceil(sending_gpus * ports / node_size)
 
 
 def _refusal(feature: str, fix: str) -> CapabilityError:
@@ -378,18 +398,20 @@ def _check_network(iteration: Iteration, node_count: int, is_moved: bool) -> Non
 def _check_tensor_groups(iteration: Iteration, nodes: list[_Node]) -> None:
     """Raise `CapabilityError` if a tensor group or an expert tensor group spans nodes."""
     for index, place in enumerate(iteration.places):
-        # A group stays within a node if its degree divides the stage's GPUs on every node.
-        node_gpus = math.gcd(*(node[index] for node in nodes))
+        # Groups stay within nodes if their size divides the stage's GPU count on every node.
+        node_unit = math.gcd(*(node[index] for node in nodes))
 
-        # As an exception, a tensor group may span the nodes of one NVLink domain.
+        # They stay within NVLink domains if it divides the domains' sizes and the stage's offsets.
         domains = [iteration.view.clusters[part.cluster].gpus_per_domain for part in place.parts]
-        domain_gpus = math.gcd(*domains, *(part.first for part in place.parts))
+        domain_unit = math.gcd(*domains, *(part.first for part in place.parts))
 
-        # So a TP degree may divide either count, and their least common multiple admits both.
-        for field, degree, gpus in (
-            ("tensor", place.tensor, math.lcm(node_gpus, domain_gpus)),
-            ("expert_tensor", iteration.plan.expert_tensor, node_gpus),
-        ):
-            if gpus % degree:
-                fix = f"solve with `--set search.{field}={math.gcd(gpus, degree)}`"
-                raise _refusal(f"tensor groups of {degree} GPUs that span nodes", fix)
+        # Either will do for tensor groups, and a divisor of either unit divides their lcm.
+        _require_divisor("tensor", place.tensor, math.lcm(node_unit, domain_unit))
+        _require_divisor("expert_tensor", iteration.plan.expert_tensor, node_unit)
+
+
+def _require_divisor(field: str, degree: int, gpus: int) -> None:
+    """Raise `CapabilityError` unless `degree`, chosen under `search.<field>`, divides `gpus`."""
+    if gpus % degree:
+        fix = f"solve with `--set search.{field}={math.gcd(gpus, degree)}`"
+        raise _refusal(f"tensor groups of {degree} GPUs that span nodes", fix)

@@ -11,10 +11,7 @@ a *pool* for each stage, and charges the lowest cost of any replicas in that poo
 For example, one region with H100 and A100 clusters has two pools. One is for stages on H100s alone.
 The other is for stages with a replica on A100s, whose other replicas may be on either type.
 
-The *kind* of a stage is its pool, its TP degree and its recomputation. GPUs are not assigned to
-stages. Instead, several *limits* each restrict the total number of GPUs taken from a set of
-clusters. The costs are lower bounds however tiers and regions are drawn; these only decide how
-tight the bounds are.
+The costs are lower bounds however tiers and regions are drawn; these only decide their tightness.
 """
 
 import functools
@@ -39,11 +36,15 @@ _SLOWER_LINK = 1.5
 """Two clusters may be in different regions if their link is this many times slower than inside."""
 _PROBE_BYTES = 1e7
 """The message size at which links are compared."""
-_MAX_ENTRIES, _MIN_FAMILIES = 20_000_000, 50
-"""A limit on the table entries of all families, which count as at least `_MIN_FAMILIES`."""
+_MAX_ENTRIES = 20_000_000
+"""The limit on the entries of all tables, of which there is one per family of configurations."""
+_MIN_FAMILIES = 50
+"""This many families are assumed at least, which also limits the size of a single table."""
 
 _UNREACHABLE = 1e9
 """The seconds of a missing link; finite, so that ratios are defined."""
+_TINY_BYTES = 1e-30
+"""Stands for zero bytes in a denominator."""
 
 
 class Pool(NamedTuple):
@@ -99,21 +100,33 @@ def sample_seconds(view: View, cluster: int) -> float:
 
 def _tiers(view: View, seconds: dict[int, float]) -> dict[int, int]:
     """Return the tier of each cluster, given its `sample_seconds`."""
-    # Clusters of about the same speed all get the time of the fastest among them.
-    sort_keys = {}
-    class_seconds = 0.0
-    for cluster in sorted(seconds, key=seconds.__getitem__):
-        if seconds[cluster] > _SLOWER_TIER * class_seconds:
-            class_seconds = seconds[cluster]
-        sort_keys[cluster] = class_seconds, -view.memory[cluster]
-
-    # If there are too many distinct keys, neighbouring ones share a tier.
-    distinct_keys = sorted(set(sort_keys.values()))
-    tier_count = min(len(distinct_keys), _MAX_TIERS)
-    return {
-        cluster: distinct_keys.index(key) * tier_count // len(distinct_keys)
-        for cluster, key in sort_keys.items()
+    # Clusters are graded by speed, and then by memory.
+    grade_of = {
+        cluster: (rounded, -view.memory[cluster])
+        for cluster, rounded in _merge_similar_times(seconds).items()
     }
+    grades = sorted(set(grade_of.values()))
+
+    # With too many grades, neighbours share a tier: six give the tiers 0, 0, 1, 2, 2, 3.
+    tier_count = min(len(grades), _MAX_TIERS)
+    return {
+        cluster: grades.index(grade) * tier_count // len(grades)
+        for cluster, grade in grade_of.items()
+    }
+
+
+def _merge_similar_times(seconds: dict[int, float]) -> dict[int, float]:
+    """Give clusters of about the same speed the time of the fastest among them.
+
+    For example, the times 1.0, 1.03 and 1.2 become 1.0, 1.0 and 1.2.
+    """
+    merged = {}
+    shared_time = 0.0
+    for cluster in sorted(seconds, key=seconds.__getitem__):
+        if seconds[cluster] > _SLOWER_TIER * shared_time:
+            shared_time = seconds[cluster]
+        merged[cluster] = shared_time
+    return merged
 
 
 def _regions(view: View, clusters: Sequence[int]) -> dict[int, int]:
@@ -143,8 +156,22 @@ def _regions(view: View, clusters: Sequence[int]) -> dict[int, int]:
     return region
 
 
+def _range_sums(per_layer: list[FloatArray]) -> FloatArray:
+    """Return the sums of some quantities over each range of layers, as `[quantity, start, end]`.
+
+    For layers with the values 2, 3 and 4, the entry for start = 1 and end = 3 is 3 + 4.
+    """
+    before_layer = np.insert(np.cumsum(per_layer, axis=1), 0, 0, axis=1)
+    size = before_layer.shape[1]
+    start, end = np.ogrid[:size, :size]
+    return np.asarray(before_layer[:, end] - before_layer[:, start])
+
+
 class Pools:
-    """The pools of an instance with `profiles`, and their kinds of stage.
+    """The pools of an instance with profiled layers, and their kinds of stage.
+
+    The relaxation assigns no GPUs to stages. It only requires that the stages confined to a set of
+    clusters need no more GPUs than the set has. Each such set is called a *limit*.
 
     Attributes
     ----------
@@ -157,8 +184,8 @@ class Pools:
     tensor_of
         For each kind, the index of its TP degree in `view.tensors`.
     limits
-        The sets of clusters whose GPUs are counted. The first ones are each tier together with all
-        faster tiers; the others are the members of pools.
+        The clusters of each limit: those of tier 0, of tiers 0 and 1, and so on, and then the
+        members of each pool.
     demand
         The GPUs that one replica of a stage takes from each limit, as `[kind, limit]`.
     tables
@@ -201,7 +228,9 @@ class Pools:
 
     def _make_pools(self, clusters: list[int], tiers: list[int]) -> list[Pool]:
         """Return a pool for each tier in each region, and in all regions together."""
-        may_mix = self.view.may_mix
+        may_mix = self.view.may_mix  # Whether a stage may have replicas in several clusters.
+
+        # An area is a single region, or the set of all regions.
         all_regions = set(self.region.values())
         areas = [{region} for region in sorted(all_regions)]
         if may_mix and len(all_regions) > 1:
@@ -236,50 +265,59 @@ class Pools:
 
     def _tables(self, micro_batch: int, state_bytes: float) -> StageTables:
         """Return the lowest costs of every kind of stage for every range of layers."""
-        view = self.view
-        size = view.layers + 1
-        start, end = np.ogrid[:size, :size]
+        size = self.view.layers + 1
         lowest_costs = np.full((5, len(self.kinds), size, size), np.inf)  # All fields but `depth`.
         depth = np.zeros((len(self.kinds), size, size))
 
-        for kind, (pool, tensor, recompute) in enumerate(self.kinds):
-            # Some replica is in one of these clusters, and the whole stage waits for it.
-            for cluster in pool.slowest:
-                if view.cannot_run(cluster, tensor, micro_batch):
+        # A stage waits for its replica in `pool.slowest`, at best on the cheapest cluster there.
+        for index, kind in enumerate(self.kinds):
+            for cluster in kind.pool.slowest:
+                if self.view.cannot_run(cluster, kind.tensor, micro_batch):
                     continue
-
-                layers = view.layer_costs(cluster, tensor, micro_batch, recompute)
-                per_layer = [
-                    layers.forward + layers.backward,
-                    layers.forward,
-                    layers.backward,
-                    layers.update,
-                    layers.parameters,
-                    layers.kept,
-                ]
-                sums = np.insert(np.cumsum(per_layer, axis=1), 0, 0, axis=1)
-                range_sums = sums[:, end] - sums[:, start]
-                work, forward, backward, update, parameters, activations = range_sums
-                if view.sailor_fits:  # Sailor counts the update of the first layer alone.
-                    update = np.broadcast_to(np.append(layers.update, 0)[start], work.shape)
-
-                # The micro-batches whose activations fit beside the state; 0 for an empty range.
-                usable_memory = view.memory_limit(cluster, tensor) - layers.workspace
-                free_memory = usable_memory - parameters * state_bytes
-                in_flight = np.where(end > start, free_memory / np.maximum(activations, 1e-30), 0)
-
-                costs = [work, forward, backward, update, parameters]
-                costs_if_fitting = np.where(in_flight >= 1, costs, np.inf)
-                lowest_costs[:, kind] = np.minimum(lowest_costs[:, kind], costs_if_fitting)
-                depth[kind] = np.maximum(depth[kind], in_flight)
+                costs, in_flight = self._costs_on(cluster, kind, micro_batch, state_bytes)
+                lowest_costs[:, index] = np.minimum(lowest_costs[:, index], costs)
+                depth[index] = np.maximum(depth[index], in_flight)
 
         return StageTables._make([*lowest_costs, depth])
+
+    def _costs_on(
+        self, cluster: int, kind: StageKind, micro_batch: int, state_bytes: float
+    ) -> tuple[FloatArray, FloatArray]:
+        """Return the costs of a stage on one cluster, and how many micro-batches fit into memory.
+
+        The costs are `[field, start, end]`, for the fields of `StageTables` before `depth`.
+        """
+        view = self.view
+        size = view.layers + 1
+        start, end = np.ogrid[:size, :size]
+
+        layers = view.layer_costs(cluster, kind.tensor, micro_batch, kind.recompute)
+        work, forward, backward, update, parameters, activations = _range_sums(
+            [
+                layers.forward + layers.backward,
+                layers.forward,
+                layers.backward,
+                layers.update,
+                layers.parameters,
+                layers.kept,
+            ]
+        )
+        if view.sailor_fits:  # The model of the planner Sailor updates only a stage's first layer.
+            update = np.broadcast_to(np.append(layers.update, 0)[start], work.shape)
+
+        # The micro-batches whose activations fit beside the state; 0 for an empty range.
+        usable_memory = view.memory_limit(cluster, kind.tensor) - layers.workspace
+        free_memory = usable_memory - parameters * state_bytes
+        in_flight = np.where(end > start, free_memory / np.maximum(activations, _TINY_BYTES), 0)
+
+        costs = [work, forward, backward, update, parameters]
+        return np.where(in_flight >= 1, costs, np.inf), in_flight
 
     def outputs(self, micro_batch: int) -> FloatArray:
         """Return the bytes that each layer outputs, as `[TP degree, profile, layer]`.
 
-        The axis `profile` has the distinct outputs among the clusters' profiles. A TP degree
-        without any profile has zeros.
+        Clusters may report different outputs, and the axis `profile` has each distinct report. A
+        TP degree that no cluster can run has zeros.
         """
         view = self.view
 
@@ -300,23 +338,26 @@ class Pools:
         """Return lower bounds on the time of sends, as `[sending kind, receiving kind, layer]`.
 
         `seconds` has their times between clusters, as `[sending cluster, receiving cluster,
-        sending TP degree, receiving TP degree, layer]`.
+        sending TP degree, receiving TP degree, layer]`. The bound follows in three steps:
+
+        1. The boundary between two stages waits for the sends of all replicas.
+        2. One of the stages has a replica in each of its `_occupied_sets`. That replica's partner
+           is on some member of the other stage's pool.
+        3. So the boundary takes at least the fastest send between the set and those members.
         """
         bounds = np.zeros((len(self.pools), len(self.pools), *seconds.shape[2:]))
+        for partner, partner_pool in enumerate(self.pools):
+            # For each cluster, the fastest send to and from any member of the partner's pool.
+            members = list(partner_pool.members)
+            to_partner = seconds[:, members].min(axis=1)
+            from_partner = seconds[members].min(axis=0)
 
-        # A boundary waits for all replicas. A stage of `other_pool` has a replica in each of its
-        # occupied sets, whose partner is somewhere in `pool`. So each set gives a bound: the
-        # fastest send between any of its clusters and any member of `pool`.
-        for index, pool in enumerate(self.pools):
-            fastest_into_pool = seconds[:, list(pool.members)].min(axis=1)
-            fastest_from_pool = seconds[list(pool.members)].min(axis=0)
-
-            for other, other_pool in enumerate(self.pools):
-                for clusters in self._occupied_sets(other_pool):
-                    inbound = fastest_into_pool[clusters].min(axis=0)
-                    outbound = fastest_from_pool[clusters].min(axis=0)
-                    bounds[other, index] = np.maximum(bounds[other, index], inbound)
-                    bounds[index, other] = np.maximum(bounds[index, other], outbound)
+            for own, own_pool in enumerate(self.pools):
+                for occupied in self._occupied_sets(own_pool):
+                    as_sender = to_partner[occupied].min(axis=0)
+                    as_receiver = from_partner[occupied].min(axis=0)
+                    bounds[own, partner] = np.maximum(bounds[own, partner], as_sender)
+                    bounds[partner, own] = np.maximum(bounds[partner, own], as_receiver)
 
         # Look up each pair of kinds by its two pools and its two TP degrees.
         pool_of = self._pool_of
@@ -324,7 +365,7 @@ class Pools:
         return np.asarray(bounds[pool_of[:, None], pool_of, tensor_of[:, None], tensor_of])
 
     def _occupied_sets(self, pool: Pool) -> list[list[int]]:
-        """Return sets of clusters in each of which every stage of the pool has a replica."""
+        """Return sets of clusters such that any stage of the pool has a replica in each set."""
         occupied = [list(pool.slowest)]
         if pool.spans_regions:  # For each region, some replica is outside it.
             for region in {self.region[cluster] for cluster in pool.members}:
@@ -338,6 +379,7 @@ class Pools:
         """
         hops = [(a, b) for a, b in product(pool.members, repeat=2) if self.view.may_mix or a == b]
 
+        # A ring visits every replica, so it touches `slowest`, and crosses between their regions.
         hop_sets = [[(a, b) for a, b in hops if a in pool.slowest or b in pool.slowest]]
         if pool.spans_regions:
             hop_sets.append([(a, b) for a, b in hops if self.region[a] != self.region[b]])
