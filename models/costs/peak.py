@@ -6,14 +6,9 @@ optimizer step, or while the model is loaded. `StepMemory.peak` lists the bytes 
 moments and takes the largest total. The buffers are those of PyTorch 2.13 under Hugging Face's
 Trainer; `tests/peers/test_trainer_memory.py` measures them.
 
-The "head" is the output layer, and the "tables" are the embedding and the head. Each layer and each
-table is described by a `State`, in which `trained` is the number of trained parameters, and
-`gathered` the bytes of the unsharded weights.
-
-FSDP shards the weights, and gathers one "unit" of them at a time, such as a layer. Under ZeRO-3
-(`sharding` is `parameters`) it frees a unit after each pass. Under ZeRO-2 (`gradients`) a unit
-stays gathered until its backward pass. Without FSDP, Trainer may use autocast: the trained weights
-then have 32 bits (`MASTER_BYTES`), and are cast to 16 bits (`COMPUTED_BYTES`) for each product.
+The "head" is the output layer, and the "tables" are the embedding and the head. FSDP shards the
+weights, and gathers one "unit" of them at a time, such as a layer. It then reduces the unit's
+gradient to a shard, while the backward pass goes on with the next unit.
 
 Sizes may be arrays, one entry per layout; `only_if(condition, value)` is `value` where the
 condition holds, and otherwise 0.
@@ -23,7 +18,13 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from planner.models.costs.activations import backward_bytes, kept_bytes, logit_bytes, whole_layer
+from planner.models.costs.activations import (
+    Kept,
+    backward_bytes,
+    kept_bytes,
+    logit_bytes,
+    whole_layer,
+)
 from planner.models.costs.deepspeed import Buffers, zero_buffers
 from planner.models.costs.layout import Values, only_if
 from planner.models.costs.parts import Memory, Moment
@@ -52,7 +53,8 @@ class StepMemory:
     model
         The transformer.
     layer_states
-        The weights, gradients and optimizer state of one layer of each kind.
+        The `State` of one layer of each kind: its sharded `memory`, the number of `trained`
+        parameters, and the bytes of its weights when they are `gathered`.
     embedding, output
         The same for the embedding and the output layer.
     all_kept
@@ -94,18 +96,24 @@ class StepMemory:
         self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
         self.head = embedding if self.is_tied else output
 
-        # Autograd makes an unsharded gradient in the format of its weight. Under autocast that is
-        # 32 bits ("wide"), except that the tables stay in 16 bits in a job with adapters.
+        # Weights have 16 bits (`COMPUTED_BYTES`). Under autocast, trained ones have 32 bits
+        # (`MASTER_BYTES`) and are cast for each product. A gradient has the format of its weight.
         self.autograd_bytes = MASTER_BYTES if layout.uses_autocast else COMPUTED_BYTES
-        self.has_wide_tables = layout.uses_autocast and layout.recipe.adapter is None
-        table_bytes = MASTER_BYTES if self.has_wide_tables else COMPUTED_BYTES
+
+        # In a job with adapters, the tables stay in 16 bits even under autocast.
+        self.has_32_bit_tables = layout.uses_autocast and layout.recipe.adapter is None
+        table_bytes = MASTER_BYTES if self.has_32_bit_tables else COMPUTED_BYTES
         self.embedding_gradient = table_bytes * embedding.trained
         self.head_gradient = table_bytes * self.head.trained
 
-        # With `as_exported: false`, FSDP wraps only the layers. Both tables then belong to its root
-        # unit, which stays gathered. If the head is in the same unit as the embedding, it is
-        # neither reduced nor freed before the embedding's backward pass.
-        self.has_root_unit = layout.uses_fsdp and layout.recipe.as_exported is False
+        # ZeRO-3 frees a gathered unit after each pass. ZeRO-2 keeps it until its backward pass.
+        self.is_zero2 = layout.sharding == "gradients"
+
+        # If FSDP wraps only the layers, both tables belong to its root unit, which stays gathered.
+        wraps_only_layers = layout.recipe.as_exported is False
+        self.has_root_unit = layout.uses_fsdp and wraps_only_layers
+
+        # A head in the embedding's unit is neither reduced nor freed until the backward pass ends.
         self.tables_share_unit = self.is_tied or self.has_root_unit
 
         # Bytes that FSDP gathers for the unit of each table.
@@ -157,7 +165,7 @@ class StepMemory:
         """Return the bytes of a frozen encoder and of a separate reference model."""
         layout = self.layout
         per_parameter = self.autograd_bytes / (layout.shards if layout.uses_fsdp else 1)
-        if layout.uses_trainer_fsdp and layout.sharding == "gradients":
+        if layout.uses_trainer_fsdp and self.is_zero2:
             # The reference model has no backward pass that would free its gathered weights.
             per_parameter = per_parameter + COMPUTED_BYTES
 
@@ -195,24 +203,28 @@ class StepMemory:
         return buffers._replace(update=buffers.update + optimizer_copy)
 
     def _gradient_bytes(self, computed: Values) -> Values:
-        """Return the bytes of gradients when the current backward pass has `computed` so many.
+        """Return the bytes of gradients that exist once this backward pass has made `computed`.
 
         All gradients exist already after an earlier micro-batch, and always in DeepSpeed.
         """
         exist_already = (self.layout.micro_batches > 1) | (self.layout.framework == "deepspeed")
         return np.where(exist_already, self.state.gradients, computed)
 
-    def _weight_copies(self, in_use: Values) -> Values:
-        """Return the bytes of gathered or 16-bit weights, without the head, around the loss.
+    def _gathered(self, layer: State) -> Values:
+        """Return the bytes that FSDP gathers for a layer; 0 without FSDP."""
+        return layer.gathered if self.layout.uses_fsdp else 0.0
 
-        ZeRO-2 still holds all gathered weights then, and ZeRO-3 only the bytes `in_use`.
+    def _weight_copies(self, under_zero3: Values) -> Values:
+        """Return the bytes of gathered or 16-bit weights between the two passes, without the head.
+
+        The caller gives the amount under ZeRO-3, which depends on the exact moment.
         """
         layout = self.layout
-        if layout.uses_fsdp and layout.sharding == "gradients":
+        if layout.uses_fsdp and self.is_zero2:
             return self.unsharded_weights - self.gathered_head
         if layout.uses_fsdp:
-            return in_use
-        if layout.recompute == "full":
+            return under_zero3
+        if layout.recompute == "full":  # No copies are saved for the backward pass.
             return 0.0
         return self._autocast_copies()
 
@@ -227,47 +239,59 @@ class StepMemory:
 
     def _at_loss(self) -> Iterator[Memory]:
         """Yield the memory beyond the resident state at each moment of the loss and the head."""
-        setting = self.setting
-        model = self.model
-        recipe = self.layout.recipe
+        loss = self._common_to_loss()
         last_layer = self.layer_states[self.widths.layers[-1]]
-        gathered_last = last_layer.gathered if self.layout.uses_fsdp else 0.0
+        gathered_last = self._gathered(last_layer)
+
+        if self.layout.recipe.preference == "dpo":
+            yield self._in_reference_pass(loss)
+        yield self._loss_backward(loss, gathered_last)
+        yield self._loss_forward(loss, gathered_last)
+        yield self._head_backward(loss, gathered_last)
+
+    def _common_to_loss(self) -> Memory:
+        """Return all activations and the logits at their peak; each moment adjusts this memory."""
+        setting = self.setting
 
         # The final norm saves its 32-bit input and, if it is trained, two 16-bit tensors.
         norm_bytes = MASTER_BYTES
-        if recipe.adapter is None:
+        if self.layout.recipe.adapter is None:
             norm_bytes += 2 * ACTIVATION_BYTES
-        loss = Memory(
-            gradients=self._gradient_bytes(0.0),
-            activations=self.all_kept + norm_bytes * setting.gpu_tokens * model.hidden,
-            logits=logit_bytes(setting, model.vocabulary),
-            buffers=self.gathered_head + self._weight_copies(0.0),
+        return Memory(
+            gradients=self._gradient_bytes(computed=0.0),
+            activations=self.all_kept + norm_bytes * setting.gpu_tokens * self.model.hidden,
+            logits=logit_bytes(setting, self.model.vocabulary),
+            buffers=self.gathered_head + self._weight_copies(under_zero3=0.0),
         )
-        if recipe.preference == "dpo":
-            yield self._in_reference_pass(loss)
 
-        # The backward pass of the loss, during which a root unit prefetches the last layer.
+    def _loss_backward(self, loss: Memory, gathered_last: Values) -> Memory:
+        """Return the memory in the loss's backward pass, when a root unit prefetches a layer."""
         prefetched = gathered_last if self.has_root_unit else 0.0
-        yield loss._replace(buffers=loss.buffers + prefetched)
+        return loss._replace(buffers=loss.buffers + prefetched)
 
-        # The forward pass of the loss. FSDP still holds the buffer of its last all-gather, which
-        # was that of the head if the head has its own unit, and otherwise that of the last layer.
+    def _loss_forward(self, loss: Memory, gathered_last: Values) -> Memory:
+        """Return the memory in the loss's forward pass."""
+        # FSDP still holds the buffer of its last all-gather. That was the head's if the head has a
+        # unit of its own, and otherwise the last layer's.
         gather_buffer = gathered_last if self.tables_share_unit else self.gathered_head
-        # Autocast's copies of the weights still exist now, although `loss` omits them under full
-        # recomputation.
-        forward_buffers = np.maximum(loss.buffers + gather_buffer, self._autocast_copies())
-        yield loss._replace(logits=FORWARD_LOGITS * loss.logits, buffers=forward_buffers)
 
-        # The backward pass of the head.
+        # Autocast's copies exist until the forward pass ends, even under full recomputation.
+        buffers = np.maximum(loss.buffers + gather_buffer, self._autocast_copies())
+        return loss._replace(logits=FORWARD_LOGITS * loss.logits, buffers=buffers)
+
+    def _head_backward(self, loss: Memory, gathered_last: Values) -> Memory:
+        """Return the memory in the head's backward pass, when the last layer is prefetched."""
         head_gradient = self.head_gradient
-        if recipe.effective_loss == "fused" and not self.has_wide_tables:
+        if self.layout.recipe.effective_loss == "fused" and not self.has_32_bit_tables:
             # The fused loss sums the gradients of its tiles in 32 bits.
             head_gradient = head_gradient + MASTER_BYTES * self.head.trained
+
         # Of the logits, only their 16-bit gradient remains. A fused loss may hold less than that.
-        logit_gradient = ACTIVATION_BYTES * setting.group_tokens * model.vocabulary
-        yield loss._replace(
+        logit_gradient = ACTIVATION_BYTES * self.setting.group_tokens * self.model.vocabulary
+        weight_copies = self._weight_copies(under_zero3=gathered_last)
+        return loss._replace(
             logits=np.minimum(loss.logits, logit_gradient),
-            buffers=self.gathered_head + self._weight_copies(gathered_last) + head_gradient,
+            buffers=self.gathered_head + weight_copies + head_gradient,
         )
 
     def _in_reference_pass(self, loss: Memory) -> Memory:
@@ -291,72 +315,97 @@ class StepMemory:
         the last one, in its forward and in its backward pass, and then to be the first one, in its
         backward pass.
         """
-        layout = self.layout
         whole = whole_layer(self.setting, widths)
-        backward_activations = backward_bytes(self.setting, widths, whole)
-        kept = kept_bytes(self.setting, widths, whole)
-        kept_by_others = self.all_kept - kept
+        in_backward = backward_bytes(self.setting, widths, whole)  # Activations at the pass's peak.
+        kept = kept_bytes(self.setting, widths, whole)  # Activations between the two passes.
+        temporaries = self._backward_temporaries(layer, whole, in_backward)
+        return [
+            ("forward", self._last_layer_forward(layer, kept)),
+            ("backward", self._last_layer_backward(layer, kept, in_backward, temporaries)),
+            ("backward", self._first_layer_backward(layer, in_backward, temporaries)),
+        ]
 
-        # The layer's unsharded gradient, and what FSDP holds unsharded while it runs the layer.
-        gradient = self.autograd_bytes * layer.trained
-        gathered = layer.gathered if layout.uses_fsdp else 0.0
-        unreduced = gradient if layout.uses_fsdp else 0.0
+    def _unreduced_gradient(self, layer: State) -> Values:
+        """Return the bytes of a layer's gradient before FSDP reduces it; 0 without FSDP."""
+        return self.autograd_bytes * layer.trained if self.layout.uses_fsdp else 0.0
 
-        # The forward pass of the last layer. While its weights are copied out of their all-gather
-        # buffer, the buffer of the layer before still exists, which makes two buffers.
-        gathering = self._weight_copies(gathered) + 2 * gathered
-        if self.tables_share_unit:
-            gathering = gathering + self.gathered_embedding
-        last_forward = Memory(
-            gradients=self._gradient_bytes(0.0), activations=kept_by_others, buffers=gathering
-        )
+    def _backward_temporaries(self, layer: State, whole: Kept, in_backward: Values) -> Values:
+        """Return the bytes that the backward pass of any layer holds besides `in_backward`."""
+        # The activations peak in the feed-forward block, when one matrix has its gradient.
+        layer_gradient = self.autograd_bytes * layer.trained
+        in_block = MATRIX_SHARE * layer_gradient
 
-        # Weight gradients add to the peak of a layer's backward pass, in one of two ways. At the
-        # peak itself, in the feed-forward block, the gradient of one matrix exists. Later, FSDP
-        # holds the gradients of the whole layer, but the block's activations are freed by then.
-        # These are `backward_activations` less the tensors that are saved outside the block.
-        block_activations = backward_activations - sum(whole) + whole.feed_forward
-        temporary = np.maximum(MATRIX_SHARE * gradient, unreduced - block_activations)
+        # After that block, FSDP holds the whole layer's gradient, but the block's share of the
+        # activations is freed. `whole` lists the tensors that the layer saves, by kind.
+        block_activations = in_backward - sum(whole) + whole.feed_forward
+        after_block = self._unreduced_gradient(layer) - block_activations
+        temporaries = np.maximum(in_block, after_block)
 
         if self.tables_share_unit:
             # The head's gradient and the gathered tables wait for the embedding's backward pass.
-            temporary = temporary + (self.head_gradient + self.gathered_embedding)
-            head_in_reduction = head_shard = prefetched_embedding = 0.0
-        else:
-            # The head's gradient is reduced to a shard at once, and the embedding is gathered again
-            # only just before its own backward pass.
-            head_in_reduction = self.head_gradient
-            head_shard = self.head.memory.gradients
-            prefetched_embedding = self.gathered_embedding
+            return temporaries + (self.head_gradient + self.gathered_embedding)
+        return temporaries
 
-        # The backward pass of the last layer, during which FSDP still reduces the head's gradient.
-        # One layer later, it reduces the last layer's gradient instead. By then the activations of
-        # that layer are freed, and in ZeRO-2 its gathered weights too. The fuller case counts.
-        in_reduction = 0.0
-        if layout.uses_fsdp:
-            freed = kept + gathered if layout.sharding == "gradients" else kept
-            in_reduction = np.maximum(head_in_reduction, gradient - freed)
+    def _last_layer_forward(self, layer: State, kept: Values) -> Memory:
+        """Return the memory when the forward pass reaches the last layer."""
+        # While the layer's weights are copied out of their all-gather buffer, the buffer of the
+        # layer before still exists.
+        gathered = self._gathered(layer)
+        gather_buffers = 2 * gathered
+        buffers = self._weight_copies(under_zero3=gathered) + gather_buffers
+        if self.tables_share_unit:
+            buffers = buffers + self.gathered_embedding
+
+        return Memory(
+            gradients=self._gradient_bytes(computed=0.0),
+            activations=self.all_kept - kept,
+            buffers=buffers,
+        )
+
+    def _last_layer_backward(
+        self, layer: State, kept: Values, in_backward: Values, temporaries: Values
+    ) -> Memory:
+        """Return the memory in the last layer's backward pass, which follows that of the head."""
+        head_shard = 0.0 if self.tables_share_unit else self.head.memory.gradients
+
         # ZeRO-3 has two layers gathered: this one, and the prefetched one before it.
-        last_backward = Memory(
-            gradients=self._gradient_bytes(head_shard),
-            activations=kept_by_others + backward_activations,
-            buffers=self._weight_copies(2 * gathered) + in_reduction + temporary,
+        weight_copies = self._weight_copies(under_zero3=2 * self._gathered(layer))
+        return Memory(
+            gradients=self._gradient_bytes(computed=head_shard),
+            activations=self.all_kept - kept + in_backward,
+            buffers=weight_copies + self._first_reductions(layer, kept) + temporaries,
         )
 
-        # The backward pass of the first layer, when all later gradients have been computed.
+    def _first_reductions(self, layer: State, kept: Values) -> Values:
+        """Return the most bytes that FSDP's first two reductions add to the backward pass."""
+        if not self.layout.uses_fsdp:
+            return 0.0
+
+        # The head's gradient is reduced while the last layer runs, if the head has its own unit.
+        head_reduction = 0.0 if self.tables_share_unit else self.head_gradient
+
+        # The last layer's gradient is reduced one layer later. By then its activations are freed,
+        # and under ZeRO-2 its gathered weights too.
+        freed = kept + layer.gathered if self.is_zero2 else kept
+        layer_reduction = self._unreduced_gradient(layer) - freed
+        return np.maximum(head_reduction, layer_reduction)
+
+    def _first_layer_backward(
+        self, layer: State, in_backward: Values, temporaries: Values
+    ) -> Memory:
+        """Return the memory in the first layer's backward pass, when all later gradients exist."""
         computed = self.state.gradients - self.embedding.memory.gradients - layer.memory.gradients
-        # FSDP prefetches a layer or, at the very end, the embedding; the larger counts.
+
+        # FSDP prefetches a layer or, at the very end, an embedding that has a unit of its own.
+        gathered = self._gathered(layer)
+        prefetched_embedding = 0.0 if self.tables_share_unit else self.gathered_embedding
         prefetched = np.maximum(prefetched_embedding, gathered)
-        first_backward = Memory(
+
+        return Memory(
             gradients=self._gradient_bytes(computed),
-            activations=backward_activations,
-            buffers=gathered + prefetched + unreduced + temporary,
+            activations=in_backward,
+            buffers=gathered + prefetched + self._unreduced_gradient(layer) + temporaries,
         )
-        return [
-            ("forward", last_forward),
-            ("backward", last_backward),
-            ("backward", first_backward),
-        ]
 
     def _at_embedding(self) -> Memory:
         """Return the memory beyond the resident state at the end of the backward pass."""

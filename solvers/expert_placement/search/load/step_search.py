@@ -8,9 +8,6 @@ The descent of `solvers.rebalancing` minimises a bound on the expected peak unde
 forecast of the loads. This module runs it from several starts, under an instance's constraints.
 Since that bound is only a surrogate, every result is a candidate, and each layer takes the
 candidate with the lowest `step_load` on the recording.
-
-A model with group-limited routing divides its experts into *groups*. If each group must stay on one
-node, `view.groups` is their number, and otherwise it is 0.
 """
 
 from collections.abc import Sequence
@@ -38,11 +35,25 @@ STEADY_SLACK = 0.005
 RESTART_NOISE = 0.7
 """Standard deviation of the log-normal noise on the loads of a restart. A tuning value."""
 
+_QUICK_SWAPS = QUICK._replace(replaces=False)
+"""A short descent that only swaps replicas, and so keeps their counts."""
+
 
 def step_forecast(view: View) -> Forecast:
     """Return the forecast of the loads that is fitted to the recorded steps."""
     layers = [view.profile.by_step(layer) for layer in range(view.layers)]
     return Forecast.fitted(layers, view.model.groups or 1)
+
+
+def _nodes_and_groups(view: View) -> tuple[int, int]:
+    """Return the numbers of nodes and of expert groups, each of which must stay on one node.
+
+    Such groups come from group-limited routing. An instance without this requirement counts as one
+    group on one node, which admits every expert everywhere.
+    """
+    if not view.groups:
+        return 1, 1
+    return view.nodes, view.groups
 
 
 def constraints(
@@ -51,15 +62,14 @@ def constraints(
     current: BoolArray | None = None,
     caps: FloatArray | None = None,
 ) -> Constraints:
-    """Return the constraints on a descent from `placed`, whose groups stay on their nodes.
+    """Return the constraints on a descent from `placed`.
 
     A move is an expert that a GPU has to fetch. `current` [L, G, E] says which experts each GPU has
     already; without it, no moves are counted. `caps` [L] limit each layer's `load`.
     """
-    # `allowed` [L, G, E] admits an expert to the nodes that hold its group. If groups need not stay
-    # on nodes, the cluster counts as one node with one group, which admits every expert everywhere.
-    nodes = view.nodes if view.groups else 1
-    allowed = group_mask(placed, nodes, view.groups or 1)
+    # `allowed` [L, G, E] admits an expert to the nodes that hold its group in `placed`.
+    nodes, groups = _nodes_and_groups(view)
+    allowed = group_mask(placed, nodes, groups)
     return Constraints(
         speed=view.speed,
         allowed=allowed if view.allowed is None else allowed & view.allowed,
@@ -83,20 +93,27 @@ def minimise_step_load(
 ) -> IntArray:
     """Return the placement [L, G, c] with the best candidate of each layer.
 
+    The candidates are the starts, and the results of four steps:
+
+    1. Move whole groups of experts between the nodes of the last start.
+    2. Choose new replica counts for the first start.
+    3. Descend from every start.
+    4. Restart from the latest candidate.
+
+    Steps 1 and 2 cannot respect `caps`, and are skipped if there are any.
+
     Parameters
     ----------
     view
         The instance as arrays.
     starts
-        Feasible placements to descend from. Without `caps`, two of them are prepared beforehand:
-        the groups of the last start may change nodes, and the first start gets new replica counts.
+        Feasible placements to descend from.
     run
         Tells the search when to stop, and seeds it.
     restarts
         Number of times that the search leaves its local optimum, by a descent on perturbed loads.
     depth
-        Effort of the descents from the starts and of the restarts. With `QUICK`, the starts are
-        only prepared, and get no further descent.
+        Effort of the descents in steps 3 and 4. `QUICK` skips step 3.
     caps
         [L] limit on each layer's `load`, if any.
     """
@@ -104,36 +121,37 @@ def minimise_step_load(
 
     def descend_from(start: IntArray, loads: Forecast, effort: Effort) -> IntArray:
         state = Neighbourhood(loads, constraints(view, start, caps=caps), start)
+
         # Swaps within small, disjoint teams of GPUs remove most of the imbalance cheaply. They need
-        # equal shares among an expert's replicas, which an engine's replica rule does not ensure.
-        if not view.planning_rule:
+        # equal shares among an expert's replicas, which an engine's own rule does not ensure.
+        has_equal_shares = not view.planning_rule
+        if has_equal_shares:
             swap_in_teams(state, should_stop=run.stopping)
         return descend(state, effort, should_stop=run.stopping)
 
-    # Balance the groups between the nodes. This can respect neither pins (`allowed`) nor caps.
+    # Step 1.
     starts = list(starts)
-    has_several_groups_per_node = view.groups > view.nodes > 1
-    if has_several_groups_per_node and view.allowed is None and caps is None:
-        node_speed = view.speed.reshape(view.nodes, -1).sum(axis=1)
-        starts[-1] = reassign_groups(forecast, starts[-1], node_speed, view.groups, None)
+    if caps is None:
+        starts[-1] = _with_balanced_groups(view, forecast, starts[-1])
     candidates = list(starts)
 
-    # Choose the number of replicas of each expert for the forecast. A first descent keeps these
-    # counts (`replaces=False`), and a second may change them. The surrogate can misjudge replica
-    # counts, so the results of both are candidates.
+    # Step 2. The surrogate can misjudge replica counts. So a first descent keeps the new counts, a
+    # second may change them, and both results are candidates.
     if caps is None and not run.stopping():
         apportioned = apportion(forecast, starts[0], constraints(view, starts[0]).allowed)
-        swapped = descend_from(apportioned, forecast, QUICK._replace(replaces=False))
-        starts[0] = descend_from(swapped, forecast, QUICK)
-        candidates += [swapped, starts[0]]
+        with_fixed_counts = descend_from(apportioned, forecast, _QUICK_SWAPS)
+        with_free_counts = descend_from(with_fixed_counts, forecast, QUICK)
+        candidates += [with_fixed_counts, with_free_counts]
+        starts[0] = with_free_counts
 
+    # Step 3.
     if depth != QUICK:
         for start in starts:
             if run.stopping():
                 break
             candidates.append(descend_from(start, forecast, depth))
 
-    # A restart takes the latest candidate, descends on noisy mean loads, and then on the forecast.
+    # Step 4. A restart descends on noisy mean loads, and then on the forecast again.
     rng = run.rng("steps")
     for _ in range(restarts):
         if run.stopping():
@@ -142,9 +160,27 @@ def minimise_step_load(
         perturbed = descend_from(candidates[-1], Forecast.exact(forecast.mean * noise), depth)
         candidates += [perturbed, descend_from(perturbed, forecast, depth)]
 
-    # `costs` is [candidates, L], and each layer chooses its candidate independently.
+    return _best_of_each_layer(view, candidates)
+
+
+def _with_balanced_groups(view: View, forecast: Forecast, placed: IntArray) -> IntArray:
+    """Return the placement with whole groups balanced over the nodes, where that is possible."""
+    nodes, groups = _nodes_and_groups(view)
+    if nodes == 1 or groups <= nodes:  # Balancing needs several nodes with several groups each.
+        return placed
+
+    has_pins = view.allowed is not None
+    if has_pins:  # Moving a group could take an expert off the GPUs to which it is pinned.
+        return placed
+
+    node_speed = view.speed.reshape(nodes, -1).sum(axis=1)
+    return reassign_groups(forecast, placed, node_speed, groups, max_moves=None)
+
+
+def _best_of_each_layer(view: View, candidates: list[IntArray]) -> IntArray:
+    """Return the placement that takes each layer from the candidate with its lowest `step_load`."""
     costs = [step_loads(view, view.profile, plan, shares_of(view, plan)) for plan in candidates]
-    best_candidate = np.argmin(costs, axis=0)
+    best_candidate = np.argmin(costs, axis=0)  # [L]
     return np.asarray(np.array(candidates)[best_candidate, np.arange(view.layers)])
 
 

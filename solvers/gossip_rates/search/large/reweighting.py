@@ -12,20 +12,7 @@ concave and grows in proportion to the rates. One step of the method:
    costs. Multiply each rate by the root of its gain (Silvey, Titterington and Torsney 1978).
 4. Fit the new rates into the budgets with the `RateAllocator`, which also updates the dual costs.
 
-The gradients are built from two quantities of an edge. Its "stretch" is the derivative of lambda_2
-by its rate: the edge's squared length when the nodes are embedded by the lowest eigenvectors. Its
-"sensitivity" is the fall of a resistance, tr L^+ or R below, per unit of its rate.
-
-    class                   merit                 gradient of the log-merit
-    MixingReweighting       lambda_2              stretch / lambda_2
-    ResistanceReweighting   1 / (n tr L^+)        sensitivity / tr L^+
-    MessagesReweighting     sqrt(lambda_2 / R)    (stretch / lambda_2 + sensitivity / R) / 2
-
-R stands for the largest R_e, which is not smooth. The steps use the weighted mean sum_e theta_e R_e
-instead, and move the weights theta towards the edges of high resistance (Lawson 1961).
-
-If workers have clocks, each may initiate only so many exchanges ("calls") per unit of time. A plan
-then also says which share of each edge's rate its first end initiates.
+There is one subclass of `Reweighting` per objective, which states its merit and gradient.
 """
 
 import math
@@ -60,12 +47,16 @@ MOMENTUM = 0.95
 """Largest share of its last change that a rate repeats while its gain points the same way."""
 MOMENTUM_BACKOFF = 0.7
 """Factor by which that share is lowered when the rates oscillate."""
+TREND_RANGE = (0.5, 2.0)
+"""Limits on the factor that counts as a rate's last change."""
 MIN_GAIN = 1e-2
 """Lower limit on a gain, so that one step cannot remove an edge."""
 MIN_RATE_SHARE = 0.1
 """Lower limit on a rate, relative to its initial value."""
 DECAY_STEP = 6
 """Step from which that limit decays as 1 / steps^2."""
+SETTLING_STEPS = 3 * DECAY_STEP
+"""Steps in which a falling merit is not yet taken for oscillation."""
 AVERAGING_WEIGHT = 0.4
 """Weight of the newest rates in the moving average that damps oscillations."""
 
@@ -83,6 +74,8 @@ FOSTER_ITERATIONS = 8
 """Iterations that calibrate estimated resistances to Foster's theorem."""
 CLIPPING_LEVELS = 16
 """Number of quantiles of the resistances that are tried as the largest resistance of a plan."""
+CLIPPED_SHARE_RANGE = (1e-4, 0.9)
+"""Smallest and largest share of the edges whose resistances lie above such a quantile."""
 
 
 class Reweighting(ABC):
@@ -95,7 +88,8 @@ class Reweighting(ABC):
     best_rate, merit
         The incumbent and its merit, which is 0 before the first plan has been evaluated.
     best_calls
-        If workers have clocks, the part of `best_rate` that each edge's first end initiates.
+        If workers have clocks, each may initiate only so many exchanges ("calls") per unit of time.
+        This is then the part of `best_rate` that each edge's first end initiates.
     upper_bound, proof
         The best bound on the merit, and its certificate, whose `value` is left to the caller.
     """
@@ -115,7 +109,7 @@ class Reweighting(ABC):
         self.upper_bound = math.inf
         self.proof: Proof | None = None
 
-        self._momentum = MOMENTUM
+        self._max_momentum = MOMENTUM
         self._last_desired = self.rate  # The last step's rates, before momentum and budgets.
         # For each edge, the consecutive steps in which its rate rose (positive) or fell (negative).
         self._streak = np.zeros(view.edges, dtype=np.int64)
@@ -155,13 +149,17 @@ class Reweighting(ABC):
     def _tighten_bound(
         self, merit: float, gradient: FloatArray, dual_scale: float
     ) -> dict[str, Any] | None:
-        """Bound the merit of every plan by the maximum of `merit * gradient @ rate` in the budgets.
+        """Lower `upper_bound` if possible, and then return the certificate's fields; else `None`.
 
-        `merit` and `gradient`, that of the log-merit, are taken at the current rates. The product
-        is the merit's tangent plane, which lies above it and passes through the origin.
+        `merit` and `gradient`, that of the log-merit, are taken at the current rates.
 
-        Return `None` unless this improves `upper_bound`. Otherwise return the duals of the budgets
-        as certificate fields, multiplied by `dual_scale` to match the certificate's normalisation.
+        1. The merit is proportional to the rates, so its tangent plane passes through the origin.
+           At any rates w, the plane has the height `merit * gradient @ w`.
+        2. The merit is concave, so no plan lies above that plane.
+        3. The duals of the budgets bound `gradient @ w` for all feasible w.
+
+        A certificate states its linear function as `dual_scale * gradient`, and so needs the duals
+        multiplied by `dual_scale` too.
         """
         duals = self.allocator.certificate_duals(gradient, self.rate)
         maximum = linear_bound(self.view, gradient, duals)
@@ -188,21 +186,32 @@ class Reweighting(ABC):
         """
         self.steps += 1
         desired = self.rate * np.sqrt(np.maximum(gain, MIN_GAIN))
-        trend = np.clip(desired / self._last_desired, 0.5, 2.0)
-        self._last_desired = desired
-
-        # An edge's momentum grows while it keeps moving in one direction, and restarts when it
-        # turns (O'Donoghue and Candes 2015). After k steady steps it is 1 - 2 / k, up to a limit,
-        # and the rate repeats its last relative change, `trend`, to that power.
-        direction = np.where(gain > 1, 1, -1)
-        is_steady = (direction * self._streak > 0) & (direction * (trend - 1) > 0)
-        self._streak = np.where(is_steady, self._streak + direction, direction)
-        momentum = np.clip(1 - 2 / abs(self._streak), 0.0, self._momentum)
-        desired = desired * trend ** (momentum_share * momentum) + additive
+        desired = desired * self._momentum_factor(desired, gain, momentum_share) + additive
 
         # A rate that fell too low would take many multiplicative steps to recover.
         min_share = MIN_RATE_SHARE * min(1.0, DECAY_STEP / self.steps) ** 2
         self.rate = self.allocator.allocate(np.maximum(desired, min_share * self._initial_rate))
+
+    def _momentum_factor(
+        self, desired: FloatArray, gain: FloatArray, momentum_share: FloatArray | float
+    ) -> FloatArray:
+        """Record this step's change of each rate, and return the factor that repeats part of it.
+
+        Momentum grows while an edge keeps its direction, and restarts when it turns (O'Donoghue and
+        Candes 2015). After k steps in one direction it is 1 - 2 / k. For example, a rate that rises
+        for the fourth time, now by the factor 1.21, gets the further factor 1.21^0.5 = 1.1.
+        """
+        trend = np.clip(desired / self._last_desired, *TREND_RANGE)
+        self._last_desired = desired
+
+        direction = np.where(gain > 1, 1, -1)
+        continues_streak = direction * self._streak > 0
+        agrees_with_trend = direction * (trend - 1) > 0
+        is_steady = continues_streak & agrees_with_trend
+        self._streak = np.where(is_steady, self._streak + direction, direction)
+
+        momentum = np.clip(1 - 2 / abs(self._streak), 0.0, self._max_momentum)
+        return np.asarray(trend ** (momentum_share * momentum))
 
     def _connectivity(self, rate: FloatArray) -> float:
         """Return lambda_2 of some rates; approximately on a large graph."""
@@ -215,7 +224,10 @@ class Reweighting(ABC):
 
 
 class ResistanceReweighting(Reweighting):
-    """Minimises the total effective resistance n tr L^+, where L^+ is the pseudo-inverse of L."""
+    """Minimises the total effective resistance n tr L^+, where L^+ is the pseudo-inverse of L.
+
+    The merit is 1 / (n tr L^+). An edge's "sensitivity" is the fall of tr L^+ per unit of its rate.
+    """
 
     def step(self) -> None:
         """Take a step along the sensitivities of tr L^+."""
@@ -230,7 +242,11 @@ class ResistanceReweighting(Reweighting):
 
 
 class MixingReweighting(Reweighting):
-    """Maximises the algebraic connectivity lambda_2."""
+    """Maximises the algebraic connectivity lambda_2, which is the merit.
+
+    An edge's "stretch" is the derivative of lambda_2 by its rate. It is the edge's squared length
+    when the nodes are embedded by the lowest eigenvectors.
+    """
 
     step_cost = 1
 
@@ -257,9 +273,8 @@ class MixingReweighting(Reweighting):
         """Evaluate the moving average; a decrease means oscillation, and lowers the momentum."""
         rate = self.allocator.rescale(self._average_rate)
         merit = self._connectivity(rate)
-        is_past_first_steps = self.steps > 3 * DECAY_STEP
-        if merit < self.merit and is_past_first_steps:
-            self._momentum *= MOMENTUM_BACKOFF
+        if merit < self.merit and self.steps > SETTLING_STEPS:
+            self._max_momentum *= MOMENTUM_BACKOFF
         self._submit(rate, merit)
 
 
@@ -272,7 +287,14 @@ class _Iterate(NamedTuple):
 
 
 class MessagesReweighting(Reweighting):
-    """Maximises sqrt(lambda_2 / max_e R_e), for `gradient_rate` and `fewest_messages`."""
+    """Maximises the merit sqrt(lambda_2 / max_e R_e), for `gradient_rate` and `fewest_messages`.
+
+    The maximum is not smooth. The steps use the weighted mean R = sum_e theta_e R_e instead, and
+    move the weights theta towards the edges of high resistance (Lawson 1961).
+
+    An edge's "stretch" is the rise of lambda_2 per unit of its rate, and its "sensitivity" is the
+    fall of R. The gradient of the log-merit is (stretch / lambda_2 + sensitivity / R) / 2.
+    """
 
     def __init__(self, view: NetworkView) -> None:
         super().__init__(view)
@@ -281,42 +303,13 @@ class MessagesReweighting(Reweighting):
         self._unevaluated: _Iterate | None = None
 
     def approximate_step(self) -> None:
-        """Take a cheap step with resistances that are estimated locally; it gives no bound.
-
-        Each edge is modelled in parallel with a bypass: the other edges at its first end, in series
-        with the other edges at its second end.
-        """
-        view, rate = self.view, self.rate
-        rate_at_node = np.bincount(view.ends.ravel(), np.repeat(rate, 2))
-        other_rate = rate_at_node[view.ends] - rate[:, None]  # At each end of each edge, (m, 2).
-        other_rate = np.maximum(other_rate, 1e-9 * rate[:, None])
-        bypass = 1 / (1 / other_rate).sum(axis=1)  # The conductance of the two ends in series.
-
-        # One factor on all bypasses makes Foster's theorem hold: sum_e rate_e R_e = n - 1. A larger
-        # factor lowers the sum, so the iteration raises the factor while the sum is too high.
-        bypass_factor = 1.0
-        for _ in range(FOSTER_ITERATIONS):
-            foster_sum = float(rate @ (1 / (rate + bypass_factor * bypass)))
-            bypass_factor *= (foster_sum / (view.nodes - 1)) ** 2
-        resistance = 1 / (rate + bypass_factor * bypass)
-
-        # The sensitivity of sum_e theta_e R_e to a rate has two parts. The rate lowers its own
-        # edge's resistance directly, and those of adjacent edges through their bypasses.
-        direct = self._theta * resistance**2
-
-        # via_end[e, k], shape (m, 2), is the fall of theta_e R_e per unit of other rate at end k of
-        # edge e. By the chain rule, that unit raises the bypass by (bypass / other_rate)^2, and a
-        # unit of bypass lowers theta_e R_e by bypass_factor * direct.
-        via_end = bypass_factor * direct[:, None] * (bypass[:, None] / other_rate) ** 2
-
-        # An edge is part of the bypass of every other edge at its two nodes, and sums their terms.
-        via_node = np.bincount(view.ends.ravel(), via_end.ravel())
-        indirect = (via_node[view.ends] - via_end).sum(axis=1)
-
-        self._update_rates_and_theta(self._embedding.iterate(rate), direct + indirect, resistance)
+        """Take a cheap step with resistances that are estimated locally; it gives no bound."""
+        sensitivity, resistance = _local_estimates(self.view, self.rate, self._theta)
+        stretch = self._embedding.iterate(self.rate)
+        self._update_rates_and_theta(stretch, sensitivity, resistance)
 
     def step(self) -> None:
-        """Take a step along the gradient of log sqrt(lambda_2 / sum_e theta_e R_e)."""
+        """Take a step along the gradient of log sqrt(lambda_2 / R)."""
         view, rate, theta = self.view, self.rate, self._theta
 
         # One sparse factorisation serves the embedding, the resistances and their sensitivities.
@@ -329,29 +322,44 @@ class MessagesReweighting(Reweighting):
         sensitivity = sensitivity / scale**2
         resistance = resistance / scale
 
+        self._try_tilted_bounds(stretch, sensitivity, resistance)
+        self._unevaluated = _Iterate(rate, resistance, self.allocator.call_share)
+        self._update_rates_and_theta(stretch, sensitivity, resistance)
+
+    def _try_tilted_bounds(
+        self, stretch: FloatArray, sensitivity: FloatArray, resistance: FloatArray
+    ) -> None:
+        """Bound the merit by several linear functions of the rates, and keep the best proof.
+
+        For any rates w, let a = stretch @ w / connectivity and b = sensitivity @ w / R.
+
+        1. lambda_2 is concave in the rates, so at w it is at most connectivity * a.
+        2. 1 / R is concave too, so at w the largest resistance is at least R / b.
+        3. The merit at w is therefore at most merit * sqrt(a b).
+        4. For any tilt > 0, sqrt(a b) <= (tilt a + b / tilt) / 2, which is `gradient @ w`.
+
+        Step 4 is tight if tilt^2 = b / a. For a = 1 and b = 0.81, the tilt 1 gives 0.905, and the
+        tilt 0.9 gives the exact 0.9.
+        """
+        rate, theta = self.rate, self._theta
         connectivity = float(stretch @ rate)
         mean_resistance = float(theta @ resistance)
         merit = math.sqrt(connectivity / mean_resistance)
 
-        # At any rates w, the merit is at most `merit` * sqrt(a b), where
-        #     a = stretch @ w / connectivity  and  b = sensitivity @ w / mean_resistance.
-        # By the AM-GM inequality, sqrt(a b) <= (tilt a + b / tilt) / 2 = gradient @ w, so each tilt
-        # gives a linear bound. The certificate states the same linear function in another scale:
-        #     stretch + beta^2 sensitivity = gradient * 2 connectivity / tilt,  beta = merit / tilt.
-        # Its duals therefore need the factor 2 connectivity / tilt as well.
         for tilt in TILTS:
             gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
-            if fields := self._tighten_bound(merit, gradient, dual_scale=2 * connectivity / tilt):
-                fields |= {"points": self._embedding.points, "theta": theta, "reference": rate}
-                self.proof = MessagesCertificate(beta=merit / tilt, inverse="selected", **fields)
 
-        self._unevaluated = _Iterate(rate, resistance, self.allocator.call_share)
-        self._update_rates_and_theta(stretch, sensitivity, resistance)
+            # The certificate states stretch + beta^2 sensitivity, which is dual_scale * gradient.
+            beta = merit / tilt
+            dual_scale = 2 * connectivity / tilt
+            if fields := self._tighten_bound(merit, gradient, dual_scale):
+                fields |= {"points": self._embedding.points, "theta": theta, "reference": rate}
+                self.proof = MessagesCertificate(beta=beta, inverse="selected", **fields)
 
     def _update_rates_and_theta(
         self, stretch: FloatArray, sensitivity: FloatArray, resistance: FloatArray
     ) -> None:
-        """Update the rates and the weights theta; `sensitivity` is that of sum_e theta_e R_e."""
+        """Move the rates along the gradient, and theta towards the high resistances."""
         view, rate = self.view, self.rate
         dual_cost = self.allocator.dual_cost
         connectivity = float(stretch @ rate)
@@ -359,50 +367,58 @@ class MessagesReweighting(Reweighting):
         gradient = (stretch / connectivity + sensitivity / mean_resistance) / 2
         gain = gradient / dual_cost
 
-        # `growth` is the factor by which the gain asks a rate to rise, or 1 if it should fall. But
-        # multiplying the rate of a weak edge beside strong ones barely changes its resistance, so
-        # its theta would keep growing and overshoot. The rate therefore also grows additively.
-        growth = np.minimum(rate * np.sqrt(np.maximum(gain, 1.0)), view.max_rate) / rate
-        additive = self._additive_step(growth, resistance, mean_resistance)
+        # The factor by which each rate is about to rise; 1 for a rate that will fall.
+        raised_rate = np.minimum(rate * np.sqrt(np.maximum(gain, 1.0)), view.max_rate)
+        rise_factor = raised_rate / rate
+        additive = self._additive_step(rise_factor, resistance, mean_resistance)
+        new_theta = self._next_theta(rise_factor, resistance, mean_resistance)
 
-        # Lawson's update raises theta where the resistance is above the mean. Dividing by `growth`
-        # damps this on edges that are about to be strengthened. No theta may reach zero, from where
-        # it could never rise.
-        theta = self._theta * (resistance / mean_resistance) ** LAWSON_EXPONENT / growth
-        min_theta = 1 / (view.edges * (DECAY_STEP + self.steps) ** 2)
-        theta = np.maximum(theta / theta.sum(), min_theta)
-        theta /= theta.sum()
-
-        # The gain above is for the old theta. An edge's sensitivity includes the term
-        # theta_e R_e^2, and enters its gain divided by 2 * mean_resistance * dual_cost. So this is
-        # about the change of the gain under the new theta.
-        look_ahead = (theta - self._theta) * resistance**2 / (2 * mean_resistance * dual_cost)
+        # An edge's own term in its sensitivity is theta_e R_e^2. Its change under the new theta is
+        # passed on to the gain, by the formulas for `gradient` and `gain` above.
+        sensitivity_change = (new_theta - self._theta) * resistance**2
+        gain_change = sensitivity_change / (2 * mean_resistance * dual_cost)
 
         # Momentum applies only to the share of the gradient that comes from lambda_2.
         stretch_share = stretch / connectivity / 2 / gradient
-        self._update_rates(gain + look_ahead, stretch_share, additive)
-        self._theta = theta
+        self._update_rates(gain + gain_change, stretch_share, additive)
+        self._theta = new_theta
+
+    def _next_theta(
+        self, rise_factor: FloatArray, resistance: FloatArray, mean_resistance: float
+    ) -> FloatArray:
+        """Return Lawson's update of theta, which raises it where R_e is above the mean."""
+        # An edge whose rate is about to rise will lose resistance, so its weight is damped.
+        theta = self._theta * (resistance / mean_resistance) ** LAWSON_EXPONENT / rise_factor
+
+        # No weight may reach zero, from where it could never rise.
+        min_theta = 1 / (self.view.edges * (DECAY_STEP + self.steps) ** 2)
+        theta = np.maximum(theta / theta.sum(), min_theta)
+        return np.asarray(theta / theta.sum())
 
     def _additive_step(
-        self, growth: FloatArray, resistance: FloatArray, mean_resistance: float
+        self, rise_factor: FloatArray, resistance: FloatArray, mean_resistance: float
     ) -> FloatArray:
-        """Return the amount to add to each rate, given the factor `growth` >= 1 on that rate."""
-        # The conductance 1 / R_e between an edge's ends is its own rate, plus the conductance of
-        # the rest of the network in parallel. For all of 1 / R_e to grow by `growth`, the edge must
-        # also supply the growth of the parallel part. If R_e is above the mean, the edge further
-        # gets the conductance that would lower R_e to the mean.
+        """Return the amount to add to each rate, besides multiplying it by `rise_factor`.
+
+        Multiplication barely lowers the resistance of a weak edge beside strong ones. If the edge
+        has the rate 1 and the rest of the network conducts 9 between its ends, then 1 / R_e = 10.
+        Doubling the rate gives only 11; to double 1 / R_e, another 9 must be added.
+        """
         parallel_conductance = 1 / resistance - self.rate
-        missing_conductance = np.maximum(1 / mean_resistance - 1 / resistance, 0.0)
-        additive: FloatArray = (growth - 1) * parallel_conductance + missing_conductance
+        for_rise = (rise_factor - 1) * parallel_conductance
+
+        # An edge whose R_e is above the mean also gets what would lower it to the mean.
+        to_reach_mean = np.maximum(1 / mean_resistance - 1 / resistance, 0.0)
+        additive: FloatArray = for_rise + to_reach_mean
 
         # Parallel weak edges would each make the full correction, and together overshoot. So the
-        # step may cost at most twice as much as making the same changes by multiplication. That
-        # would raise a rate by the share (growth - 1) + (R_e / mean - 1), the latter if positive.
+        # step may cost at most twice as much as applying both factors to the edges' own rates.
+        factor_to_mean = np.maximum(resistance / mean_resistance, 1.0)
+        relative_rise = rise_factor + factor_to_mean - 2  # Each factor less 1.
         dual_cost = self.allocator.dual_cost
-        relative_change = growth + np.maximum(resistance / mean_resistance, 1.0) - 2
-        multiplicative_cost = float((self.rate * dual_cost) @ relative_change)
-        additive_cost = max(float(additive @ dual_cost), 1e-300)
-        return additive * min(ADDITIVE_DAMPING, 2 * multiplicative_cost / additive_cost)
+        max_cost = 2 * float((self.rate * dual_cost) @ relative_rise)
+        full_cost = max(float(additive @ dual_cost), 1e-300)
+        return additive * min(ADDITIVE_DAMPING, max_cost / full_cost)
 
     def update_best(self) -> None:
         """Submit the last step's rates, and variants whose resistances are clipped to a level.
@@ -418,10 +434,50 @@ class MessagesReweighting(Reweighting):
         connectivity = self._connectivity(rate)
         self._submit(rate, math.sqrt(connectivity / float(resistance.max())), call_share)
 
-        # The levels leave between 0.01% and 90% of the edges above them. Raising rates cannot lower
-        # lambda_2, and scaling them into the budgets scales the merit by the same factor.
-        for level in np.quantile(resistance, 1 - np.geomspace(1e-4, 0.9, CLIPPING_LEVELS)):
+        # Raising rates cannot lower lambda_2, and scaling them into the budgets scales the merit by
+        # the same factor.
+        clipped_shares = np.geomspace(*CLIPPED_SHARE_RANGE, CLIPPING_LEVELS)
+        for level in np.quantile(resistance, 1 - clipped_shares):
             raised = rate + np.maximum(1 / level - 1 / resistance, 0.0)
             scale = max_scale(self.view, raised)
             if (scale * raised >= self.view.min_rate).all():
                 self._submit(scale * raised, scale * math.sqrt(connectivity / level), call_share)
+
+
+def _local_estimates(
+    view: NetworkView, rate: FloatArray, theta: FloatArray
+) -> tuple[FloatArray, FloatArray]:
+    """Estimate the sensitivities of sum_e theta_e R_e, and the R_e, from adjacent edges alone.
+
+    Each edge is modelled in parallel with a bypass: the other edges at its first end, in series
+    with the other edges at its second end. If these have the total rates 2 and 6, the bypass
+    conducts 1 / (1/2 + 1/6) = 1.5, before a calibration that is common to all edges.
+    """
+    rate_at_node = np.bincount(view.ends.ravel(), np.repeat(rate, 2))
+    other_rate = rate_at_node[view.ends] - rate[:, None]  # At each end of each edge, (m, 2).
+    other_rate = np.maximum(other_rate, 1e-9 * rate[:, None])
+    bypass = 1 / (1 / other_rate).sum(axis=1)
+
+    calibration = _foster_calibration(rate, bypass, view.nodes)
+    resistance = 1 / (rate + calibration * bypass)
+
+    # How much an edge's term theta_e R_e falls per unit of its rate, its bypass and `other_rate`.
+    fall_per_rate = theta * resistance**2
+    fall_per_bypass = calibration * fall_per_rate
+    bypass_per_other_rate = (bypass[:, None] / other_rate) ** 2
+    fall_per_other_rate = fall_per_bypass[:, None] * bypass_per_other_rate  # (m, 2)
+
+    # An edge's rate is part of `other_rate` for all edges at its two nodes, except for itself.
+    fall_at_node = np.bincount(view.ends.ravel(), fall_per_other_rate.ravel())
+    fall_of_neighbours = (fall_at_node[view.ends] - fall_per_other_rate).sum(axis=1)
+    return fall_per_rate + fall_of_neighbours, resistance
+
+
+def _foster_calibration(rate: FloatArray, bypass: FloatArray, nodes: int) -> float:
+    """Return the factor on all bypasses for Foster's theorem, sum_e rate_e R_e = n - 1, to hold."""
+    # A larger factor lowers the sum, so the factor is raised while the sum is too high.
+    factor = 1.0
+    for _ in range(FOSTER_ITERATIONS):
+        foster_sum = float(rate @ (1 / (rate + factor * bypass)))
+        factor *= (foster_sum / (nodes - 1)) ** 2
+    return factor
