@@ -29,6 +29,8 @@ log = logging.getLogger(__name__)
 Variants = Iterator[tuple[str, dict[str, Any]]]
 _Failures = dict[tuple[Any, ...], dict[str, Any]]
 """The entries of a list of failures, keyed by their place: all their values but `links`."""
+_TierLinks = Iterator[tuple[tuple[str, str], list[int]]]
+"""Working links of a fabric: the names of the lower and upper end, and the link's coordinates."""
 
 
 class _Link(NamedTuple):
@@ -54,10 +56,11 @@ def single_spine_failures(instance: FlowSplitting) -> Variants:
     if fabric is None:
         raise ValueError("a graph has no spines")
 
-    # `links_of` lists the working links that lead up to each switch. Without core switches
-    # (`is_tiered`) and planes, every spine gets a scenario, even one without working links.
+    # The working links that lead up to each switch. On a plain two-tier fabric, every spine gets a
+    # scenario, even one without working links.
     links_of: dict[str, list[_Link]] = {}
-    if not (fabric.is_tiered or instance.planes):
+    has_core_switches = fabric.is_tiered
+    if not has_core_switches and not instance.planes:
         links_of = {spine: [] for spine in Labels(instance).spines}
 
     for link in _working_links(instance):
@@ -101,9 +104,8 @@ def _working_links(instance: FlowSplitting) -> Iterator[_Link]:
 
 def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Link]:
     """Yield the working links of a Clos fabric, and the NIC ports of its planes."""
-    # A striped view divides each flow equally among the planes, and treats each plane's copy of a
-    # leaf as a leaf of its own. A failure names the original leaf and a plane, so it needs the view
-    # without striping.
+    # A striped view makes each plane's copy of a leaf a leaf of its own, but a failure must name
+    # the original leaf and a plane.
     if instance.view.is_striped:
         instance = instance._with_striping(striped=False)
     fabric = instance.view.fabric
@@ -111,51 +113,69 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
     labels = Labels(instance)
     routes = Routes(fabric)
 
-    # The rates in `fabric` are indexed by [leaf, spine, lane]. Without planes, each lane is one
-    # cable. With planes, each lane is a plane, and has the total rate of its parallel cables (its
-    # bundle). The working cables of bundles are counted as parallel_links[plane][leaf, spine].
-    parallel_links = []
-    if topology.planes and has_bundles(topology):
-        for plane in range(topology.planes.count):
-            up_rate, _ = link_rates(topology, plane)
-            parallel_links.append(np.count_nonzero(up_rate, axis=2))
+    # A tier is one direction of a layer of links. The even tiers lead up, and have each link once.
+    for tier in range(0, len(routes.tiers), 2):
+        rates = routes.tiers[tier]
+        links = _working_in_tier(routes, labels, tier)
+        if rates is fabric.port:
+            yield from _nic_ports(links)
+        elif rates is fabric.core:
+            yield from _core_links(links, labels, has_core_per_plane=fabric.keeps_lane)
+        elif topology.planes:
+            yield from _leaf_cables_in_planes(links, labels, topology, topology.planes.count)
+        else:
+            yield from _leaf_cables(links, labels)
 
-    # `routes.tiers` holds one array of rates for each layer of links and each direction: leaf up,
-    # leaf down, and then likewise for any core links and NIC ports. Every second array therefore
-    # lists each cable once. The links are numbered in this order.
-    upward_tiers = routes.tiers[::2]
-    first_links = routes.first[:-1:2]  # The number of the first link of each of these tiers.
-    for first, rates in zip(first_links, upward_tiers, strict=True):
-        is_port_tier = rates is fabric.port
-        is_core_tier = rates is fabric.core
 
-        # `offset` is a working link's flat position in `rates`, and `index` its coordinates.
-        for offset, index in zip(np.flatnonzero(rates), np.argwhere(rates).tolist(), strict=True):
-            label = labels.link(routes, first + offset)
-            ends = (label.tail, label.head)
+def _working_in_tier(routes: Routes, labels: Labels, tier: int) -> _TierLinks:
+    """Yield the links of a tier whose rate is not zero."""
+    rates = routes.tiers[tier]
+    link_numbers = routes.first[tier] + np.flatnonzero(rates)
+    for number, coordinates in zip(link_numbers, np.argwhere(rates).tolist(), strict=True):
+        label = labels.link(routes, number)
+        yield (label.tail, label.head), coordinates
 
-            if is_port_tier:
-                _, plane = index
-                yield _Link(ends, "planes.failed_ports", {"host": label.tail, "plane": plane})
-            elif is_core_tier:
-                pod, spine, core, plane = index
-                entry = {"pod": pod, "spine": labels.spines[spine], "core": core}
-                if fabric.keeps_lane:  # Each plane has its own core switches.
-                    entry["plane"] = plane
-                yield _Link(ends, "failed_core_links", entry)
-            else:
-                leaf, spine, lane = index  # With planes, the lane is the plane.
-                entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine]}
-                if topology.planes:
-                    entry["plane"] = lane
 
-                # Each cable is yielded separately, with `links: 1` so that it alone fails. On
-                # planes without bundles, the leaf, spine and plane already name a single cable.
-                if parallel_links or not topology.planes:
-                    entry["links"] = 1
-                cables = parallel_links[lane][leaf, spine] if parallel_links else 1
-                for _ in range(cables):
-                    yield _Link(ends, "failed_links", entry)
+def _nic_ports(links: _TierLinks) -> Iterator[_Link]:
+    """Yield the ports of the hosts, one per plane."""
+    for (host, leaf), (_, plane) in links:
+        yield _Link((host, leaf), "planes.failed_ports", {"host": host, "plane": plane})
+
+
+def _core_links(links: _TierLinks, labels: Labels, *, has_core_per_plane: bool) -> Iterator[_Link]:
+    """Yield the links from spines to core switches."""
+    for ends, (pod, spine, core, plane) in links:
+        entry = {"pod": pod, "spine": labels.spines[spine], "core": core}
+        if has_core_per_plane:
+            entry["plane"] = plane
+        yield _Link(ends, "failed_core_links", entry)
+
+
+def _leaf_cables(links: _TierLinks, labels: Labels) -> Iterator[_Link]:
+    """Yield the cables from leaves to spines. Without planes, each is listed as its own link."""
+    for ends, (leaf, spine, _) in links:
+        entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine], "links": 1}
+        yield _Link(ends, "failed_links", entry)
+
+
+def _leaf_cables_in_planes(
+    links: _TierLinks, labels: Labels, topology: LeafSpine, planes: int
+) -> Iterator[_Link]:
+    """Yield the cables from leaves to spines. Parallel ones in a plane are listed as one link."""
+    has_parallel_cables = has_bundles(topology)
+    cable_counts = []  # By plane, the number of working cables as [leaf, spine].
+    if has_parallel_cables:
+        for plane in range(planes):
+            up_rate, _down_rate = link_rates(topology, plane)
+            cable_counts.append(np.count_nonzero(up_rate, axis=2))
+
+    for ends, (leaf, spine, plane) in links:
+        entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine], "plane": plane}
+        if has_parallel_cables:
+            for _ in range(cable_counts[plane][leaf, spine]):
+                yield _Link(ends, "failed_links", entry | {"links": 1})
+        else:
+            yield _Link(ends, "failed_links", entry)
 
 
 def _switch_cables(graph: Graph) -> Iterator[_Link]:

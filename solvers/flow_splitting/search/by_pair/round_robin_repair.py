@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -21,6 +21,7 @@ from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import (
     answer_for,
@@ -40,6 +41,10 @@ MAX_OVERFLOWING_FLOWS = 10_000
 """Largest total overload that is repaired, in flows of mean size."""
 SATURATION = 0.995
 """Utilisation of a leaf from which all its flows may be moved."""
+
+_FIXED_MARGIN = 1e-12
+_MARGIN_PER_FLOW = 2.3e-16
+"""Just above the machine epsilon. Both margins make up for the rounding of the degree bound."""
 
 _PLACEHOLDER_LINKS = 2
 """The first link numbers of `Routes`, which stand for "no link" and "no path".
@@ -117,19 +122,28 @@ def assign_and_repair(view: View, run: Run) -> tuple[Routed, float] | None:
     link_time = float(routes.times(fixed_load + routes.loads(after)).max())
     if link_time > assignment.target_time * FIT_FACTOR:
         return None
+    return _merge_repair(flows, assignment, after), link_time
 
-    # `after` is sorted by flow. A flow's first subflow replaces its round-robin entry, and further
-    # subflows are appended.
-    is_extra = np.diff(after.flow, prepend=-1) == 0
-    flow_in_step = flows.crosses[movable]
+
+def _merge_repair(flows: Flows, assignment: _Assignment, repaired: Routed) -> Routed:
+    """Return the subflows of the whole step, given those of the movable flows, sorted by flow."""
+    _, _, size = flows.crossing
+    movable = assignment.movable
+    number_in_step = flows.crosses[movable][repaired.flow]  # The flow of each repaired subflow.
+    is_first_subflow = np.diff(repaired.flow, prepend=-1) != 0
+    is_extra = ~is_first_subflow
+
+    # The result has one entry for each flow, followed by the further subflows of split flows.
     subflows = Routed(
-        flow=np.append(flows.crosses, flow_in_step[after.flow[is_extra]]),
-        route=np.append(assignment.spine, after.route[is_extra]),
-        size=np.append(size, after.size[is_extra]),
+        flow=np.append(flows.crosses, number_in_step[is_extra]),
+        route=np.append(assignment.spine, repaired.route[is_extra]),
+        size=np.append(size, repaired.size[is_extra]),
     )
-    subflows.route[movable] = after.route[~is_extra]
-    subflows.size[movable] = after.size[~is_extra]
-    return subflows, link_time
+
+    # A movable flow's own entry changes from its round-robin spine to its first subflow.
+    subflows.route[movable] = repaired.route[is_first_subflow]
+    subflows.size[movable] = repaired.size[is_first_subflow]
+    return subflows
 
 
 @cached_per_view
@@ -140,18 +154,10 @@ def _assign_round_robin(view: View) -> _Assignment | None:
     flows = view.steps[0].flows
     source, target, size = flows.crossing
 
-    # `simple_proofs` gives the degree bound, rounded down by an amount that grows with the number
-    # of flows. The margin makes up for that, with about one machine epsilon (2.2e-16) per flow.
-    target_time = simple_proofs(view)[0].value * (1 + 1e-12 + 2.3e-16 * len(flows))
+    degree_bound = simple_proofs(view)[0].value  # Rounded down, the more so the more flows it sums.
+    target_time = degree_bound * (1 + _FIXED_MARGIN + _MARGIN_PER_FLOW * len(flows))
 
-    # A flow's spine is the sum of the numbers of its leaves and hosts, modulo the spines. Thus the
-    # flows of one sender to consecutive receivers take the spines in turn, and vice versa.
-    turn = source + target
-    if len(fabric.host_leaf):
-        turn += (flows.source_host + flows.target_host)[flows.crosses]
-    spine_of_turn = np.arange(turn.max() + 1) % fabric.spines  # Saves a division per flow.
-    spine = spine_of_turn[turn]
-
+    spine = _round_robin_spines(fabric, flows)
     uplink = source * fabric.spines + spine
     downlink = target * fabric.spines + spine
     up_load = sum_by(uplink, size, fabric.up.size)
@@ -164,11 +170,34 @@ def _assign_round_robin(view: View) -> _Assignment | None:
         return None
 
     # A flow is movable if one of its links is overloaded, or belongs to a nearly saturated leaf.
-    # Every leaf appears twice here: first with its uplinks, then with its downlinks.
-    leaf_load = load[_PLACEHOLDER_LINKS:].reshape(-1, fabric.spines).sum(axis=1)
-    leaf_rate = rate[_PLACEHOLDER_LINKS:].reshape(-1, fabric.spines).sum(axis=1)
-    is_saturated = leaf_load > SATURATION * leaf_rate * target_time
-    is_critical = (overload[_PLACEHOLDER_LINKS:] > 0) | np.repeat(is_saturated, fabric.spines)
+    is_overloaded = overload[_PLACEHOLDER_LINKS:] > 0
+    is_critical = is_overloaded | _is_at_saturated_leaf(load, rate, target_time, fabric.spines)
     is_critical_up, is_critical_down = np.split(is_critical, 2)
     movable = np.flatnonzero(is_critical_up[uplink] | is_critical_down[downlink])
     return _Assignment(spine, load, movable, target_time)
+
+
+def _round_robin_spines(fabric: Fabric, flows: Flows) -> IntArray:
+    """Return the spine of each flow: the sum of its leaf and host numbers, modulo the spines.
+
+    Thus the flows of one sender to consecutive receivers take the spines in turn, and vice versa.
+    """
+    source, target, _ = flows.crossing
+    turn = source + target
+    has_hosts = len(fabric.host_leaf) > 0
+    if has_hosts:
+        turn += (flows.source_host + flows.target_host)[flows.crosses]
+
+    spine_of_turn = np.arange(turn.max() + 1) % fabric.spines  # A table saves a division per flow.
+    return np.asarray(spine_of_turn[turn])
+
+
+def _is_at_saturated_leaf(
+    load: FloatArray, rate: FloatArray, time: float, spines: int
+) -> BoolArray:
+    """Return for each uplink and then each downlink whether its leaf is nearly full that way."""
+    # A row has all uplinks of one leaf, or all its downlinks.
+    leaf_load = load[_PLACEHOLDER_LINKS:].reshape(-1, spines).sum(axis=1)
+    leaf_rate = rate[_PLACEHOLDER_LINKS:].reshape(-1, spines).sum(axis=1)
+    is_saturated = leaf_load > SATURATION * leaf_rate * time
+    return np.repeat(is_saturated, spines)

@@ -20,7 +20,7 @@ There are two cases:
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -93,25 +93,26 @@ def min_subflows_per_flow(flows: int, paths: int, capacity: float) -> int:
 def _why_unsupported(fabric: Fabric, step: Step) -> str | None:
     """Return why neither case applies to a step, or `None`."""
     flows = step.flows
-    pairs, flow = group_by_pair(flows, fabric.leaves)
+    pairs, order = group_by_pair(flows, fabric.leaves)
+    if is_matching(pairs):
+        return _why_some_pair_is_uneven(fabric, pairs, flows.size[order])
 
     # Pairs that share leaves need flows of one size and links of one speed in the whole fabric.
-    if not is_matching(pairs):
-        identical = as_identical_flows(fabric, flows, pairs)
-        if isinstance(identical, str):
-            return identical
-        # The slots must be equally fast, and so must the leaves.
-        if not (identical.uniform.has_one_speed and identical.uniform.has_equal_leaves):
-            return "the links differ in speed"
-        return None
+    identical = as_identical_flows(fabric, flows, pairs)
+    if isinstance(identical, str):
+        return identical
+    if not (identical.uniform.has_one_speed and identical.uniform.has_equal_leaves):
+        return "the links differ in speed"
+    return None
 
-    # Disjoint pairs need that only within each pair.
+
+def _why_some_pair_is_uneven(fabric: Fabric, pairs: LeafPairs, sizes: FloatArray) -> str | None:
+    """Return why the flows or paths within a pair differ, or `None`; `sizes` is sorted by pair."""
     if not has_matching_lanes(fabric, pairs):
         return "parallel links differ at the two ends of a spine"
 
-    # `flow` lists the flows by pair. Those of a pair begin at the position `pairs.first`.
-    size = flows.size[flow]
-    if (size != np.repeat(size[pairs.first], pairs.count)).any():
+    first_size_of_pair = sizes[pairs.first]
+    if (sizes != np.repeat(first_size_of_pair, pairs.count)).any():
         return "flows of one pair of leaves differ in size"
 
     rates = pair_rates(fabric, pairs)  # By [pair, slot]; 0 for a path that is down.
@@ -128,81 +129,98 @@ def _plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
 
     flows = step.flows
     min_time = nic_time(view, step) or 0.0
-    pairs, flow = group_by_pair(flows, fabric.leaves)
+    pairs, order = group_by_pair(flows, fabric.leaves)
     if is_matching(pairs):
-        return _route_disjoint_pairs(fabric, flows, pairs, flow, min_time)
-    return _route_matchings(fabric, flows, pairs, flow, min_time)
+        return _route_disjoint_pairs(fabric, flows, pairs, order, min_time)
+    return _route_matchings(fabric, flows, pairs, order, min_time)
 
 
 def _route_matchings(
-    fabric: Fabric, flows: Flows, pairs: LeafPairs, flow: IntArray, min_time: float
+    fabric: Fabric, flows: Flows, pairs: LeafPairs, order: IntArray, min_time: float
 ) -> Routed:
-    """Apply the rule to the matchings of the whole fabric; `flow` lists the flows by pair."""
+    """Apply the rule to the matchings of the whole fabric; `order` sorts the flows by pair."""
     identical = as_identical_flows(fabric, flows, pairs)
     if isinstance(identical, str):
         raise CapabilityError(identical)
-
-    # `decompose` chooses the flows that stay unsplit, and their slots. It gives a flow as a
-    # position in `flow`, and a slot as a position in `slots`, which lists the working ones.
     size = identical.size
-    slots = identical.uniform.slot
-    matchings = decompose(identical, max(min_time, identical.splittable_time()))
-    unsplit_size = np.full(len(matchings.unsplit), size)
-    unsplit = on_slots(fabric, flow[matchings.unsplit], slots[matchings.slot], unsplit_size)
+    working_slots = identical.uniform.slot
 
-    # `matchings.colours` is the number r of matchings to split, and `matchings.colour` gives the
-    # matching of each split flow. All slots have the same residual capacity.
+    # `decompose` routes the flows that stay unsplit, and groups the others into r matchings.
+    decomposition = decompose(identical, max(min_time, identical.splittable_time()))
+    unsplit_flows = order[decomposition.unsplit]
+    unsplit_slots = working_slots[decomposition.slot]
+    unsplit = on_slots(fabric, unsplit_flows, unsplit_slots, np.full(len(unsplit_flows), size))
+
+    r = decomposition.colours
     p = 1
-    if matchings.colours:
-        p = min_subflows_per_flow(matchings.colours, len(slots), float(matchings.capacity[0]))
+    if r:
+        residual_capacity = float(decomposition.capacity[0])  # The same on every slot.
+        p = min_subflows_per_flow(r, len(working_slots), residual_capacity)
 
-    # The p subflows of a matching take consecutive slots, so no flow uses a path twice.
-    # `position` is by [split flow, subflow].
-    position = (matchings.colour[:, None] * p + np.arange(p)) % len(slots)
-    split_flow = np.repeat(flow[matchings.split], p)
-    split = on_slots(fabric, split_flow, slots[position.ravel()], np.full(position.size, size / p))
+    # The subflows of matching k take the p consecutive turns from k p on, so no flow uses a path
+    # twice. With p = 3, matching 0 has the turns 0-2, and matching 1 has the turns 3-5.
+    matching_of_flow = decomposition.colour
+    turn = (matching_of_flow[:, None] * p + np.arange(p)).ravel()
+    split_flows = np.repeat(order[decomposition.split], p)
+    split_slots = working_slots[turn % len(working_slots)]
+    split = on_slots(fabric, split_flows, split_slots, np.full(len(turn), size / p))
     return concatenate_by_flow([unsplit, split])
 
 
 def _route_disjoint_pairs(
-    fabric: Fabric, flows: Flows, pairs: LeafPairs, flow: IntArray, min_time: float
+    fabric: Fabric, flows: Flows, pairs: LeafPairs, order: IntArray, min_time: float
 ) -> Routed:
-    """Apply the rule to each pair of leaves separately; `flow` lists the flows by pair."""
+    """Apply the rule to each pair of leaves separately; `order` sorts the flows by pair."""
     rates = pair_rates(fabric, pairs)  # By [pair, slot].
     path_count = (rates > 0).sum(axis=1)
     path_rate = rates.max(axis=1)
-    size = flows.size[flow[pairs.first]]
+    size = flows.size[order[pairs.first]]
 
     # The optimal time is that of the slowest pair, when its traffic is spread over all its paths.
     time = max(min_time, float((pairs.count * size / (path_rate * path_count)).max()))
 
-    # Find r and p for each pair. Every path holds fitting[path] unsplit flows, which leave it the
-    # capacity residual[path]. Both are the same on all paths of the pair.
     r = np.zeros(len(pairs), dtype=np.int64)
     p = np.ones(len(pairs), dtype=np.int64)
     for pair, paths in enumerate(path_count.tolist()):
-        capacity = np.full(paths, time * path_rate[pair] / size[pair])
-        fitting, residual = integer_and_residual_capacity(int(pairs.count[pair]), capacity)
-        r[pair] = max(0, pairs.count[pair] - fitting.sum())
-        if r[pair]:
-            p[pair] = min_subflows_per_flow(int(r[pair]), paths, float(residual[0]))
+        capacity = time * path_rate[pair] / size[pair]
+        r[pair], p[pair] = _gcd_rule(int(pairs.count[pair]), paths, capacity)
 
-    # The last r flows of each pair are split.
+    # `spans` expands each flow into its subflows, and gives each subflow its flow and its turn.
     pair_of_flow = np.repeat(np.arange(len(pairs)), pairs.count)
-    rank_in_pair = np.arange(len(flow)) - pairs.first[pair_of_flow]
-    unsplit_count = (pairs.count - r)[pair_of_flow]
-    is_unsplit = rank_in_pair < unsplit_count
-    subflow_count = np.where(is_unsplit, 1, p[pair_of_flow])
-
-    # Number the subflows within each pair: one number for each unsplit flow, and then p for each
-    # split flow. With 4 flows, r = 2 and p = 3, the flows get the numbers 0, 1, 2-4 and 5-7.
-    # `spans` lists all these numbers, each with its `owner`: the position of its flow in `flow`.
-    first_if_split = unsplit_count + (rank_in_pair - unsplit_count) * p[pair_of_flow]
-    first_number = np.where(is_unsplit, rank_in_pair, first_if_split)
-    owner, number = spans(first_number, subflow_count)
+    first_turn, subflow_count = _turns_of_flows(pairs, pair_of_flow, r, p)
+    flow_of_subflow, turn = spans(first_turn, subflow_count)
 
     # The subflows take the working slots of their pair round-robin.
     working_slots_first = np.argsort(rates <= 0, axis=1, kind="stable")
-    pair_of_subflow = pair_of_flow[owner]
-    slot = working_slots_first[pair_of_subflow, number % path_count[pair_of_subflow]]
-    return on_slots(fabric, flow[owner], slot, (flows.size[flow] / subflow_count)[owner])
+    pair_of_subflow = pair_of_flow[flow_of_subflow]
+    slot = working_slots_first[pair_of_subflow, turn % path_count[pair_of_subflow]]
+
+    subflow_size = (flows.size[order] / subflow_count)[flow_of_subflow]
+    return on_slots(fabric, order[flow_of_subflow], slot, subflow_size)
+
+
+def _gcd_rule(flows: int, paths: int, capacity: float) -> tuple[int, int]:
+    """Return r and p for some flows on equal paths, each of which can carry `capacity` flows."""
+    unsplit_by_path, residual = integer_and_residual_capacity(flows, np.full(paths, capacity))
+    r = max(0, flows - int(unsplit_by_path.sum()))
+    if r == 0:
+        return 0, 1
+    return r, min_subflows_per_flow(r, paths, float(residual[0]))
+
+
+def _turns_of_flows(
+    pairs: LeafPairs, pair_of_flow: IntArray, r: IntArray, p: IntArray
+) -> tuple[IntArray, IntArray]:
+    """Return each flow's first turn in the round-robin of its pair, and its number of subflows.
+
+    The last r flows of a pair are split, and every subflow takes one turn. With 4 flows, r = 2 and
+    p = 3, the flows have the turns 0, 1, 2-4 and 5-7.
+    """
+    rank_in_pair = np.arange(len(pair_of_flow)) - pairs.first[pair_of_flow]
+    unsplit_count = (pairs.count - r)[pair_of_flow]
+    is_unsplit = rank_in_pair < unsplit_count
+
+    rank_among_split = rank_in_pair - unsplit_count
+    first_if_split = unsplit_count + rank_among_split * p[pair_of_flow]
+    first_turn = np.where(is_unsplit, rank_in_pair, first_if_split)
+    return first_turn, np.where(is_unsplit, 1, p[pair_of_flow])
