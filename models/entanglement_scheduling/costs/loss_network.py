@@ -61,6 +61,7 @@ def equilibrium(
     """
     allocations = len(memories)
     need = traffic.need  # (2, S): the memories of a request, by role and size.
+    streams_by_role = traffic.roles.T  # (2n, R): the streams that pass each router in each role.
     can_ever_fit = need <= memories[..., None, None]  # (P, n, 2, S)
 
     # The recursion gives a router with 0 memories a fit probability of 1, so 0 means no refusals.
@@ -79,8 +80,13 @@ def equilibrium(
         grants_by_size = _grants(traffic, np.where(can_ever_fit[active], current, -np.inf))
         grants[active] = grants_by_size.sum(axis=2)
 
-        # Steps 2 and 3.
-        offered = _offered_erlangs(traffic, grants_by_size, current)
+        # Step 2. A router carries the loads of all streams that pass it. It carries only what fits,
+        # so the offered load is the carried load divided by its own fit probability.
+        stream_erlangs = grants_by_size * traffic.duration[:, None]
+        carried = np.array([streams_by_role @ erlangs for erlangs in stream_erlangs])
+        offered = carried.reshape(current.shape) * np.exp(-current)
+
+        # Step 3, and a move towards its result.
         target = kaufman_roberts(offered, need, scarce_memories[active]).clip(np.log(NEVER))
         residual = target - current
 
@@ -141,18 +147,6 @@ def _attempt_rate_with_retries(traffic: Traffic, tries_per_grant: FloatArray) ->
     first_stream_of_caller = traffic.first
     caller_seconds = np.add.reduceat(seconds_per_grant, first_stream_of_caller, axis=1)
     return np.asarray(tries_per_grant / caller_seconds[:, traffic.caller])
-
-
-def _offered_erlangs(traffic: Traffic, grants: FloatArray, log_fit: FloatArray) -> FloatArray:
-    """Return the load offered to each router, (P, n, 2, S), from the grants per second (P, R, S).
-
-    A router carries the loads of all streams that pass it. It carries only what fits, so the
-    offered load is the carried load divided by the router's own fit probability.
-    """
-    stream_erlangs = grants * traffic.duration[:, None]
-    streams_by_role = traffic.roles.T  # (2n, R)
-    carried = np.array([streams_by_role @ erlangs for erlangs in stream_erlangs])
-    return np.asarray(carried.reshape(log_fit.shape) * np.exp(-log_fit))
 
 
 def _barzilai_borwein_step(

@@ -130,7 +130,7 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
 def _working_in_tier(routes: Routes, labels: Labels, tier: int) -> _TierLinks:
     """Yield the links of a tier whose rate is not zero."""
     rates = routes.tiers[tier]
-    link_numbers = routes.first[tier] + np.flatnonzero(rates)
+    link_numbers = (routes.first[tier] + np.flatnonzero(rates)).tolist()
     for number, coordinates in zip(link_numbers, np.argwhere(rates).tolist(), strict=True):
         label = labels.link(routes, number)
         yield (label.tail, label.head), coordinates
@@ -152,7 +152,7 @@ def _core_links(links: _TierLinks, labels: Labels, *, has_core_per_plane: bool) 
 
 
 def _leaf_cables(links: _TierLinks, labels: Labels) -> Iterator[_Link]:
-    """Yield the cables from leaves to spines. Without planes, each is listed as its own link."""
+    """Yield the cables from leaves to spines; without planes, each of `links` is one cable."""
     for ends, (leaf, spine, _) in links:
         entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine], "links": 1}
         yield _Link(ends, "failed_links", entry)
@@ -161,7 +161,7 @@ def _leaf_cables(links: _TierLinks, labels: Labels) -> Iterator[_Link]:
 def _leaf_cables_in_planes(
     links: _TierLinks, labels: Labels, topology: LeafSpine, planes: int
 ) -> Iterator[_Link]:
-    """Yield the cables from leaves to spines. Parallel ones in a plane are listed as one link."""
+    """Yield the cables from leaves to spines; each of `links` may be a bundle in one plane."""
     has_parallel_cables = has_bundles(topology)
     cable_counts = []  # By plane, the number of working cables as [leaf, spine].
     if has_parallel_cables:

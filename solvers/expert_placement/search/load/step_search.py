@@ -93,14 +93,14 @@ def minimise_step_load(
 ) -> IntArray:
     """Return the placement [L, G, c] with the best candidate of each layer.
 
-    The candidates are the starts, and the results of four steps:
+    The candidates are the starts, and the results of four phases:
 
     1. Move whole groups of experts between the nodes of the last start.
     2. Choose new replica counts for the first start.
     3. Descend from every start.
     4. Restart from the latest candidate.
 
-    Steps 1 and 2 cannot respect `caps`, and are skipped if there are any.
+    Phases 1 and 2 cannot respect `caps`, and are skipped if there are any.
 
     Parameters
     ----------
@@ -113,7 +113,7 @@ def minimise_step_load(
     restarts
         Number of times that the search leaves its local optimum, by a descent on perturbed loads.
     depth
-        Effort of the descents in steps 3 and 4. `QUICK` skips step 3.
+        Effort of the descents in phases 3 and 4. `QUICK` skips phase 3.
     caps
         [L] limit on each layer's `load`, if any.
     """
@@ -129,14 +129,14 @@ def minimise_step_load(
             swap_in_teams(state, should_stop=run.stopping)
         return descend(state, effort, should_stop=run.stopping)
 
-    # Step 1.
+    # Phase 1.
     starts = list(starts)
     if caps is None:
         starts[-1] = _with_balanced_groups(view, forecast, starts[-1])
     candidates = list(starts)
 
-    # Step 2. The surrogate can misjudge replica counts. So a first descent keeps the new counts, a
-    # second may change them, and both results are candidates.
+    # Phase 2. The surrogate can misjudge replica counts. So a first descent keeps the new counts,
+    # a second may change them, and both results are candidates.
     if caps is None and not run.stopping():
         apportioned = apportion(forecast, starts[0], constraints(view, starts[0]).allowed)
         with_fixed_counts = descend_from(apportioned, forecast, _QUICK_SWAPS)
@@ -144,14 +144,14 @@ def minimise_step_load(
         candidates += [with_fixed_counts, with_free_counts]
         starts[0] = with_free_counts
 
-    # Step 3.
+    # Phase 3.
     if depth != QUICK:
         for start in starts:
             if run.stopping():
                 break
             candidates.append(descend_from(start, forecast, depth))
 
-    # Step 4. A restart descends on noisy mean loads, and then on the forecast again.
+    # Phase 4. A restart descends on noisy mean loads, and then on the forecast again.
     rng = run.rng("steps")
     for _ in range(restarts):
         if run.stopping():
