@@ -96,8 +96,8 @@ class StepMemory:
         self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
         self.head = embedding if self.is_tied else output
 
-        # Weights have 16 bits (`COMPUTED_BYTES`). Under autocast, trained ones have 32 bits
-        # (`MASTER_BYTES`) and are cast for each product. A gradient has the format of its weight.
+        # A gradient has the format of its weight, normally 16 bits (`COMPUTED_BYTES`). Under
+        # autocast, trained weights have 32 bits (`MASTER_BYTES`), and are cast for each product.
         self.autograd_bytes = MASTER_BYTES if layout.uses_autocast else COMPUTED_BYTES
 
         # In a job with adapters, the tables stay in 16 bits even under autocast.

@@ -12,7 +12,7 @@ concave and grows in proportion to the rates. One step of the method:
    costs. Multiply each rate by the root of its gain (Silvey, Titterington and Torsney 1978).
 4. Fit the new rates into the budgets with the `RateAllocator`, which also updates the dual costs.
 
-There is one subclass of `Reweighting` per objective, which states its merit and gradient.
+There is one subclass of `Reweighting` per objective, which states its merit.
 """
 
 import math
@@ -331,7 +331,8 @@ class MessagesReweighting(Reweighting):
     ) -> None:
         """Bound the merit by several linear functions of the rates, and keep the best proof.
 
-        For any rates w, let a = stretch @ w / connectivity and b = sensitivity @ w / R.
+        Let `connectivity`, R and `merit` be the values at the current rates. For any rates w, let
+        a = stretch @ w / connectivity and b = sensitivity @ w / R.
 
         1. lambda_2 is concave in the rates, so at w it is at most connectivity * a.
         2. 1 / R is concave too, so at w the largest resistance is at least R / b.

@@ -180,7 +180,7 @@ def branch_and_bound(search: ProfileSearch) -> None:
     """Search every configuration exactly; under a time limit, repeat with more effort."""
     search.set_deadline(_PROOF_DEADLINE)
 
-    # The deadline ends this loop by raising `StoppedError`.
+    # The deadline also ends this loop, by raising `StoppedError`.
     effort = _first_pass_effort(search)
     while True:
         proved_bound = exhaust_configs(search, effort)
