@@ -46,11 +46,11 @@ _SORTED_DEADLINE = 0.25
 _BEAM_DEADLINE = 0.45
 _PROOF_DEADLINE = 0.65
 
-# The passes of branch and bound. `MAX_STEPS` is the default limit for a single configuration.
+# The passes of branch and bound.
 _FIRST_PASS_TIME_SHARE = 0.03
 _LATE_START_DIVISOR = 8
 _PASS_GROWTH = 4
-_MAX_PASS_STEPS = 8 * MAX_STEPS
+_LAST_PASS_MULTIPLE = 8  # Of `MAX_STEPS`, the default limit for a single configuration.
 
 # The backoff is the share by which the bound to prove is lowered after a failed attempt.
 _FIRST_BACKOFF = 0.002
@@ -185,7 +185,8 @@ def branch_and_bound(search: ProfileSearch) -> None:
     while True:
         proved_bound = exhaust_configs(search, effort)
         is_complete = proved_bound >= search.cutoff
-        if is_complete or not search.available_seconds or effort >= _MAX_PASS_STEPS:
+        is_last_pass = not search.available_seconds or effort >= _LAST_PASS_MULTIPLE * MAX_STEPS
+        if is_complete or is_last_pass:
             break
         effort *= _PASS_GROWTH
 
