@@ -11,13 +11,6 @@ of the allocation has two steps:
    energy plus the dual costs of all rates.
 2. Multiply each dual by its squared load, as in matrix scaling (Sinkhorn 1964). For a single
    budget this is exact: at a load of 2, the dual grows fourfold, which halves all rates.
-
-The rows of A are, in this order and as far as the instance has them: the concurrent exchanges of
-each node, the clock of each node, the NICs that have a rate, and the total cost.
-
-A clock limits the exchanges that its node initiates, its "calls". Either end of an edge may call,
-so a clock's row depends on how each edge's rate is split between the two ends. This split shifts
-towards the end whose calls have the smaller dual cost.
 """
 
 import numpy as np
@@ -36,10 +29,26 @@ MIN_DUAL_SHARE = 1e-4
 """Lower limit on a dual, relative to the energy of its edges; from zero it could never rise."""
 MIN_CALL_SHARE = 1e-3
 """Minimum share of an edge's calls that an end makes: from zero it could never rise."""
+_UNBUDGETED_COST = 1e-4
+"""Total dual cost that m edges would have at their maximum rates, if they were in no budget."""
+_MIN_LOAD = 1e-4
+"""Lower limit on a load by which rates are divided."""
+_LOAD_TOLERANCE = 1e-12
+"""Distance from 1 within which a load counts as exactly full."""
+_MIN_DUAL_FACTOR = 0.1
+"""Smallest factor by which a sweep of `_concurrency_duals` scales a dual, to keep it positive."""
 
 
 class RateAllocator:
     """The budget matrix A of a graph without forbidden edges, and its current duals y.
+
+    A has these blocks of rows, in this order and as far as the instance has them:
+
+    1. Concurrency: for each of the n nodes, the exchanges that it runs at once.
+    2. Clocks: for each node, the exchanges that it initiates, its "calls". Either end of an edge
+       may call, so these rows depend on how each edge's rate is split between its ends.
+    3. NICs: the utilisation of each NIC that has a rate.
+    4. The total cost of all exchanges, in one row.
 
     Attributes
     ----------
@@ -59,6 +68,7 @@ class RateAllocator:
 
         blocks = [sparse.csr_array((0, view.edges))]
         touches = abs(incidence(view.nodes, view.ends))  # 1 at the ends of each edge, shape (n, m).
+        self._concurrency_rows = slice(0, view.nodes)
         if view.concurrency is not None:
             blocks.append(touches * view.duration / view.concurrency[:, None])
 
@@ -72,6 +82,7 @@ class RateAllocator:
         if view.nic_time is not None:
             blocks.append(sparse.csr_array(touches * self._nic_time[:, None])[self._nic_nodes])
 
+        self._total_row = -1
         if view.total is not None:
             blocks.append(sparse.csr_array(view.cost[None] / view.total))
 
@@ -120,7 +131,7 @@ class RateAllocator:
         cost = self._transpose @ self._dual
         if cost.all():
             return np.asarray(cost)
-        return np.where(cost > 0, cost, MIN_DUAL_SHARE / self.view.edges / self.view.max_rate)
+        return np.where(cost > 0, cost, _UNBUDGETED_COST / self.view.edges / self.view.max_rate)
 
     def _by_nic(self, by_row: FloatArray) -> FloatArray:
         """Return the values of the NICs' rows by node, shape (n,); zero for nodes without one."""
@@ -131,7 +142,8 @@ class RateAllocator:
         if self.view.clock is not None:
             return uniform_calls_plan(self.view).rate
 
-        # At the maximum of the mean of log(rate), each 1 / (m rate_e) equals the edge's dual cost.
+        # Maximise the mean of log(rate). At the optimum, its derivative 1 / (m rate_e) equals the
+        # edge's dual cost. Solve this for the rates, and repeat as the duals change.
         for _ in range(SWEEPS):
             rate = self.allocate(1 / (self.view.edges * self.dual_cost))
         return rate
@@ -139,8 +151,8 @@ class RateAllocator:
     def allocate(self, desired: FloatArray) -> FloatArray:
         """Return rates that are close to `desired`, shape (m,), and fit the budgets.
 
-        The currents f are those for which `desired` is optimal at the present duals. The duals are
-        then updated so that the optimal rates for f just fill the budgets.
+        The currents are f = desired * sqrt(dual cost), which makes `desired` optimal at the present
+        duals. The sweeps then move the duals until the rates just fill the budgets.
         """
         view = self.view
         current = desired * np.sqrt(self.dual_cost)
@@ -155,11 +167,10 @@ class RateAllocator:
                 self._shift_calls(initial_call_share, view.clock)
             rate = np.clip(current / np.sqrt(self.dual_cost), view.min_rate, view.max_rate)
             load = self._matrix @ rate
-            if abs(load - 1).max() < 1e-12:
+            if abs(load - 1).max() < _LOAD_TOLERANCE:
                 break
 
-            # A budget with free capacity would drive its dual to zero, so the dual has a lower
-            # limit.
+            # A budget that is never full would otherwise drive its dual to zero.
             energy_by_row = self._membership @ (current * current / rate)
             self._dual = np.maximum(self._dual * load * load, MIN_DUAL_SHARE * energy_by_row)
         return self.rescale(rate)
@@ -167,92 +178,115 @@ class RateAllocator:
     def rescale(self, rate: FloatArray) -> FloatArray:
         """Return the rates scaled to fit the budgets, with the minimum rates left intact.
 
-        Only the excess over the minimum rates is scaled, and loads count only this excess against
-        the free share of a budget. Each edge's excess is divided by the highest load among its
-        budgets, so that no load remains above 1.
+        Each edge's excess over its minimum rate is divided by the highest load among its budgets.
+        Here a load is that of the excess alone, relative to the budget's `free_share`.
         """
         view = self.view
         excess = rate - view.min_rate
-        load = self._matrix @ excess / self.free_share
+        excess_load = self._matrix @ excess / self.free_share
+        scaled_excess = excess / self._highest_load_by_edge(excess_load)
+        return np.asarray(np.minimum(view.min_rate + scaled_excess, view.max_rate))
 
-        # Each edge takes the highest load among the budgets of its two ends and the total cost. In
-        # `load`, node i's concurrency is entry i, and the total cost is the last entry. The small
-        # positive start avoids a division by zero.
-        peak_load = np.full(view.edges, MIN_DUAL_SHARE)
+    def _highest_load_by_edge(self, load: FloatArray) -> FloatArray:
+        """Return for each edge the highest load among the budgets of its ends and the total."""
+        view = self.view
+        highest = np.full(view.edges, _MIN_LOAD)
         if view.concurrency is not None:
-            busier_end_load = np.maximum(load[self._first_end], load[self._second_end])
-            peak_load = np.maximum(peak_load, busier_end_load)
+            node_load = load[self._concurrency_rows]
+            busier_end_load = np.maximum(node_load[self._first_end], node_load[self._second_end])
+            highest = np.maximum(highest, busier_end_load)
         if view.clock is not None:
-            peak_load = np.maximum(peak_load, load[self._clock_rows][view.ends].max(axis=1))
+            highest = np.maximum(highest, load[self._clock_rows][view.ends].max(axis=1))
         if view.nic_time is not None:
-            peak_load = np.maximum(peak_load, self._by_nic(load)[view.ends].max(axis=1))
+            highest = np.maximum(highest, self._by_nic(load)[view.ends].max(axis=1))
         if view.total is not None:
-            peak_load = np.maximum(peak_load, load[-1])
-        return np.asarray(np.minimum(view.min_rate + excess / peak_load, view.max_rate))
+            highest = np.maximum(highest, load[self._total_row])
+        return highest
 
     def certificate_duals(self, coefficient: FloatArray, rate: FloatArray) -> BudgetDuals:
-        """Return duals for a bound on a linear function of the rates, given the current `rate`.
+        """Return duals that bound coefficient @ x over all feasible rates x, given current rates.
 
-        By LP duality, coefficient @ rate <= sum(y) for all rates within the budgets, provided that
-        the duals cover every edge: A^T y >= `coefficient`. Smaller duals give a tighter bound, so
-        the budgets cover the coefficients in turn, each taking what is still `uncovered`:
+        By LP duality, the bound is sum(y) if the duals "cover" every edge: A^T y >= coefficient.
+        Small duals give a tight bound, so each kind of budget covers only what the kinds before it
+        have left. The result is an estimate, which the caller raises where it falls short.
 
-        1. The total cost and the NICs keep their current duals.
-        2. The clocks cover the rest, though with other budgets no more than at their current duals.
-        3. The duals of the nodes' concurrency are fitted to what remains.
-
-        The caller's `linear_bound` raises the duals further if they still fall short. It uses the
-        budgets before their division by the limits, so a dual y is returned as y / limit.
+        The duals are returned for the budgets in their original units, so y becomes y / limit.
         """
         view = self.view
-        no_duals = np.zeros(0)
-        total = 0.0 if view.total is None else float(self._dual[-1]) / view.total
-        nic = None if view.nic_time is None else self._by_nic(self._dual)
+        total_dual = 0.0
+        if view.total is not None:
+            total_dual = float(self._dual[self._total_row]) / view.total
 
-        if view.concurrency is None and view.clock is None and nic is None:
-            has_edge_limits = view.min_rate.any() or (view.max_rate < NO_LIMIT).any()
-            if not has_edge_limits:
-                # With the total cost as the only limit, the best use of the budget is the edge with
-                # the largest coefficient per cost. That ratio is the optimal dual.
-                total = float((coefficient / view.cost).max())
-            return BudgetDuals(total, no_duals)
+        has_node_budgets = not (
+            view.concurrency is None and view.clock is None and view.nic_time is None
+        )
+        if not has_node_budgets:
+            return self._duals_of_total_alone(coefficient, total_dual)
 
-        # An edge near its maximum rate asks the budgets for no more than its present dual cost.
-        # The dual of its own limit covers the rest of its coefficient.
-        is_capped = rate > NEARLY_CAPPED * view.max_rate
-        coefficient = np.where(is_capped, np.minimum(coefficient, self.dual_cost), coefficient)
-        uncovered = coefficient - total * view.cost
-        if nic is not None:
-            nic_cost = self._nic_time * nic  # Per unit of rate at each node, shape (n,).
+        # The total cost and the NICs keep their current duals.
+        uncovered = self._required_cover(coefficient, rate) - total_dual * view.cost
+        nic_duals = None
+        if view.nic_time is not None:
+            nic_duals = self._by_nic(self._dual)
+            nic_cost = self._nic_time * nic_duals  # Per unit of rate at each node, shape (n,).
             uncovered = uncovered - nic_cost[view.ends].sum(axis=1)
 
-        clock = None
+        # Either end may call on an edge, so only the smaller of its two clock duals covers it.
+        clock_duals = None
         if view.clock is not None:
-            # Either end may call on an edge, so only the smaller of its two clock duals covers it.
-            # To cover all of its edges, a node needs the largest uncovered part among them.
-            clock = np.zeros(view.nodes)
-            np.maximum.at(clock, view.ends.ravel(), np.repeat(uncovered, 2))
-            has_other_budgets = len(self._dual) > view.nodes  # The clocks have n rows.
-            if has_other_budgets:
-                clock = np.minimum(clock, self._dual[self._clock_rows] / view.clock)
-            uncovered = uncovered - clock[view.ends].min(axis=1)
+            clock_duals = self._clock_duals(uncovered, view.clock)
+            uncovered = uncovered - clock_duals[view.ends].min(axis=1)
 
-        node = no_duals
+        # A unit of rate occupies both ends for `duration`, so these cover (y_i + y_j) * duration.
+        concurrency_duals = np.zeros(0)
         if view.concurrency is not None:
-            # A unit of rate occupies both ends for `duration`, and so costs (y_i + y_j) duration.
-            node = self._node_duals(uncovered / view.duration, view.concurrency)
-        return BudgetDuals(total, node, clock=clock, nic=nic)
+            concurrency_duals = self._concurrency_duals(uncovered / view.duration, view.concurrency)
+        return BudgetDuals(total_dual, concurrency_duals, clock=clock_duals, nic=nic_duals)
 
-    def _node_duals(self, required: FloatArray, concurrency: FloatArray) -> FloatArray:
+    def _duals_of_total_alone(self, coefficient: FloatArray, current_dual: float) -> BudgetDuals:
+        """Return the duals if the total cost is the only budget."""
+        view = self.view
+        no_node_duals = np.zeros(0)
+        has_edge_limits = view.min_rate.any() or (view.max_rate < NO_LIMIT).any()
+        if has_edge_limits:
+            return BudgetDuals(current_dual, no_node_duals)
+
+        # The whole budget is best spent on the edge with the largest coefficient per cost, so that
+        # ratio is the optimal dual.
+        return BudgetDuals(float((coefficient / view.cost).max()), no_node_duals)
+
+    def _required_cover(self, coefficient: FloatArray, rate: FloatArray) -> FloatArray:
+        """Return the part of each edge's coefficient that the budgets must cover, shape (m,).
+
+        An edge near its maximum rate needs no more than its present dual cost, because the dual of
+        that maximum covers the rest.
+        """
+        is_capped = rate > NEARLY_CAPPED * self.view.max_rate
+        return np.where(is_capped, np.minimum(coefficient, self.dual_cost), coefficient)
+
+    def _clock_duals(self, uncovered: FloatArray, clock: FloatArray) -> FloatArray:
+        """Return a dual for each node's clock: the largest `uncovered` value among its edges."""
+        view = self.view
+        duals = np.zeros(view.nodes)
+        np.maximum.at(duals, view.ends.ravel(), np.repeat(uncovered, 2))
+
+        has_only_clock_rows = len(self._dual) <= view.nodes
+        if has_only_clock_rows:
+            return duals
+
+        # Other budgets share the cover, so no clock takes more than its current dual.
+        return np.asarray(np.minimum(duals, self._dual[self._clock_rows] / clock))
+
+    def _concurrency_duals(self, required: FloatArray, concurrency: FloatArray) -> FloatArray:
         """Return small node duals y with y_i + y_j >= `required` on every edge (i, j).
 
         Each dual is multiplied by the largest ratio of required to present sum among its edges. One
         such sweep reaches feasibility, and further sweeps only lower the duals.
         """
-        dual: FloatArray = self._dual[: self.view.nodes] / concurrency
+        dual: FloatArray = self._dual[self._concurrency_rows] / concurrency
         for _ in range(SWEEPS):
             ratio = required / (dual[self._first_end] + dual[self._second_end])
-            factor = np.full(self.view.nodes, 0.1)  # The duals must stay positive.
+            factor = np.full(self.view.nodes, _MIN_DUAL_FACTOR)
             np.maximum.at(factor, self._first_end, ratio)
             np.maximum.at(factor, self._second_end, ratio)
             dual = dual * factor

@@ -13,8 +13,9 @@ the dynamic program of `mixes` finds the optimum instead.
 
 import contextlib
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from itertools import count
 
 import numpy as np
@@ -44,6 +45,12 @@ _SMOOTHING = 0.6
 """Weight of the mean link times in the energy."""
 _COOLING = 0.02
 """Ratio of the final to the initial temperature."""
+_COLDEST_START, _HOTTEST_START = 0.03, 0.6
+"""Range of the walks' initial temperatures, as shares of the best time per grid position."""
+_STEPS_PER_DEVICE_PAIR = 6
+_MAX_STEPS = 24_000
+_MAX_EXCHANGES = 50_000_000
+"""Three limits on a round. The last counts the gradient exchanges that one walk evaluates."""
 _MIN_ROUND_SECONDS = 0.2
 """Seconds that must be left to start a further round."""
 _TIME_SHARE = 0.6
@@ -51,6 +58,9 @@ _TIME_SHARE = 0.6
 
 _ROUNDING = 1e-10
 """Relative difference below which two times count as equal."""
+
+_Move = Callable[[IntArray, np.random.Generator], IntArray]
+"""Returns a random neighbour of each arrangement."""
 
 
 def _bottleneck_matching(costs: FloatArray) -> IntArray:
@@ -68,8 +78,73 @@ def _bottleneck_matching(costs: FloatArray) -> IntArray:
         costs = np.where(is_too_costly, np.inf, costs)
 
 
+class _RandomMoves:
+    """The moves of the annealing, each of which is drawn independently for every walk.
+
+    A move is a permutation: position i takes the device from position `source[walk, i]`. Random
+    values have the shape `[walk, 1]`, so that they broadcast over the positions.
+    """
+
+    def __init__(self, stages: int, width: int, devices: int) -> None:
+        self.stages = stages
+        self.width = width
+        self.size = stages * width
+        self.positions = np.arange(devices)
+        self.row, self.column = np.divmod(self.positions, width)
+        """The place of each position. Spare devices are in rows below the grid."""
+
+    def cycle(self) -> tuple[_Move, ...]:
+        """Return the moves that successive steps take in turn."""
+        return (
+            partial(self.reverse_rows, in_one_column=False),
+            self.swap_devices,
+            self.swap_pipeline_ends,
+            self.swap_devices,
+            partial(self.reverse_rows, in_one_column=True),
+            self.swap_devices,
+            self.swap_pipeline_ends,
+            self.swap_devices,
+        )
+
+    def swap_devices(self, arrangements: IntArray, rng: np.random.Generator) -> IntArray:
+        """Swap a device of the grid with any device, which may be a spare one."""
+        in_grid, _ = rng.integers(self.size, size=(2, len(arrangements), 1))
+        anywhere = rng.integers(len(self.positions), size=in_grid.shape)
+
+        source = np.where(self.positions == anywhere, in_grid, self.positions)
+        source = np.where(self.positions == in_grid, anywhere, source)
+        return np.take_along_axis(arrangements, source, 1)
+
+    def swap_pipeline_ends(self, arrangements: IntArray, rng: np.random.Generator) -> IntArray:
+        """Swap two columns a and b, from some row down to the last."""
+        first, second = rng.integers(self.size, size=(2, len(arrangements), 1))
+        top_row, column_a = np.divmod(np.minimum(first, second), self.width)
+        column_b = np.maximum(first, second) % self.width
+
+        in_columns = (self.column == column_a) | (self.column == column_b)
+        is_moved = (top_row <= self.row) & (self.row < self.stages) & in_columns
+        opposite_column = column_a + column_b - self.column  # This maps a to b, and b to a.
+        source = np.where(is_moved, self.row * self.width + opposite_column, self.positions)
+        return np.take_along_axis(arrangements, source, 1)
+
+    def reverse_rows(
+        self, arrangements: IntArray, rng: np.random.Generator, *, in_one_column: bool
+    ) -> IntArray:
+        """Reverse a range of rows, either in one column or in all."""
+        first, second = rng.integers(self.size, size=(2, len(arrangements), 1))
+        top_row, chosen_column = np.divmod(np.minimum(first, second), self.width)
+        bottom_row = np.maximum(first, second) // self.width
+
+        is_moved = (top_row <= self.row) & (self.row <= bottom_row)
+        if in_one_column:
+            is_moved &= self.column == chosen_column
+        mirrored_row = top_row + bottom_row - self.row
+        source = np.where(is_moved, mirrored_row * self.width + self.column, self.positions)
+        return np.take_along_axis(arrangements, source, 1)
+
+
 class _GridAnnealer:
-    """Times, moves and annealing for arrangements, which are `[walk, position]` unless single."""
+    """Evaluates, matches and anneals the arrangements of one instance."""
 
     def __init__(self, scattered: Scattered) -> None:
         self.sync, self.send = pair_costs(scattered)
@@ -79,6 +154,7 @@ class _GridAnnealer:
         self.stages = scattered.stages
         self.width = scattered.replicas
         self.size = self.stages * self.width
+        self.moves = _RandomMoves(self.stages, self.width, len(self.region_of)).cycle()
 
     def times(self, arrangements: IntArray, smoothing: float = 0.0) -> FloatArray:
         """Return the objective of each arrangement, in seconds.
@@ -87,17 +163,17 @@ class _GridAnnealer:
         """
         grid = arrangements[:, : self.size].reshape(-1, self.stages, self.width)
 
-        # `sync` and `send` are [walk, row, column]. A device exchanges gradients with the others of
-        # its row in turn, and activations with the device in the next row.
+        # A device exchanges gradients with the others of its row in turn, and activations with the
+        # device in the next row. Both of these times are [walk, row, column].
         own_region = grid[..., None]  # [walk, row, column, 1]
         peer_region = grid[:, :, None]  # [walk, row, 1, column of the peer]
         with_whole_row = self.sync[own_region, peer_region].sum(axis=3)
-        sync = with_whole_row - self.sync[grid, grid]  # A device is not its own peer.
-        send = self.send[grid[:, :-1], grid[:, 1:]]
+        sync_times = with_whole_row - self.sync[grid, grid]  # A device is not its own peer.
+        send_times = self.send[grid[:, :-1], grid[:, 1:]]
 
         # The slowest exchange of the whole grid, plus the slowest link after each row.
-        exact = sync.max(axis=(1, 2)) + send.max(axis=2).sum(axis=1)
-        means = sync.sum(axis=(1, 2)) / self.size + send.sum(axis=(1, 2)) / self.width
+        exact = sync_times.max(axis=(1, 2)) + send_times.max(axis=2).sum(axis=1)
+        means = sync_times.sum(axis=(1, 2)) / self.size + send_times.sum(axis=(1, 2)) / self.width
         return np.asarray((1 - smoothing) * exact + smoothing * means)
 
     def matched(self, arrangement: IntArray) -> IntArray:
@@ -114,11 +190,7 @@ class _GridAnnealer:
         device_counts = np.bincount(self.region_of, minlength=len(self.send))
         arrangements = []
         for walk in range(_WALKS):
-            tour = rng.permutation(len(self.send))
-            for index in range(1, len(tour)):
-                nearest = index + self.send[tour[index - 1], tour[index:]].argmin()
-                tour[[index, nearest]] = tour[[nearest, index]]
-
+            tour = self._nearest_neighbour_tour(rng)
             arrangement = np.repeat(tour, device_counts[tour])
             if walk % 2:  # Fill columns first, so that pipelines rather than stages stay local.
                 columns = arrangement[: self.size].reshape(self.width, -1)
@@ -126,68 +198,48 @@ class _GridAnnealer:
             arrangements.append(arrangement)
         return np.array(arrangements)
 
-    def _random_neighbours(
-        self, arrangements: IntArray, step: int, rng: np.random.Generator
-    ) -> IntArray:
-        """Return each arrangement after one random move, whose type cycles with `step`.
+    def _nearest_neighbour_tour(self, rng: np.random.Generator) -> IntArray:
+        """Return the regions from a random one, each followed by the nearest unvisited one."""
+        tour = rng.permutation(len(self.send))
+        for index in range(1, len(tour)):
+            nearest = index + self.send[tour[index - 1], tour[index:]].argmin()
+            tour[[index, nearest]] = tour[[nearest, index]]
+        return tour
 
-        A move is a permutation: position i takes the device from position `source[walk, i]`. Of
-        every 8 steps, the odd ones swap two devices, steps 2 and 6 swap the ends of two pipelines,
-        step 4 reverses some rows in one pipeline, and step 0 reverses them in all pipelines.
-        """
-        positions = np.arange(len(self.region_of))
-        first, second = rng.integers(self.size, size=(2, len(arrangements), 1))
-
-        if step % 2:
-            # Swap a device of the grid with any other device, which may be a spare one.
-            second = rng.integers(len(self.region_of), size=second.shape)
-            source = np.where(positions == second, first, positions)
-            source = np.where(positions == first, second, source)
-            return np.take_along_axis(arrangements, source, 1)
-
-        # The two random positions give each walk a range of rows, and two columns.
-        row, column = np.divmod(positions, self.width)
-        top_row, one_column = np.divmod(np.minimum(first, second), self.width)
-        bottom_row, other_column = np.divmod(np.maximum(first, second), self.width)
-        if step % 4:
-            # Swap the ends of two pipelines, from the top row down. For either of the columns a and
-            # b, a + b - column is the other one.
-            in_columns = (column == one_column) | (column == other_column)
-            is_moved = (top_row <= row) & (row < self.stages) & in_columns
-            source = row * self.width + one_column + other_column - column
-        else:
-            # Reverse a range of rows, alternately in all pipelines and in only one.
-            is_moved = (top_row <= row) & (row <= bottom_row)
-            if step % 8:
-                is_moved &= column == one_column
-            source = (top_row + bottom_row - row) * self.width + column
-        return np.take_along_axis(arrangements, np.where(is_moved, source, positions), 1)
+    def _steps_per_round(self) -> int:
+        """Return the steps of a round of annealing, if time allows."""
+        device_pairs = len(self.region_of) ** 2
+        exchanges_per_step = self.size * self.width
+        return min(
+            _STEPS_PER_DEVICE_PAIR * device_pairs, _MAX_STEPS, _MAX_EXCHANGES // exchanges_per_step
+        )
 
     def anneal(self, best: IntArray, rng: np.random.Generator, run: Part) -> Iterator[None]:
         """Anneal from the arrangements in `best`, and overwrite each with its walk's best so far.
 
-        It yields at intervals, so that the caller can report a plan. The walks start at different
-        temperatures. They cool faster if time is short, since a walk that ends hot is poor.
+        It yields at intervals, so that the caller can report a plan.
         """
         began = run.elapsed()
         current = best.copy()
         energy = self.times(current, _SMOOTHING)
         best_times = self.times(current)
 
-        # Tuning values. A step takes time in proportion to size x width, so the third limit on the
-        # steps bounds the total work.
-        steps = min(6 * len(self.region_of) ** 2, 24_000, 50_000_000 // (self.size * self.width))
-        initial_temperature = best_times.min() / self.size * np.geomspace(0.03, 0.6, len(current))
+        steps = self._steps_per_round()
+        heat_by_walk = np.geomspace(_COLDEST_START, _HOTTEST_START, len(current))
+        initial_temperature = best_times.min() / self.size * heat_by_walk
 
         step = 0
         while step < steps and not run.stopping():
             if step > 0 and step % _REPORT_INTERVAL == 0:
                 yield
+
+                # If time is short, cool in fewer steps, since a walk that ends hot is poor.
                 seconds_per_step = (run.elapsed() - began) / step
                 if run.lacks(seconds_per_step * (steps - step)):
                     steps = step + int((run.remaining() or 0) / seconds_per_step)
 
-            neighbours = self._random_neighbours(current, step, rng)
+            move = self.moves[step % len(self.moves)]
+            neighbours = move(current, rng)
             new_energy = self.times(neighbours, _SMOOTHING)
 
             # The Metropolis rule: a rise d is accepted with probability exp(-d / temperature),
@@ -221,61 +273,67 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
         return Answer(certificate=WorkCertificate(value=None), infeasible=True)
 
     annealer = _GridAnnealer(scattered)
-    best = WorkBoundIncumbent(bound, run)
+    incumbent = WorkBoundIncumbent(bound, run)
     arrangements = annealer.starts(run.rng("starts"))
     rng = run.rng("annealing")
+
+    # A `part` of a run has a share of its remaining time, and records whether a limit ended it.
     search_run = run.part()
 
     for round_index in count():
-        previous_objective = best.objective
+        previous_objective = incumbent.objective
         round_run = search_run.part(_TIME_SHARE)
 
         # Round 0 does not anneal, since the starting tours or the dynamic program may suffice.
         if round_index > 0:
             for _ in annealer.anneal(arrangements, rng, round_run):
-                best.submit(*annealer.best_plan(arrangements))
+                incumbent.submit(*annealer.best_plan(arrangements))
         arrangements = np.array([annealer.matched(arrangement) for arrangement in arrangements])
-        best.submit(*annealer.best_plan(arrangements))
+        incumbent.submit(*annealer.best_plan(arrangements))
 
-        if best.objective <= bound * (1 + _ROUNDING):
+        if incumbent.objective <= bound * (1 + _ROUNDING):
             break
-        if _solve_exactly(scattered, annealer, best, search_run):
+        if _solve_exactly(scattered, annealer, incumbent, search_run):
             break
         if round_index == 0:
             continue
 
-        # Further rounds need a time limit, and a reason to expect a better plan.
-        has_stalled = best.objective == previous_objective and round_run.ended_by is None
-        is_within_gap = best.objective <= bound * (1 + run.budget.gap)
+        # A round that ran to its end without a gain gives no reason to expect one from the next.
+        has_stalled = incumbent.objective == previous_objective and round_run.ended_by is None
+        is_within_gap = incumbent.objective <= bound * (1 + run.budget.gap)
         if has_stalled or is_within_gap:
             break
+
+        # Further rounds run only under a time limit, while enough of it is left.
         if run.remaining() is None or search_run.lacks(_MIN_ROUND_SECONDS):
             break
 
         survivors = annealer.times(arrangements).argsort()[:_SURVIVORS]
         arrangements = arrangements[np.resize(survivors, _WALKS)]
 
-    answer = replace(best.answer(), stopped_by=search_run.ended_by)
-    return certify_bound(instance, answer, bound, best.bound, run)
+    answer = replace(incumbent.answer(), stopped_by=search_run.ended_by)
+    return certify_bound(instance, answer, bound, incumbent.bound, run)
 
 
 def _solve_exactly(
-    scattered: Scattered, annealer: _GridAnnealer, best: WorkBoundIncumbent, run: Part
+    scattered: Scattered, annealer: _GridAnnealer, incumbent: WorkBoundIncumbent, run: Part
 ) -> bool:
-    """Run the dynamic program, store its plan and bound in `best`, and return whether it finished.
+    """Improve `incumbent` and its bound by the dynamic program; return whether that finished.
 
     A better plan prunes more, so a later attempt may finish where an earlier one did not.
     """
     with contextlib.suppress(StoppedError):
         run.check()
-        cutoff = best.objective * (1 - _ROUNDING)
+        cutoff = incumbent.objective * (1 - _ROUNDING)
         outcome = best_mixes_below(scattered, cutoff, run.part(_TIME_SHARE).check)
-        if outcome is not None:
-            optimum, mixes = outcome
-            best.bound = optimum * (1 - _ROUNDING)
-            if mixes is not None:
-                # Expand each stage's device count per region into a row of the grid.
-                rows = [np.repeat(np.arange(len(mix)), mix) for mix in mixes]
-                best.submit(*annealer.best_plan(np.concatenate(rows)[None]))
-            return True
+        if outcome is None:  # The program is too large.
+            return False
+
+        # `mixes[stage, region]` counts devices. It is `None` if no grid beats the cutoff.
+        optimum, mixes = outcome
+        incumbent.bound = optimum * (1 - _ROUNDING)
+        if mixes is not None:
+            rows = [np.repeat(np.arange(len(mix)), mix) for mix in mixes]
+            incumbent.submit(*annealer.best_plan(np.concatenate(rows)[None]))
+        return True
     return False

@@ -1,21 +1,15 @@
 """Labelling algorithm for the pooled relaxation, a resource-constrained shortest path problem.
 
-The relaxation merges similar clusters into pools (see `pools`). A pipeline is then a sequence of
-stages, each with a *kind* (pool, TP degree and recomputation) and a range of layers, within limits
-on the total number of GPUs. Its time is a lower bound on that of every plan that it stands for.
+The relaxation merges similar clusters into pools. A pipeline is then a sequence of stages, each
+with a range of layers and a *kind* (pool, TP degree and recomputation), within limits on the total
+number of GPUs. Its time is a lower bound on that of every plan that it stands for.
 
-A *label* is a pipeline suffix. It has a *state* (its first stage's kind and first layer, and the
-GPUs that it leaves free) and a few critical-path times. Each round of `search_labels` prepends one
-stage to all labels. It then drops the labels that are dominated, or whose bound reaches the cutoff.
-With a beam width, only the best labels are extended, and the lowest bound of the others limits
-what is proved.
+Pipelines are built from the last stage backwards, and a *label* is such a suffix of a pipeline.
+Each round of `search_labels` prepends one stage to all labels. It then drops those that another
+label dominates, and those whose lower bound reaches the cutoff. The bounds come from
+`PrefixBounds`, which estimates the stages that must still precede a suffix, its *prefix*.
 
-`PrefixBounds` defines the times, lists the possible stages (*options*), and bounds the *prefix*
-that must still precede a suffix. It divides the plans into *boxes* by the times of their slowest
-stages, and gives a bound for each box.
-
-One search covers a *family*: fixed parallelism degrees, with any number of stages. The arguments of
-`effort.spend` are tuning values that estimate microseconds.
+The arguments of `effort.spend` are tuning values that estimate microseconds.
 """
 
 import functools
@@ -83,9 +77,10 @@ class _Labels(NamedTuple):
     start: IntArray
     """The kind and the first layer of the suffix's first stage."""
     free_gpus: IntArray
-    """The GPUs per replica that are left for earlier stages, as `[label, limit]`."""
+    """The GPUs per replica left for earlier stages under each limit, `[label, limit]`."""
     times: FloatArray
-    """`[label, component]`; see `PrefixBounds`."""
+    """A few critical-path times of the suffix, as `[label, component]`. `PrefixBounds` defines
+    them, and takes them transposed."""
 
     def take(self, rows: IntArray) -> "_Labels":
         """Return the given labels."""
@@ -93,7 +88,10 @@ class _Labels(NamedTuple):
 
 
 def bounds_factory(pools: Pools) -> Callable[[Configuration, list[int], Effort], PrefixBounds]:
-    """Return a function that builds the bounds of a family, given its DP degrees and an effort."""
+    """Return a function that builds the bounds of a family, given its DP degrees and an effort.
+
+    A *family* is what one search covers: fixed parallelism degrees, with any number of stages.
+    """
     if pools.view.sailor_fits:
         return functools.partial(SailorBounds, SailorTransfers(pools))
     return functools.partial(ScheduleBounds, PoolTransfers(pools))
@@ -114,9 +112,10 @@ def search_labels(
     """Return the bound of a family, and its best pipelines below `cutoff` seconds.
 
     `width` is the beam width: the number of labels that a round passes on. `None` keeps all, which
-    makes the search exact. `prefixes` is narrowed to the cutoff in place.
+    makes the search exact. `prefixes` is changed to cover only the plans below the cutoff.
     """
     view = prefixes.pools.view
+    allowed_stage_counts = view.pipelines  # In ascending order.
     root_bound = prefixes.narrow(cutoff)
     if root_bound >= cutoff:
         return LabellingResult(cutoff, [], is_complete=True)
@@ -131,38 +130,46 @@ def search_labels(
     )
     rounds = [empty_suffix]
     pipelines: list[PooledPipeline] = []
-    dropped_bound = math.inf
+    dropped_bound = math.inf  # The lowest bound of any label beyond the beam width.
 
-    for stage_count in range(1, view.pipelines[-1] + 1):
+    for stage_count in range(1, allowed_stage_counts[-1] + 1):
         if len(rounds[-1].start) == 0:
             break
 
         labels, bounds = _next_round(prefixes, rounds[-1], stage_count, cutoff)
-        order = np.argsort(bounds, kind="stable")
+        ranked = np.argsort(bounds, kind="stable")
 
         # A suffix that starts at layer 0 is a whole pipeline, and lowers the cutoff.
-        if stage_count in view.pipelines:
-            whole = order[(labels.start[order] == 0) & (bounds[order] < cutoff)]
+        if stage_count in allowed_stage_counts:
+            whole = ranked[(labels.start[ranked] == 0) & (bounds[ranked] < cutoff)]
             for row in whole[:_MAX_PIPELINES]:
                 stages = _stages(prefixes.pools, [*rounds, labels], row)
                 pipelines.append(PooledPipeline(float(bounds[row]), stages))
                 cutoff = min(cutoff, float(bounds[row]))
 
-        order = order[(labels.start[order] > 0) & (bounds[order] < cutoff)]
-        if width is not None and len(order) > width:
-            dropped_bound = min(dropped_bound, float(bounds[order[width]]))
+        to_extend = ranked[(labels.start[ranked] > 0) & (bounds[ranked] < cutoff)]
+        if width is not None and len(to_extend) > width:
+            dropped_bound = min(dropped_bound, float(bounds[to_extend[width]]))
+            to_extend = _beam(labels, to_extend, width)
+        rounds.append(labels.take(to_extend))
 
-            # Labels with few layers look best, so the best one for every first layer is kept too.
-            _, best_by_start = np.unique(labels.start[order], return_index=True)
-            order = order[np.union1d(np.arange(width), best_by_start)]
-        rounds.append(labels.take(order))
-
+    # A pipeline below the final cutoff could only have come from a label that the beam dropped.
+    unexplored_bound = max(root_bound, dropped_bound)
     pipelines.sort(key=lambda pipeline: pipeline.seconds)
     return LabellingResult(
-        bound=min(cutoff, max(root_bound, dropped_bound)),
+        bound=min(cutoff, unexplored_bound),
         pipelines=pipelines[:_MAX_PIPELINES],
         is_complete=dropped_bound >= cutoff,
     )
+
+
+def _beam(labels: _Labels, ranked: IntArray, width: int) -> IntArray:
+    """Return the first `width` of the `ranked` rows, and the best row for every first layer.
+
+    Labels with few layers look best, and would otherwise crowd out all others.
+    """
+    _, best_by_start = np.unique(labels.start[ranked], return_index=True)
+    return ranked[np.union1d(np.arange(width), best_by_start)]
 
 
 def _next_round(
@@ -175,11 +182,13 @@ def _next_round(
     labels = _Labels._make(map(np.concatenate, zip(*batches, strict=True)))
     labels = labels.take(_undominated(prefixes, labels))
 
-    # A completion may lie in any box of `prefixes`, so the lowest bound counts.
+    # `prefixes` divides the plans into cases, called *boxes*, by the times of their slowest stages.
+    # A suffix may be completed to a plan in any box, so the lowest of their bounds counts.
     bounds = []
     for rows in _batches(labels):
         batch = labels.take(rows)
-        bounds.append(prefixes.bounds(batch.start, batch.free_gpus, batch.times.T).min(axis=0))
+        bounds_by_box = prefixes.bounds(batch.start, batch.free_gpus, batch.times.T)
+        bounds.append(bounds_by_box.min(axis=0))
     return labels, np.concatenate(bounds)
 
 
@@ -192,30 +201,28 @@ def _batches(labels: _Labels) -> list[IntArray]:
 def _extend(
     prefixes: PrefixBounds, labels: _Labels, rows: IntArray, stage_count: int, cutoff: float
 ) -> _Labels:
-    """Prepend every possible stage to the labels `rows`; return those that pass a quick bound."""
+    """Prepend every possible stage to the labels `rows`; return those that pass a quick bound.
+
+    `prefixes.options` lists the possible stages. Extension i prepends the option `choices[i]` to
+    the label `parents[i]`.
+    """
     options = prefixes.options
 
     # The new stage must have memory for its micro-batches in flight.
     max_in_flight = prefixes.tables.depth[options.kind, options.start, options.end]
     fitting = np.flatnonzero(max_in_flight >= prefixes.in_flight(stage_count))
 
-    # Pair each label with the options that end where it starts. Options are sorted by their end,
-    # so these are `counts` consecutive ones from `first`.
-    fitting_ends = options.end[fitting]
-    first = fitting_ends.searchsorted(labels.start[rows])
-    counts = fitting_ends.searchsorted(labels.start[rows], "right") - first
-    prefixes.effort.spend(200 + int(counts.sum()) // 30)
-    parents = np.repeat(rows, counts)
-    pairs_before = counts.cumsum() - counts
-    index_in_fitting = np.arange(len(parents)) + np.repeat(first - pairs_before, counts)
-    choices = fitting[index_in_fitting]
+    # It must end where the label starts. The options are sorted by their end.
+    first_match, match_counts = _find_equal(options.end[fitting], labels.start[rows])
+    prefixes.effort.spend(200 + int(match_counts.sum()) // 30)
+    parents = np.repeat(rows, match_counts)
+    choices = fitting[_concatenated_ranges(first_match, match_counts)]
 
-    # The free GPUs must suffice for the new stage and for some prefix before it.
-    # Both are measured as a weighted sum of GPUs, by the first of the prefixes' weight vectors.
-    weight_by_label = prefixes.gpu_weights(labels.free_gpus[rows])[:, 0]
-    free_weight = np.repeat(weight_by_label, counts)
-    required_weight, prefix_loads = prefixes.prefix_requirements()
-    may_have_gpus = required_weight[choices] <= free_weight
+    # The label must leave enough GPUs for it and for some prefix before it. For this quick test,
+    # the GPUs under all limits are reduced to one weighted sum, by the first vector of weights.
+    needed_gpu_weight, prefix_seconds = prefixes.prefix_requirements()  # Both are by option.
+    free_gpu_weight = prefixes.gpu_weights(labels.free_gpus[rows])[:, 0]
+    may_have_gpus = needed_gpu_weight[choices] <= np.repeat(free_gpu_weight, match_counts)
     parents = parents[may_have_gpus]
     choices = choices[may_have_gpus]
     prefixes.effort.spend(len(parents) // 3)
@@ -227,35 +234,67 @@ def _extend(
     free_gpus = labels.free_gpus[parents] - prefixes.pools.demand[stages.kind]
     extended = _Labels(parents, stages.kind, stages.start, free_gpus, times.T)
 
-    # The quick bound treats all boxes as one.
-    [quick_bound] = prefixes.seconds(times, prefix_loads[choices], prefixes.boxes.hull())
-    return extended.take(np.flatnonzero((free_gpus.min(axis=1) >= 0) & (quick_bound < cutoff)))
+    is_below_cutoff = _quick_bound(prefixes, extended, prefix_seconds[choices]) < cutoff
+    is_within_limits = free_gpus.min(axis=1) >= 0
+    return extended.take(np.flatnonzero(is_within_limits & is_below_cutoff))
+
+
+def _find_equal(sorted_values: IntArray, keys: IntArray) -> tuple[IntArray, IntArray]:
+    """Return for each key where the values equal to it begin, and how many there are."""
+    first = sorted_values.searchsorted(keys)
+    return first, sorted_values.searchsorted(keys, "right") - first
+
+
+def _concatenated_ranges(first: IntArray, counts: IntArray) -> IntArray:
+    """Return `counts[i]` consecutive integers from each `first[i]`.
+
+    For example, first = [5, 20] and counts = [3, 2] give [5, 6, 7, 20, 21].
+    """
+    entries_before = counts.cumsum() - counts
+    return np.asarray(np.arange(counts.sum()) + np.repeat(first - entries_before, counts))
+
+
+def _quick_bound(prefixes: PrefixBounds, labels: _Labels, prefix_seconds: FloatArray) -> FloatArray:
+    """Return a bound for each label, from a single box that contains all others.
+
+    `prefix_seconds` is the least time that a micro-batch spends in the label's prefix.
+    """
+    [bounds] = prefixes.seconds(labels.times.T, prefix_seconds, prefixes.boxes.hull())
+    return np.asarray(bounds)
 
 
 def _undominated(prefixes: PrefixBounds, labels: _Labels) -> IntArray:
     """Return the rows of the labels that the best few with the same state do not dominate."""
-    state = np.column_stack([labels.kind, labels.start, labels.free_gpus])
     times = labels.times
+    rows, group = _group_by_state(prefixes, labels)
 
-    # Sort by a hash of the state, and within a state the best label first, by its bound without a
-    # prefix. Neighbouring states are then compared in full, so a collision of hashes does no harm.
-    state_hash = state @ _HASH_BASE ** np.arange(state.shape[1])
-    [seconds] = prefixes.seconds(times.T, np.zeros(1), prefixes.boxes.hull())
-    rows = np.lexsort((times.sum(axis=1), seconds, state_hash))
-    starts_group = np.diff(state[rows], axis=0, prepend=-1).any(axis=1)
-    group = starts_group.cumsum()
-
-    # Accept the first label of each group, and remove all that it dominates, including itself.
+    # Accept the leader of each group, and remove all that it dominates, including itself.
     accepted = []
     for _ in range(_DOMINANCE_TESTS):
-        # `group` is sorted, so searching it for itself finds the first entry of each row's group.
-        leader = rows[group.searchsorted(group)]
+        group_start = group.searchsorted(group)  # The groups [1, 1, 2, 2] give [0, 0, 2, 2].
+        leader = rows[group_start]
         accepted.append(rows[leader == rows])
 
         survives = ~prefixes.dominates(times[leader].T, times[rows].T)
         rows = rows[survives]
         group = group[survives]
     return np.concatenate([*accepted, rows])
+
+
+def _group_by_state(prefixes: PrefixBounds, labels: _Labels) -> tuple[IntArray, IntArray]:
+    """Return the rows in groups of equal state, each with its best first, and their group numbers.
+
+    A label's *state* is its first stage's kind and first layer, and its free GPUs. Labels with the
+    same state have the same possible prefixes, so their times can be compared.
+    """
+    state = np.column_stack([labels.kind, labels.start, labels.free_gpus])
+    state_hash = state @ _HASH_BASE ** np.arange(state.shape[1])
+    suffix_bound = _quick_bound(prefixes, labels, prefix_seconds=np.zeros(1))
+    rows = np.lexsort((labels.times.sum(axis=1), suffix_bound, state_hash))  # The last key leads.
+
+    # Neighbouring states are compared in full, so a collision of hashes does no harm.
+    starts_group = np.diff(state[rows], axis=0, prepend=-1).any(axis=1)
+    return rows, starts_group.cumsum()
 
 
 def _stages(pools: Pools, rounds: list[_Labels], row: int) -> tuple[tuple[StageKind, int], ...]:
