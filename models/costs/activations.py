@@ -5,15 +5,11 @@ the bytes that remain with recomputation, and `backward_bytes` the peak during t
 
 The terms are the tensors that Megatron-Core and Transformer Engine save (Korthikanti et al. 2022,
 arXiv 2205.05198). Routed experts keep the tokens of the busiest GPU, at the recipe's `expert_load`.
-Fine-tuning corrects these terms as in `transformers` 5.27; `whole_layer` lists the corrections.
+Fine-tuning corrects these terms as in `transformers` 5.27.
 
-Each term is bytes per element, times a width, times a number of tokens. An element has 2 bytes
-(`ACTIVATION_BYTES`) or, in 32 bits, 4 (`MASTER_BYTES`). `widths` holds the layer's dimensions in
-elements per token. `setting.group_tokens` counts the tokens of a tensor-parallel group, and
-`setting.gpu_tokens` those in one GPU's norms and residuals, which sequence parallelism divides.
-
-The attention "core" is softmax(Q K^T) V, and an adapter is a LoRA adapter. Sizes may be arrays, one
-entry per layout; `only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
+Each term is bytes per element, times a width in elements per token, times a number of tokens. An
+element has 2 bytes (`ACTIVATION_BYTES`) or, in 32 bits, 4 (`MASTER_BYTES`). Sizes may be arrays,
+one entry per layout; `only_if(condition, value)` is `value` where the condition holds, else 0.
 """
 
 from collections import Counter
@@ -36,6 +32,8 @@ That is the policy before version 0.4, and of the published runs.
 """
 SCORE_BYTES = 5
 """Kept per attention score: the softmax's output, its dropout mask and the dropout's output."""
+SOFTMAX_PEAK_BYTES = 3 * MASTER_BYTES
+"""Per attention score in the backward pass of the softmax, which holds three 32-bit tensors."""
 LOGIT_BYTES = {"full": 12, "in_place": 8, "chunked": 3}
 """Per logit at the peak of the loss. `full` holds the log-softmax and two gradients in 32 bits."""
 NATIVE_LOGIT_BYTES = 6
@@ -54,8 +52,9 @@ class Kept(NamedTuple):
     scores: Values
     """Attention scores; 0 with FlashAttention."""
     core_output: Values
+    """The result of the attention core, softmax(Q K^T) V."""
     latents: Values
-    """Compressed vectors of latent attention, and the low-rank activations of adapters."""
+    """Compressed vectors of latent attention, and the low-rank activations of LoRA adapters."""
     mixer: Values
     """Inside DeltaNet or Mamba, and the gate of attention."""
     feed_forward: Values
@@ -79,30 +78,35 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
     input_bytes = 1 if is_narrow else ACTIVATION_BYTES
     whole = _standard_layer(setting, widths, input_bytes)
 
-    # Fine-tuning needs three corrections. First, frozen matrices save no inputs, and autocast,
-    # which casts to 16 bits for each product, gives every trained matrix its own copy of its input.
-    if recipe.adapter or layout.uses_autocast:
-        whole = _with_saved_inputs(setting, widths, whole, input_bytes)
+    # Frozen matrices save no inputs. Autocast, which casts to 16 bits for each product, gives every
+    # trained matrix its own copy of its input.
+    if recipe.adapter:
+        whole = _with_adapter_inputs(setting, widths, whole, input_bytes)
+    elif layout.uses_autocast:
+        whole = _with_autocast_inputs(widths, whole)
 
-    # Second, Hugging Face's Trainer runs the model's own code, which may save more than Llama's.
-    # `hf_modules.toml` lists the differences for each family of models.
+    # Hugging Face's Trainer runs the model's own code, which may save more than Llama's.
     if recipe.uses_trainer:
         per_token = _family_bytes(setting, widths) if recipe.follows_family else 0.0
         further = setting.gpu_tokens * per_token + _weight_copies(setting, widths)
         whole = whole._replace(further=further)
 
-    # Third, fine-tuning may run PyTorch's unfused ("eager") kernels, which save more tensors.
+    # Fine-tuning may run PyTorch's unfused ("eager") kernels, which save more tensors.
     if recipe.fine_tuning_options:
-        whole = _with_kernels(setting, widths, whole)
+        whole = _with_unfused_experts(setting, widths, whole)
+        whole = _with_norm_and_gate_kernels(setting, widths, whole)
     return whole
 
 
 def _standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
     """Return the tensors that a layer keeps with fused kernels if all its weights are trained."""
     layout = setting.layout
+
+    # Sequence parallelism divides the tokens of a tensor-parallel group in norms and residuals.
+    # Inside a block, a GPU has all tokens of the group, but only its share of each width.
     tokens = setting.gpu_tokens
-    # Inside a block, a GPU has all tokens of its tensor group, but only its share of each width.
     block_tokens = setting.group_tokens / layout.tensor
+
     # Bytes per inner element that the activation function reads; a gated one has two inputs.
     inner_bytes = ACTIVATION_BYTES * (2 if widths.is_gated else 1)
     # A job without FlashAttention is assumed to be old enough to be trained with dropout too.
@@ -170,42 +174,47 @@ def _experts_per_token(setting: Setting, widths: Widths) -> int:
 
 
 def _family_bytes(setting: Setting, widths: Widths) -> float:
-    """Return the bytes per token by which a layer differs from one of Llama or Mixtral."""
+    """Return the bytes per token by which a layer differs from one of Llama or Mixtral.
+
+    `hf_modules.toml` has tables for each family of models. They give the further bytes per element
+    of some named tensors: `{hidden: 2}` adds 2 bytes for each hidden unit.
+    """
     recipe = setting.layout.recipe
     family = family_of(widths.model)
-    has_wide_stream = _stream_bytes(setting) == MASTER_BYTES
-    elements = _elements_by_name(setting, widths, has_wide_stream=has_wide_stream)
+    has_32_bit_stream = _stream_bytes(setting) == MASTER_BYTES
+    elements = _elements_by_name(setting, widths, has_32_bit_stream=has_32_bit_stream)
 
-    # Each table of the family gives further bytes per element of some named tensors. The first
-    # always applies. The others are for jobs that train all weights, for a residual stream of 32
-    # bits ("wide"), and for DeltaNet in plain PyTorch.
     tables = [family["saved"]]
     if recipe.adapter is None:
         tables.append(family["saved_if_trained"])
-    if has_wide_stream:
+    if has_32_bit_stream:
         tables.append(family["saved_if_wide"])
     if not recipe.fused_deltanet:
         tables.append(family["saved_by_fallback"])
     saved: float = sum(size * elements[name] for table in tables for name, size in table.items())
 
-    # `_with_kernels` assumes that every norm reads the format of the residual stream. If that has
-    # 32 bits, it counts too much for the norms that read 16 bits ("narrow").
-    if has_wide_stream:
-        saved -= (MASTER_BYTES - ACTIVATION_BYTES) * elements["narrow_norms"]
+    # `norm_inputs` prices all norms in the stream's format, which is too much for 16-bit ones.
+    if has_32_bit_stream:
+        elements_in_16_bit_norms = elements["narrow_norms"]
+        saved -= (MASTER_BYTES - ACTIVATION_BYTES) * elements_in_16_bit_norms
+    return saved + ACTIVATION_BYTES * _uncounted_inputs(setting, widths)
 
-    # A trained matrix saves its input, which its `source` names. Other terms hold most of these
-    # inputs, but not the latent vectors. With adapters, they also omit the tokens sent to experts
-    # (`routed`) and the output of DeltaNet or Mamba (`recurrent`). `copies` says how often each
-    # input is added here, and is 0 for all others.
+
+def _uncounted_inputs(setting: Setting, widths: Widths) -> int:
+    """Return the elements per token that trained matrices save and that no other term counts."""
+    recipe = setting.layout.recipe
+
+    # The copies to add of each matrix's input, by the input's name (`source`); 0 if not listed.
     copies = Counter(query_latent=1, key_value_latent=1)
     if recipe.adapter:
-        copies.update(routed=_experts_per_token(setting, widths), recurrent=1)
+        copies["routed"] = _experts_per_token(setting, widths)  # The tokens sent to experts.
+        copies["recurrent"] = 1  # The output of DeltaNet or Mamba.
+
     trained = adapted(widths, recipe) if recipe.adapter else widths.projections
-    saved_inputs = sum(copies[matrix.source] * matrix.inputs for matrix in trained)
-    return saved + ACTIVATION_BYTES * saved_inputs
+    return sum(copies[matrix.source] * matrix.inputs for matrix in trained)
 
 
-def _elements_by_name(setting: Setting, widths: Widths, *, has_wide_stream: bool) -> Counter[str]:
+def _elements_by_name(setting: Setting, widths: Widths, *, has_32_bit_stream: bool) -> Counter[str]:
     """Return the elements per token of the tensors that `hf_modules.toml` names; 0 for others."""
     elements = Counter(hidden=widths.hidden, feed_forward=widths.feed_forward)
     elements["recurrent"] = sum(
@@ -217,7 +226,7 @@ def _elements_by_name(setting: Setting, widths: Widths, *, has_wide_stream: bool
         block_norms = widths.norms * widths.hidden
         model_settings = widths.model.settings
         has_post_norms = model_settings is not None and model_settings.norm_placement == "post"
-        elements["wide_norms"] = block_norms if has_wide_stream and not has_post_norms else 0
+        elements["wide_norms"] = block_norms if has_32_bit_stream and not has_post_norms else 0
         elements["narrow_norms"] = block_norms + widths.further_norms - elements["wide_norms"]
 
     if attention := widths.attention:
@@ -237,71 +246,84 @@ def _weight_copies(setting: Setting, widths: Widths) -> Values:
     return ACTIVATION_BYTES * np.maximum(dequantised, merged_parameters(widths, recipe))
 
 
-def _with_saved_inputs(setting: Setting, widths: Widths, whole: Kept, input_bytes: int) -> Kept:
-    """Return `whole` with the inputs of trained matrices only.
+def _copies_per_norm(copies: Counter[str], widths: Widths) -> float:
+    """Return the mean copies of a norm's output, given the saved copies of each tensor by name.
 
-    Matrices that read the same tensor share it, unless autocast or dropout gives each its own copy.
+    These outputs are named after the blocks that read them.
     """
+    return (copies["attention"] + copies["feed_forward"]) / widths.norms
+
+
+def _with_autocast_inputs(widths: Widths, whole: Kept) -> Kept:
+    """Return `whole` if all matrices are trained, and each saves its own copy of a norm's output.
+
+    For example, separate query, key and value matrices save three copies.
+    """
+    copies = Counter(matrix.source for matrix in widths.projections if matrix.targets)
+    # Matrices without `targets` are trained too, so each output is saved at least once.
+    copies_per_norm = max(_copies_per_norm(copies, widths), 1)
+    return whole._replace(norm_outputs=copies_per_norm * whole.norm_outputs)
+
+
+def _with_adapter_inputs(setting: Setting, widths: Widths, whole: Kept, input_bytes: int) -> Kept:
+    """Return `whole` if only LoRA adapters are trained, so that only they save their inputs."""
     layout = setting.layout
     adapter = layout.recipe.adapter
-    if adapter:
-        trained = list(adapted(widths, layout.recipe))
-    else:
-        trained = [matrix for matrix in widths.projections if matrix.targets]
+    assert adapter is not None
+    trained = list(adapted(widths, layout.recipe))
 
-    # Count the saved copies of each tensor, by the name in `source`. `attention` and `feed_forward`
-    # are the outputs of the norms before these blocks, `core` is the output of the attention core,
-    # and `activation` that of the activation function.
-    sources = [matrix.source for matrix in trained]
-    has_dropout = bool(adapter and adapter.dropout)
-    has_copies = layout.uses_autocast or has_dropout
-    copies = Counter(sources if has_copies else set(sources))
-    copies_per_norm = (copies["attention"] + copies["feed_forward"]) / widths.norms
-    if adapter is None:
-        # All matrices are trained, also those without `targets`, so each norm output is saved at
-        # least once.
-        return whole._replace(norm_outputs=max(copies_per_norm, 1) * whole.norm_outputs)
+    # Adapters that read the same tensor share it, unless autocast or dropout gives each a copy.
+    input_names = [matrix.source for matrix in trained]
+    has_own_copies = layout.uses_autocast or bool(adapter.dropout)
+    copies = Counter(input_names if has_own_copies else set(input_names))
 
-    # The attention core saves its output itself, so only copies of it are added.
-    core_copies = copies["core"] if has_copies else 0
+    # The attention core saves its output itself, so sharing that output costs nothing.
+    further_core_outputs = copies["core"] if has_own_copies else 0
 
-    # The output of the activation function is not kept unless the down matrix has an adapter.
-    activated = input_bytes * widths.feed_forward * setting.group_tokens / layout.tensor
-    not_kept = only_if(not copies["activation"], activated)
+    # The output of the activation function is kept only if an adapter reads it.
+    activated_bytes = input_bytes * widths.feed_forward * setting.group_tokens / layout.tensor
+    unread_bytes = only_if(not copies["activation"], activated_bytes)
 
     # Each adapter saves the low-rank vector between its two matrices, and with dropout a mask of
-    # one byte per input element. The frozen matrices of routed experts save no inputs.
-    low_rank = ACTIVATION_BYTES * adapter.rank * len(trained) * setting.group_tokens
-    mask_width = sum(matrix.inputs for matrix in trained) if has_dropout else 0
+    # one byte per input element.
+    low_rank_bytes = ACTIVATION_BYTES * adapter.rank * len(trained) * setting.group_tokens
+    mask_width = sum(matrix.inputs for matrix in trained) if adapter.dropout else 0
     return whole._replace(
         dropout_masks=whole.dropout_masks + mask_width * setting.gpu_tokens,
-        norm_outputs=copies_per_norm * whole.norm_outputs,
-        core_output=(1 + core_copies) * whole.core_output,
-        latents=whole.latents + low_rank,
-        feed_forward=whole.feed_forward - not_kept,
+        norm_outputs=_copies_per_norm(copies, widths) * whole.norm_outputs,
+        core_output=(1 + further_core_outputs) * whole.core_output,
+        latents=whole.latents + low_rank_bytes,
+        feed_forward=whole.feed_forward - unread_bytes,
+        # The frozen matrices of routed experts save no inputs.
         expert_inputs=0.0,
         expert_activated=0.0,
     )
 
 
-def _with_kernels(setting: Setting, widths: Widths, whole: Kept) -> Kept:
-    """Return `whole` with the tensors that PyTorch saves where Transformer Engine fuses kernels."""
+def _with_unfused_experts(setting: Setting, widths: Widths, whole: Kept) -> Kept:
+    """Return `whole` with the further tensors that routed experts save, unless they are fused."""
     recipe = setting.layout.recipe
-    is_fused = recipe.effective_kernels == "fused"
+    has_custom_code = recipe.follows_family and "own_experts" in family_of(widths.model)
+    is_fused = recipe.effective_kernels == "fused" and not has_custom_code
+    if not widths.experts or is_fused:
+        return whole
 
-    has_custom_experts = recipe.follows_family and "own_experts" in family_of(widths.model)
-    if widths.experts and (has_custom_experts or not is_fused):
-        # Weighting and combining their results saves two more copies of the routed tokens.
-        results = 2 * _experts_per_token(setting, widths) * widths.experts.token
-        whole = whole._replace(
-            expert_inputs=whole.expert_inputs + ACTIVATION_BYTES * results * setting.gpu_tokens
-        )
-        if widths.is_gated:
-            # The activated gate is saved beside the gate and the linear half.
-            whole = whole._replace(expert_inner=1.5 * whole.expert_inner)
+    # Weighting and combining their results saves two more copies of the routed tokens.
+    results = 2 * _experts_per_token(setting, widths) * widths.experts.token
+    whole = whole._replace(
+        expert_inputs=whole.expert_inputs + ACTIVATION_BYTES * results * setting.gpu_tokens
+    )
+    if widths.is_gated:
+        # The activated gate joins the gate and the linear half: three tensors instead of two.
+        whole = whole._replace(expert_inner=3 / 2 * whole.expert_inner)
+    return whole
 
+
+def _with_norm_and_gate_kernels(setting: Setting, widths: Widths, whole: Kept) -> Kept:
+    """Return `whole` with what the recipe's kernels save in the norms and in a gated block."""
+    recipe = setting.layout.recipe
     norm_elements = setting.gpu_tokens * (widths.norms * widths.hidden + widths.further_norms)
-    if is_fused:
+    if recipe.effective_kernels == "fused":
         return whole._replace(norm_inputs=_stream_bytes(setting) * norm_elements)
 
     # An unfused norm saves its input in 32 bits, and the normalised input if its weight is trained.
@@ -324,36 +346,40 @@ def _stream_bytes(setting: Setting) -> float:
 def backward_bytes(setting: Setting, widths: Widths, whole: Kept) -> Values:
     """Return the activations of a layer and their gradients at the peak of its backward pass.
 
-    `whole` is the result of `whole_layer`.
+    `whole` is the result of `whole_layer`. The peak is either in the feed-forward block or, without
+    FlashAttention, in the softmax.
     """
-    layout = setting.layout
+    # `whole.scores` has `SCORE_BYTES` per score, which the softmax raises to `SOFTMAX_PEAK_BYTES`.
+    softmax_increase = (SOFTMAX_PEAK_BYTES / SCORE_BYTES - 1) * whole.scores
+    transient = np.maximum(_feed_forward_peak(setting, widths), softmax_increase)
+    outside_block = sum(whole._replace(feed_forward=0.0, expert_inner=0.0, expert_activated=0.0))
 
-    # A gated block then holds the gate, its activation and the linear half, and three gradients.
+    # The gradient of the residual stream and, with full recomputation, its checkpoint.
+    streams = 2 if setting.layout.recompute == "full" else 1
+    residuals = streams * _stream_bytes(setting) * setting.gpu_tokens * widths.hidden
+    return transient + outside_block + residuals
+
+
+def _feed_forward_peak(setting: Setting, widths: Widths) -> Values:
+    """Return the bytes inside the feed-forward block at the peak of its backward pass."""
+    layout = setting.layout
     inner_elements = widths.feed_forward * setting.group_tokens / layout.tensor
     if experts := widths.experts:
         routed_width = _experts_per_token(setting, widths) * experts.width
         inner_elements = inner_elements + routed_width * setting.gpu_tokens
+
+    # A gated block holds the gate, its activation and the linear half, and their three gradients.
     inner_tensors = 6 if widths.is_gated else 3
-    block = ACTIVATION_BYTES * inner_tensors * inner_elements
+    peak = ACTIVATION_BYTES * inner_tensors * inner_elements
 
     # Adapters of experts get their gradients from those of the whole merged weights.
-    block = block + ACTIVATION_BYTES * merged_parameters(widths, layout.recipe)
+    peak = peak + ACTIVATION_BYTES * merged_parameters(widths, layout.recipe)
+
+    # Under autocast, PEFT casts the input of the down matrix's adapter to 32 bits.
     adapts_down = any("down" in matrix.targets for matrix in adapted(widths, layout.recipe))
     if adapts_down and layout.uses_autocast:
-        # peft casts the input of that adapter to 32 bits.
-        block = block + MASTER_BYTES * widths.feed_forward * setting.group_tokens
-
-    # Without FlashAttention, the peak may instead be in the softmax, which holds three 32-bit
-    # tensors in place of the kept scores. `whole.scores / SCORE_BYTES` is the number of scores, and
-    # the kept ones are subtracted because `outside_block` includes them.
-    softmax = (3 * MASTER_BYTES / SCORE_BYTES - 1) * whole.scores
-    transient = np.maximum(block, softmax)
-
-    outside_block = sum(whole._replace(feed_forward=0.0, expert_inner=0.0, expert_activated=0.0))
-    # The gradient of the residual stream and, with full recomputation, its checkpoint.
-    streams = 2 if layout.recompute == "full" else 1
-    residuals = streams * _stream_bytes(setting) * setting.gpu_tokens * widths.hidden
-    return transient + outside_block + residuals
+        peak = peak + MASTER_BYTES * widths.feed_forward * setting.group_tokens
+    return peak
 
 
 def logit_bytes(setting: Setting, vocabulary: int) -> Values:

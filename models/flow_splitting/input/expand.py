@@ -6,15 +6,11 @@ domains, the `ranks` of a collective, and `gpus_per_nic`. Each NIC (port) of a n
 
 `given` is the user's file before validation, so its values may have any type. The results are
 collected in an `Expansion`. Its `fields` are defaults, which the user's own values override. Its
-`rewritten` sections replace what the user wrote. Files with `schema_version: 1` get fewer fields,
-because a new field would change the digest by which their stored results identify the instance.
-
-A fabric is cabled if it lists its own hosts, and may then include hosts outside the job. Otherwise,
-the job's NICs are assigned to its leaves, and it has no other hosts.
+`rewritten` sections replace what the user wrote.
 """
 
 import itertools
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from planner.models.descriptions.cluster import Cluster
@@ -53,8 +49,7 @@ def expand(
         return expansion
     _require_routable_nics(cluster)
 
-    # Links carry only a share of their line rate. `topology_of` need not add a note on this,
-    # because the answer already lists it among its assumptions.
+    # The answer lists the links' payload rate among its assumptions, so it needs no note here.
     fabric = topology_of(expansion, cluster, given, notes_rate=False)
     expansion.notes += [
         f"`{pool.name}` has `nodes: {pool.nodes}`; remove that to use all of its `hosts`."
@@ -68,31 +63,29 @@ def expand(
         return expansion
 
     collective = given_at(given, "workload.collective")
-    has_ranks = isinstance(collective, Mapping) or given_at(given, "workload.jobs")
+    has_collectives = isinstance(collective, Mapping) or given_at(given, "workload.jobs")
 
-    # Find the NVLink domains that span several of the job's nodes. With such domains or with a
-    # collective, some traffic may use the scale-up links (NVLink) instead of the fabric.
+    # These NVLink domains span several of the job's nodes.
     domains = job_domains(cluster)
     if domains:
         expansion.fields["topology"].setdefault("domains", domains)
-    if has_ranks or domains:
-        _add_scale_up(expansion, cluster, fabric, given)
-    if not has_ranks:
-        return expansion
 
-    # A collective that chooses no hosts gets all NICs of the job. Otherwise, the user's choice must
-    # be translated only if the fabric may also have other hosts.
-    if isinstance(collective, Mapping) and not any(key in collective for key in _RANK_FIELDS):
-        _add_ranks(expansion, fabric)
-    elif fabric.is_cabled:
-        _choose_ranks(expansion, fabric, given)
-    else:
-        expansion.notes.append(
-            f"`ranks`, `offset` and `stride` count the job's {len(fabric.ports):,} NICs node by "
-            "node, in the order of the leaves."
-        )
-    _add_gpus_per_nic(expansion, cluster, fabric, given)
+    may_use_nvlink = has_collectives or domains
+    if may_use_nvlink:
+        _add_scale_up(expansion, cluster, fabric, given)
+    if has_collectives:
+        _add_ranks(expansion, fabric, given)
+        _add_gpus_per_nic(expansion, cluster, fabric, given)
     return expansion
+
+
+def _is_version_1(given: Mapping[str, Any]) -> bool:
+    """Return whether the file has schema version 1.
+
+    Such files get fewer fields, because a new field would change the digest by which their stored
+    results identify the instance.
+    """
+    return bool(given.get("schema_version") == 1)
 
 
 def _require_routable_nics(cluster: Cluster) -> None:
@@ -117,7 +110,7 @@ def _add_gpus_per_nic(
 
     # In version 1 a NIC stays one rank, and on a single node no traffic runs between nodes. In
     # these cases the field is only suggested.
-    if given.get("schema_version") == 1 or len(fabric.servers) == 1:
+    if _is_version_1(given) or len(fabric.servers) == 1:
         expansion.notes.append(
             f"A host is a NIC, not a GPU: a node has {nics}, and each sends the `size` of one "
             f"rank. To count every GPU between nodes, add `gpus_per_nic: {gpus_per_nic:g}` to "
@@ -145,8 +138,7 @@ def _add_scale_up(
     if rails is not None:
         return
 
-    # Version 1 gets the servers only where they matter, so that its digests stay the same.
-    if given.get("schema_version") == 1 and not _servers_matter(topology, fabric, given):
+    if _is_version_1(given) and not _servers_matter(topology, fabric, given):
         return
 
     topology.setdefault("servers", {node: list(ports) for node, ports in fabric.servers.items()})
@@ -168,64 +160,87 @@ def _servers_matter(
     if isinstance(jobs, list | tuple):
         workloads += jobs
 
-    # A training job that names whole nodes needs to know their ports, unless `topology_of` has
-    # already listed them. A job that names single NICs, such as `gpu01/0`, does not.
-    if "servers" not in topology and usual_ports(fabric.servers) > 1:
-        for workload in workloads:
-            training = given_at(workload, "training")
-            if training and "/" not in str(given_at(training, "hosts")):
-                return True
+    # A training job on whole nodes needs to know their NICs, unless the topology lists them.
+    lacks_nics_of_nodes = "servers" not in topology and usual_ports(fabric.servers) > 1
+    if lacks_nics_of_nodes and any(_trains_on_whole_nodes(workload) for workload in workloads):
+        return True
 
-    return any(_shares_servers(given_at(workload, "collective"), fabric) for workload in workloads)
+    return any(_may_run_per_nic(given_at(workload, "collective"), fabric) for workload in workloads)
 
 
-def _shares_servers(collective: object, fabric: JobFabric) -> bool:
-    """Return whether the option `per_nic` of a collective, as written, may turn out to be on.
+def _trains_on_whole_nodes(workload: Any) -> bool:
+    """Return whether a workload is a training job that names no single NICs, such as `gpu01/0`."""
+    training = given_at(workload, "training")
+    return bool(training) and "/" not in str(given_at(training, "hosts"))
 
-    This option selects NCCL's traffic: a ring or tree (the algorithms `ONCE_PER_NIC`) runs once on
-    each NIC of a server, and traffic within a server stays off the fabric. If the user leaves it
-    unset, it is switched on later wherever a server has several of the ranks.
+
+def _may_run_per_nic(collective: object, fabric: JobFabric) -> bool:
+    """Return whether a collective, as written, may end up with its option `per_nic` on.
+
+    With that option, a ring or tree runs once on each NIC of a server, as in NCCL, and traffic
+    within a server stays off the fabric. By default it is on if a server has several of the ranks.
     """
     if not isinstance(collective, Mapping):
         return False
     if collective.get("per_nic") is not None:
         return bool(collective["per_nic"])
 
-    nics = max(map(len, fabric.servers.values()))
+    nics_per_server = max(map(len, fabric.servers.values()))
     stride = collective.get("stride")
     if isinstance(stride, int):
-        # With a stride of at least `nics`, no server has two ranks. For a ring or tree, writing any
-        # `stride` asks for a single copy, so the option stays off.
-        return stride < nics and collective.get("algorithm") not in ONCE_PER_NIC
+        if collective.get("algorithm") in ONCE_PER_NIC:
+            return False  # Writing a `stride` asks for a single ring or tree.
+        return stride < nics_per_server
 
     ranks = collective.get("ranks")
     if isinstance(ranks, list | tuple):
-        hosts = set(map(str, ranks))
-        return any(len(hosts.intersection(ports)) > 1 for ports in fabric.servers.values())
-    return nics > 1  # The ranks are not named, so any server with several NICs may get two.
+        return _share_a_server(ranks, fabric)
+    return nics_per_server > 1  # The ranks are not named, so they may be any of the NICs.
 
 
-def _add_ranks(expansion: Expansion, fabric: JobFabric) -> None:
-    """List the job's NICs as the `ranks` of the collective, unless the default is equivalent."""
-    ranks = fabric.ports
-    if not fabric.is_cabled:
-        # By default, the ranks are all hosts, leaf by leaf. No list is needed if that order has the
-        # nodes in the same sequence as `ranks`. Each node is represented by its first NIC.
-        nics_per_node = max(map(len, fabric.servers.values()))
-        first_nics = ranks[::nics_per_node]
-        first_nic_set = set(first_nics)
-        hosts_by_leaf = itertools.chain(*expansion.fields["topology"]["hosts"].values())
-        if [host for host in hosts_by_leaf if host in first_nic_set] == first_nics:
-            return
-
-    expansion.fields["workload"] = {"collective": {"ranks": ranks}}
+def _share_a_server(ranks: Iterable[object], fabric: JobFabric) -> bool:
+    """Return whether any two of these NICs are in the same server."""
+    hosts = set(map(str, ranks))
+    return any(len(hosts.intersection(ports)) > 1 for ports in fabric.servers.values())
 
 
-def _choose_ranks(expansion: Expansion, fabric: JobFabric, given: Mapping[str, Any]) -> None:
-    """Replace `ranks`, `offset` and `stride` by the list of the job's NICs that they select.
+def _add_ranks(expansion: Expansion, fabric: JobFabric, given: Mapping[str, Any]) -> None:
+    """Make the ranks of the collective refer to the job's NICs."""
+    collective = given_at(given, "workload.collective")
+    if isinstance(collective, Mapping) and not any(key in collective for key in _RANK_FIELDS):
+        _use_all_nics(expansion, fabric)
+    elif fabric.is_cabled:
+        # A cabled fabric lists its own hosts. The user's choice must skip those outside the job.
+        _list_chosen_nics(expansion, fabric, given)
+    else:
+        expansion.notes.append(
+            f"`ranks`, `offset` and `stride` count the job's {len(fabric.ports):,} NICs node by "
+            "node, in the order of the leaves."
+        )
 
-    On a cabled fabric, these fields would otherwise count hosts outside the job too.
+
+def _use_all_nics(expansion: Expansion, fabric: JobFabric) -> None:
+    """List all the job's NICs as the `ranks`, unless the default is equivalent.
+
+    The default is all hosts of the fabric, leaf by leaf.
     """
+    has_only_job_hosts = not fabric.is_cabled
+    if has_only_job_hosts and _leaves_keep_node_order(expansion.fields["topology"], fabric):
+        return
+    expansion.fields["workload"] = {"collective": {"ranks": fabric.ports}}
+
+
+def _leaves_keep_node_order(topology: Mapping[str, Any], fabric: JobFabric) -> bool:
+    """Return whether the nodes' first NICs, read leaf by leaf, are in the order of the nodes."""
+    nics_per_node = max(map(len, fabric.servers.values()))
+    first_nics = fabric.ports[::nics_per_node]
+    first_nic_set = set(first_nics)
+    hosts_by_leaf = itertools.chain(*topology["hosts"].values())
+    return [host for host in hosts_by_leaf if host in first_nic_set] == first_nics
+
+
+def _list_chosen_nics(expansion: Expansion, fabric: JobFabric, given: Mapping[str, Any]) -> None:
+    """Replace `ranks`, `offset` and `stride` by the list of the job's NICs that they select."""
     workload = given["workload"]
     collective = workload.get("collective")
     if not isinstance(collective, Mapping) or "placement" in collective:
@@ -235,39 +250,50 @@ def _choose_ranks(expansion: Expansion, fabric: JobFabric, given: Mapping[str, A
         )
         return
 
+    ranks = _chosen_nics(collective, fabric)
+    if ranks is None:
+        return
+    rewritten = {key: value for key, value in collective.items() if key not in _RANK_FIELDS}
+
+    # The list replaces the stride, so what a stride implies must be written out.
+    is_each_rank_one_gpu = collective.get("stride", 1) > 1
+    if is_each_rank_one_gpu:
+        workload = {"gpus_per_nic": 1, **workload}
+    if _asks_for_single_copy(collective, given) and _share_a_server(ranks, fabric):
+        rewritten.setdefault("per_nic", False)  # For such ranks, it would be on by default.
+
+    expansion.rewritten["workload"] = {**workload, "collective": rewritten | {"ranks": ranks}}
+    expansion.notes.append(
+        f"`ranks`, `offset` and `stride` count the job's {len(fabric.ports):,} NICs node by node."
+    )
+
+
+def _chosen_nics(collective: Mapping[str, Any], fabric: JobFabric) -> list[str] | None:
+    """Return the job's NICs that `offset`, `stride` and a number of `ranks` select.
+
+    The result is `None` if the ranks are named, or if a value is invalid; validation reports that.
+    """
     offset = collective.get("offset", 0)
     stride = collective.get("stride", 1)
     count = collective.get("ranks")
     is_count = count is None or _is_integer_from(count, 1)
     if not (is_count and _is_integer_from(offset, 0) and _is_integer_from(stride, 1)):
-        return  # The ranks are named, or the validation of `workload` reports the error.
+        return None
 
     candidates = fabric.ports[offset::stride]
     if len(candidates) < (count or 1):
         message = f"`offset` and `stride` leave {len(candidates):,} of the job's NICs for the ranks"
         fix = "Select more nodes, or lower `ranks`, `offset` or `stride`."
         raise ExpansionError("workload.collective", message, fix, code="out-of-range")
-    ranks = candidates[:count]
-    rewritten = {key: value for key, value in collective.items() if key not in _RANK_FIELDS}
+    return candidates[:count]
 
-    # A stride has two side effects, which must be stated explicitly now that it is removed. First,
-    # a stride above 1 makes each rank a single GPU.
-    if stride > 1:
-        workload = {"gpus_per_nic": 1, **workload}
 
-    # Second, any written stride makes a ring or tree run once instead of once per NIC. This needs
-    # `per_nic: false` if the list of ranks alone would switch that option on.
-    is_version_1 = given.get("schema_version") == 1
-    default_algorithm = "direct" if is_version_1 else nccl_algorithm(collective.get("operation"))
+def _asks_for_single_copy(collective: Mapping[str, Any], given: Mapping[str, Any]) -> bool:
+    """Return whether the collective is a ring or tree with a `stride`, which runs only once."""
+    operation = collective.get("operation")
+    default_algorithm = "direct" if _is_version_1(given) else nccl_algorithm(operation)
     algorithm = collective.get("algorithm") or default_algorithm
-    runs_once = "stride" in collective and algorithm in ONCE_PER_NIC
-    if runs_once and _shares_servers({"ranks": ranks}, fabric):
-        rewritten.setdefault("per_nic", False)
-
-    expansion.rewritten["workload"] = {**workload, "collective": rewritten | {"ranks": ranks}}
-    expansion.notes.append(
-        f"`ranks`, `offset` and `stride` count the job's {len(fabric.ports):,} NICs node by node."
-    )
+    return "stride" in collective and algorithm in ONCE_PER_NIC
 
 
 def _is_integer_from(value: object, minimum: int) -> bool:

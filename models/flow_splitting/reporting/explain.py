@@ -5,8 +5,6 @@ server, and no routing changes it. The link time, theta, is the largest load / r
 link. A step is link-bound if theta is the larger. `explain` names the hosts or links behind these
 times, and says how much faster hardware could save. Times within the relative tolerance
 `COMBINATORIAL` count as equal.
-
-NICs occur on a switched fabric, and on a graph with hosts. Only the latter has `view.hosts`.
 """
 
 import itertools
@@ -38,6 +36,14 @@ from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 
+class _TotalTimes(NamedTuple):
+    """The times of a plan, over all of its steps."""
+
+    completion: float
+    link: float
+    nic: float
+
+
 class _LinkBoundStep(NamedTuple):
     """A step whose links need `time`, which is longer than its NICs need."""
 
@@ -53,34 +59,55 @@ def explain(
     plan: FlowPlan,
     certificate: BoundsCertificate | UnreachableCertificate | None,
 ) -> list[Reason]:
-    """Return the bottlenecks of a plan.
-
-    If the total NIC time is at least the total link time (theta), the busiest host is reported, and
-    in a tie the busiest link too. Each step whose links are slower than its NICs is explained by
-    `bottleneck.find_cause`.
-    """
+    """Return the bottlenecks of a plan: that of its hosts, and those of its link-bound steps."""
     evaluation = evaluate(instance, plan)
-    theta = evaluation.metrics.get("theta")
-    nic = evaluation.metrics.get("nic_time")
-    if not isinstance(theta, float):
+    total_link_time = evaluation.metrics.get("theta")
+    if not isinstance(total_link_time, float):
         return []
 
-    reasons = []
-    if isinstance(nic, float) and nic > 0 and nic >= theta * (1 - COMBINATORIAL):
-        reasons.append(_nic_reason(instance, evaluation.objective.value or nic, theta, nic))
-        # If the links need as long as the NICs, name the busiest link too. Graphs are exempt: their
-        # solvers fill links up to the NICs' time, so a tie there does not indicate a bottleneck.
-        if nic <= theta * (1 + COMBINATORIAL) and instance.view.hosts is None:
-            reasons += _link_reason(evaluation)
-    return [*reasons, *_causes(instance, evaluation, certificate)]
+    host_reasons = _host_bottlenecks(instance, evaluation, total_link_time)
+    return [*host_reasons, *_link_bottlenecks(instance, evaluation, certificate)]
 
 
-def _causes(
+def _is_graph_with_hosts(view: View) -> bool:
+    """Return whether the NICs are attached to a general graph, instead of a switched fabric.
+
+    The solvers for graphs may fill links up to the NIC time. A link time that close therefore shows
+    no bottleneck, nor what faster NICs would save.
+    """
+    return view.hosts is not None
+
+
+def _host_bottlenecks(
+    instance: FlowSplitting, evaluation: Evaluation, total_link_time: float
+) -> list[Reason]:
+    """Name the busiest hosts if they need at least the link time, and in a tie the busiest link."""
+    total_nic_time = evaluation.metrics.get("nic_time")
+    if not isinstance(total_nic_time, float):
+        return []
+    is_nic_bound = total_nic_time > 0 and total_nic_time >= total_link_time * (1 - COMBINATORIAL)
+    if not is_nic_bound:
+        return []
+
+    completion_time = evaluation.objective.value or total_nic_time
+    totals = _TotalTimes(completion_time, total_link_time, total_nic_time)
+    reasons = [_host_reason(instance, totals)]
+
+    is_tie = totals.nic <= totals.link * (1 + COMBINATORIAL)
+    if is_tie and not _is_graph_with_hosts(instance.view):
+        reasons += _tied_link_reason(evaluation)
+    return reasons
+
+
+def _link_bottlenecks(
     instance: FlowSplitting,
     evaluation: Evaluation,
     certificate: BoundsCertificate | UnreachableCertificate | None,
 ) -> Iterator[Reason]:
-    """Yield the bottlenecks of link-bound steps, grouping steps that have the same one."""
+    """Yield the bottlenecks of link-bound steps, grouping steps that have the same one.
+
+    The cause of such a step is a cut: a set of links whose unavoidable traffic takes that long.
+    """
     view = instance.view
     # A graph without hosts has one step, whose time is the objective.
     step_times = evaluation.metrics.get("step_times", [evaluation.objective.value])
@@ -94,10 +121,8 @@ def _causes(
         if time <= (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL):
             continue
 
-        # `find_cause` seeks a cut: a set of links whose unavoidable traffic needs the given time.
-        # If the plan may leave flows to ECMP (`may_hash`), hash collisions can make a step slower
-        # than any cut accounts for. The cut is then sought for the step's proven lower bound
-        # instead of its actual time.
+        # If the plan may leave flows to ECMP, hash collisions can make a step slower than any cut
+        # accounts for. The cut then has to explain only the step's proven lower bound.
         time_to_explain = proof.value if view.may_hash and proof else time
         cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:
@@ -142,44 +167,45 @@ def _compare_with_nics(view: View, steps: Sequence[tuple[Step, float]]) -> Itera
         yield f"Faster links could save up to {saving}; then {hosts} would be the limit."
 
 
-def _nic_reason(instance: FlowSplitting, time: float, theta: float, nic: float) -> Reason:
-    """Describe a bottleneck at the hosts: intra-server links, one slow NIC, or all NICs.
-
-    `time` is the plan's completion time, `theta` its link time and `nic` its NIC time.
-    """
-    view, topology = instance.view, instance.topology
-    needed = format_time(view, nic)
-    within_servers = sum(step.repeat * step.scale_up_time for step in view.steps)
-    if within_servers >= nic * (1 - COMBINATORIAL):
-        saving = _saving(view, time, theta)
+def _host_reason(instance: FlowSplitting, totals: _TotalTimes) -> Reason:
+    """Describe a bottleneck at the hosts: the links within servers, or else the NICs."""
+    view = instance.view
+    needed = format_time(view, totals.nic)
+    time_within_servers = sum(step.repeat * step.scale_up_time for step in view.steps)
+    if time_within_servers >= totals.nic * (1 - COMBINATORIAL):
+        saving = _saving(view, totals.completion, next_limit=totals.link)
         message = f"The links within servers need {needed} for the transfer.{saving}"
-        field = scale_up_field(topology)
+        field = scale_up_field(instance.topology)
         return Reason(code="busiest", constraint=field, where="servers", message=message)
 
     hosts = _busiest_hosts(instance)
-    if view.hosts is not None:
-        # On a graph, the solver may fill the links up to the NIC time. The link time thus does not
-        # show what faster NICs would save, and no saving is stated.
+    if _is_graph_with_hosts(view):
         message = f"The NICs need {needed} for the transfer, under any routing."
         message += _slower_than_median(instance, hosts)
     else:
-        # With faster NICs, the fabric links or the links within servers would be the next limit.
-        saving = _saving(view, time, max(theta, within_servers))
+        saving = _saving(view, totals.completion, next_limit=max(totals.link, time_within_servers))
         message = f"The NICs need {needed} for the transfer.{saving}"
+    return _nic_rate_reason(instance, hosts, message)
 
-    # If all the busiest NICs have rates of their own, those rates are the cause.
-    if isinstance(topology, LeafSpine) and hosts and set(hosts) <= topology.host_rates.keys():
-        host = hosts[0]
-        percentage = 100 * topology.host_rates[host] / (topology.nic_rate or math.inf)
-        message += f" `{host}` runs at {percentage:.3g}% of `topology.nic_rate`."
-        if len(hosts) > 1:
-            message += f" In all, {len(hosts):,} NICs of `topology.host_rates` need this long."
-        return Reason(code="busiest", constraint="topology.host_rates", where=host, message=message)
 
+def _nic_rate_reason(instance: FlowSplitting, hosts: Sequence[str], message: str) -> Reason:
+    """Return `message` as a reason that names the input field with the rates of these hosts."""
+    topology = instance.topology
     where = hosts[0] if len(hosts) == 1 else "NICs"
-    # On a graph, the rate of a NIC is that of its cable, which is one of `topology.links`.
-    field = "nic_rate" if isinstance(topology, LeafSpine) else "links"
-    return Reason(code="busiest", constraint=f"topology.{field}", where=where, message=message)
+    if not isinstance(topology, LeafSpine):
+        # On a graph, the rate of a NIC is that of its cable.
+        return Reason(code="busiest", constraint="topology.links", where=where, message=message)
+
+    all_have_own_rates = hosts and set(hosts) <= topology.host_rates.keys()
+    if not all_have_own_rates:
+        return Reason(code="busiest", constraint="topology.nic_rate", where=where, message=message)
+
+    host = hosts[0]
+    percentage = 100 * topology.host_rates[host] / (topology.nic_rate or math.inf)
+    message += f" `{host}` runs at {percentage:.3g}% of `topology.nic_rate`."
+    if len(hosts) > 1:
+        message += f" In all, {len(hosts):,} NICs of `topology.host_rates` need this long."
+    return Reason(code="busiest", constraint="topology.host_rates", where=host, message=message)
 
 
 def _slower_than_median(instance: FlowSplitting, hosts: Sequence[str]) -> str:
@@ -205,7 +231,7 @@ def _saving(view: View, time: float, next_limit: float) -> str:
     return f" With these routes, faster ones would save at most {saving}."
 
 
-def _link_reason(evaluation: Evaluation) -> list[Reason]:
+def _tied_link_reason(evaluation: Evaluation) -> list[Reason]:
     """Name the busiest link, if any, of a plan whose link time ties with its NIC time."""
     link = evaluation.metrics.get("busiest_link")
     if link is None:
@@ -228,9 +254,9 @@ def _busiest_hosts(instance: FlowSplitting) -> list[str]:
     if rates is None:
         return []
 
-    # With striped planes, the times are [plane, NIC], and a NIC waits for its slowest port.
+    # A NIC may have one port in each of several planes, and then waits for its slowest port.
     names = topology.host_names()
-    port_times = host_times(step.traffic, rates).reshape(-1, len(names))
+    port_times = host_times(step.traffic, rates).reshape(-1, len(names))  # [plane, NIC]
     times = port_times.max(axis=0)
     slowest = np.flatnonzero(times >= times.max() * (1 - COMBINATORIAL))
     return [names[int(host)] for host in slowest]
