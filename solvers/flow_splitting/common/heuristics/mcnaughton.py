@@ -32,7 +32,11 @@ def wrap_around(
     """Fill the bins of each group with its items, in order, splitting items where a bin is full.
 
     Items and bins must be sorted by group. The bins of a group must hold all its items, up to
-    rounding error.
+    rounding error. For example, two items of size 3 in three bins of capacity 2 give four pieces:
+
+        items   |0 0 0|1 1 1|
+        bins    |0 0|1 1|2 2|
+        pieces  |   | | |   |
 
     Returns
     -------
@@ -58,24 +62,19 @@ def wrap_around(
     group = np.concatenate([item_group, bin_group])
     end = np.concatenate([item_end, bin_end])
     order = np.lexsort((end, group))
-    group, end = group[order], end[order]
-    length = np.diff(end, prepend=0.0)
-    group_start = np.flatnonzero(np.diff(group, prepend=-1))
-    length[group_start] = end[group_start]
+    length = _interval_lengths(group[order], end[order])
 
-    # A piece belongs to the item and the bin that end next. The number of its item is therefore the
-    # count of item ends before the piece's own end, and likewise for its bin. Empty pieces may
-    # follow the very last item or bin, so the numbers are clipped.
-    is_item_end = order < len(item_end)
-    is_bin_end = ~is_item_end
-    item: IntArray = np.minimum(np.cumsum(is_item_end) - is_item_end, len(item_end) - 1)
-    bin_: IntArray = np.minimum(np.cumsum(is_bin_end) - is_bin_end, len(bin_end) - 1)
+    # A piece belongs to the item and the bin that end next.
+    ends_item = order < len(item_end)  # The items' ends came first in the concatenation.
+    ends_bin = ~ends_item
+    item = _owners(ends_item, len(item_end))
+    bin_ = _owners(ends_bin, len(bin_end))
 
-    # Drop negligible pieces. If that leaves a tiny item without any, the whole item goes into the
-    # bin in which it ends.
+    # Drop negligible pieces. An item that would lose all its pieces keeps its last, at full size.
     is_kept = length > NEGLIGIBLE * item_size[item]
-    has_no_piece = np.bincount(item[is_kept], minlength=len(item_size)) == 0
-    restored = np.flatnonzero(is_item_end)[has_no_piece]
+    is_item_lost = np.bincount(item[is_kept], minlength=len(item_size)) == 0
+    last_piece_by_item = np.flatnonzero(ends_item)
+    restored = last_piece_by_item[is_item_lost]
     is_kept[restored] = True
     length[restored] = item_size[item[restored]]
     item, bin_, length = item[is_kept], bin_[is_kept], length[is_kept]
@@ -85,18 +84,42 @@ def wrap_around(
     return item, bin_, length * scale[item]
 
 
+def _interval_lengths(group: IntArray, end: FloatArray) -> FloatArray:
+    """Return the distance of each end from the one before it; every group begins at 0."""
+    length = np.diff(end, prepend=0.0)
+    group_start = _first_of_groups(group)
+    length[group_start] = end[group_start]
+    return length
+
+
+def _owners(is_last_piece: NDArray[np.bool_], owner_count: int) -> IntArray:
+    """Return the item (or bin) of each piece, given which pieces are the last of theirs.
+
+    For example, [False, True, False, True] gives [0, 0, 1, 1]. Empty pieces may follow the very
+    last owner, and are given to it.
+    """
+    finished_owners = np.cumsum(is_last_piece) - is_last_piece
+    owner: IntArray = np.minimum(finished_owners, owner_count - 1)
+    return owner
+
+
 def _cumulative_sizes(group: IntArray, size: FloatArray) -> FloatArray:
     """Return the sum of sizes up to and including each entry within its group."""
     # Extended precision, because the sum of all earlier groups is subtracted again.
     running_sum = np.cumsum(size, dtype=np.longdouble)
-    group_start = np.flatnonzero(np.diff(group, prepend=-1))
+    group_start = _first_of_groups(group)
     group_length = np.diff(group_start, append=len(group))
     earlier_groups = np.concatenate([np.zeros(1, np.longdouble), running_sum])[group_start]
     return np.asarray(running_sum - np.repeat(earlier_groups, group_length), dtype=np.float64)
 
 
+def _first_of_groups(group: IntArray) -> IntArray:
+    """Return the position of the first entry of each group: [0, 2] for the groups [4, 4, 7]."""
+    return np.flatnonzero(np.diff(group, prepend=-1))
+
+
 def _last_of_groups(group: IntArray) -> IntArray:
-    """Return the position of the last entry of each group."""
+    """Return the position of the last entry of each group: [1, 2] for the groups [4, 4, 7]."""
     return np.flatnonzero(np.diff(group, append=-1))
 
 
@@ -136,11 +159,9 @@ def split_unit_flows(flows: int, capacity: FloatArray) -> tuple[IntArray, IntArr
         unassigned -= assigned
         flow_group += [group] * assigned
         if assigned:
-            # Leave out bins that this many flows do not need.
-            cumulative_capacity = np.cumsum(capacity[group_bins]) * _FIT_FACTOR
-            bins_needed = int(np.searchsorted(cumulative_capacity, assigned)) + 1
-            bins += group_bins[:bins_needed].tolist()
-            bin_group += [group] * min(bins_needed, len(group_bins))
+            used_bins = _first_bins_for(assigned, group_bins, capacity)
+            bins += used_bins.tolist()
+            bin_group += [group] * len(used_bins)
 
     flow, bin_, amount = wrap_around(
         np.array(flow_group, dtype=np.int64),
@@ -151,6 +172,13 @@ def split_unit_flows(flows: int, capacity: FloatArray) -> tuple[IntArray, IntArr
     return flow, np.array(bins, dtype=np.int64)[bin_], amount
 
 
+def _first_bins_for(flows: int, bins: IntArray, capacity: FloatArray) -> IntArray:
+    """Return as many of the `bins`, from the first, as are needed to hold the flows."""
+    cumulative_capacity = np.cumsum(capacity[bins]) * _FIT_FACTOR
+    last_needed = int(np.searchsorted(cumulative_capacity, flows))
+    return bins[: last_needed + 1]
+
+
 def _group_bins(flows: int, capacity: FloatArray) -> list[tuple[int, IntArray]]:
     """Partition the bins into the most groups that together hold `flows` flows.
 
@@ -158,28 +186,29 @@ def _group_bins(flows: int, capacity: FloatArray) -> list[tuple[int, IntArray]]:
     those that hold no flow last.
     """
     # Bins of equal capacity are of one kind, so a subset of the bins is a count for each kind.
-    _, first, kind, bins_per_kind = np.unique(
+    _, first_of_kind, kind, bins_per_kind = np.unique(
         np.round(capacity, 12), return_index=True, return_inverse=True, return_counts=True
     )
-    if np.prod(bins_per_kind + 1.0) > MAX_DP_STATES:
+    subset_count = np.prod(bins_per_kind + 1.0)
+    if subset_count > MAX_DP_STATES:  # Form a single group, the largest bins first.
         return [(flows, np.argsort(-capacity, kind="stable"))]
 
-    # fitting[c1, c2, ...] is the number of flows that fit into c1 bins of the first kind, c2 of the
-    # second, and so on.
+    # one_group_flows[c1, c2, ...] is the number of flows that fit into a group with c1 bins of the
+    # first kind, c2 of the second, and so on.
     possible_counts = [np.arange(count + 1) for count in bins_per_kind]
     subsets = np.stack(np.meshgrid(*possible_counts, indexing="ij"), -1)
-    fitting = np.floor(subsets @ capacity[first] * _FIT_FACTOR).astype(np.int64)
+    one_group_flows = np.floor(subsets @ capacity[first_of_kind] * _FIT_FACTOR).astype(np.int64)
 
     # The last entry is the set of all bins, which must hold all flows despite rounding errors.
-    fitting.flat[-1] = max(flows, fitting.flat[-1])
+    one_group_flows.flat[-1] = max(flows, one_group_flows.flat[-1])
 
-    unused_bins = [list(np.flatnonzero(kind == number)) for number in range(len(first))]
+    unused_bins = [list(np.flatnonzero(kind == number)) for number in range(len(first_of_kind))]
     groups = []
-    for subset in _most_groups(flows, fitting, bins_per_kind):
+    for subset in _most_groups(flows, one_group_flows, bins_per_kind):
         bins = []
         for bins_of_kind, count in zip(unused_bins, subset, strict=True):
             bins += [bins_of_kind.pop() for _ in range(count)]
-        groups.append((int(fitting[tuple(subset)]), np.array(bins[::-1], dtype=np.int64)))
+        groups.append((int(one_group_flows[tuple(subset)]), np.array(bins[::-1], dtype=np.int64)))
 
     def filling_order(group: tuple[int, IntArray]) -> tuple[bool, int]:
         max_flows, group_bins = group
@@ -188,23 +217,24 @@ def _group_bins(flows: int, capacity: FloatArray) -> list[tuple[int, IntArray]]:
     return sorted(groups, key=filling_order)
 
 
-def _most_groups(flows: int, fitting: IntArray, bins_per_kind: IntArray) -> list[IntArray]:
+def _most_groups(flows: int, one_group_flows: IntArray, bins_per_kind: IntArray) -> list[IntArray]:
     """Return how many bins of each kind form each group, for the most groups that hold all flows.
 
-    `fitting[S]` is the number of flows that the subset S of the bins holds as one group. Divided
-    into K groups, S holds at most
+    `one_group_flows[S]` is the number of flows that the subset S of the bins holds as one group.
+    Divided into K groups, S holds at most
 
-        max_flows_K[S] = max over non-empty G in S of max_flows_(K-1)[S - G] + fitting[G].
+        max_flows_K[S] = max over non-empty G in S of max_flows_(K-1)[S - G] + one_group_flows[G].
 
-    K is raised for as long as the set of all bins, the last entry, still holds all flows.
+    K is raised for as long as the set of all bins, the last entry, still holds all flows. For
+    example, four bins of capacity 1.5 hold 6 flows in two groups of two bins, but only 5 in three.
     """
-    fitting = fitting.copy()
-    fitting.flat[0] = _INFEASIBLE
+    one_group_flows = one_group_flows.copy()
+    one_group_flows.flat[0] = _INFEASIBLE  # The first entry is the empty set.
 
-    max_flows = fitting
+    max_flows = one_group_flows
     best_groups: list[NDArray[np.int64]] = []  # For K = 2, 3, ...: the best G of each subset.
     for _ in range(int(bins_per_kind.sum()) - 1):
-        max_flows, best_group = _add_group(max_flows, fitting)
+        max_flows, best_group = _add_group(max_flows, one_group_flows)
         if max_flows.flat[-1] < flows:
             break
         best_groups.append(best_group)
@@ -213,13 +243,15 @@ def _most_groups(flows: int, fitting: IntArray, bins_per_kind: IntArray) -> list
     groups = []
     remaining = bins_per_kind.copy()
     for best_group in reversed(best_groups):
-        group = np.array(np.unravel_index(best_group[tuple(remaining)], fitting.shape))
+        group = np.array(np.unravel_index(best_group[tuple(remaining)], one_group_flows.shape))
         groups.append(group)
         remaining = remaining - group
     return [*groups, remaining]
 
 
-def _add_group(max_flows: IntArray, fitting: IntArray) -> tuple[IntArray, NDArray[np.int64]]:
+def _add_group(
+    max_flows: IntArray, one_group_flows: IntArray
+) -> tuple[IntArray, NDArray[np.int64]]:
     """Return `max_flows` with one more group, and the flat index of that group, for each subset."""
     shape = max_flows.shape
     best = np.full(shape, 2 * _INFEASIBLE)
@@ -235,7 +267,7 @@ def _add_group(max_flows: IntArray, fitting: IntArray) -> tuple[IntArray, NDArra
             slice(None, size - count) for size, count in zip(shape, group, strict=True)
         )
 
-        candidate = max_flows[without_group] + fitting[group]
+        candidate = max_flows[without_group] + one_group_flows[group]
         is_better = candidate > best[with_group]
         best[with_group][is_better] = candidate[is_better]
         best_group[with_group][is_better] = index

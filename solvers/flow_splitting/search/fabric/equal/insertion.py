@@ -103,53 +103,63 @@ def insert_batch(
 
     Returns the new subflows, and for each entry of `flow` whether it was placed.
     """
-    up = residual.up[flows.source[flow]]  # Free capacity[flow, spine, lane].
+    # The arrays here have one row for each flow of the batch.
+    size = flows.size[flow]
+    up = residual.up[flows.source[flow]]  # Free capacity[row, spine, lane].
     down = residual.down[flows.target[flow]]
-    width = np.minimum(up[:, :, :, None], down[:, :, None, :])  # [flow, spine, up lane, down lane]
-    may_fit = _possible_subflow_counts(width.reshape(len(flow), -1), flows.size[flow])
-    path_count = may_fit.shape[1]
+    width = np.minimum(up[:, :, :, None], down[:, :, None, :])  # [row, spine, up lane, down lane]
 
+    # is_untried[row, k - 1] marks the numbers of subflows k that may fit and are yet to be tried.
+    is_untried = _possible_subflow_counts(width.reshape(len(flow), -1), size)
     is_placed = np.zeros(len(flow), dtype=bool)
     placed = []
-    while may_fit.any():
-        # may_fit[flow, k - 1] marks the numbers of subflows k that are still to be tried. Try the
-        # smallest, on all flows for which it may work.
-        count = int(may_fit.any(axis=0).argmax()) + 1
-        trying = np.flatnonzero(may_fit[:, count - 1])
-        may_fit[trying, count - 1] = False
+    while is_untried.any():
+        # Try the smallest such k, on all rows that have it.
+        k = int(is_untried.any(axis=0).argmax()) + 1
+        tried_rows = np.flatnonzero(is_untried[:, k - 1])
+        is_untried[tried_rows, k - 1] = False
 
-        size = flows.size[flow[trying]] / count
-        is_usable = _compatible_paths(up[trying], down[trying], size)
-        has_enough_paths = is_usable.sum(axis=(1, 2, 3)) >= count
-        fitting = trying[has_enough_paths]
+        subflow_size = size / k
+        is_usable = _compatible_paths(up[tried_rows], down[tried_rows], subflow_size[tried_rows])
+        has_k_paths = is_usable.sum(axis=(1, 2, 3)) >= k
+        rows = tried_rows[has_k_paths]
 
-        # Each flow that fits takes its `count` usable paths with the lowest score. Scores have the
-        # axes of `width`: best fit scores the free capacity of both links together.
+        # Each of these rows takes its k usable paths with the lowest score.
         if best_fit:
-            score = up[fitting][:, :, :, None] + down[fitting][:, :, None, :]
+            score = up[rows][:, :, :, None] + down[rows][:, :, None, :]  # The fullest links.
         else:
-            score = -width[fitting]
-        score = np.where(is_usable[has_enough_paths], score, np.inf)
-        ranked = np.argpartition(score.reshape(len(fitting), path_count), count - 1, axis=1)
-        # The first `count` columns of `ranked` are flat indices of [spine, up lane, down lane].
-        spine, up_lane, down_lane = np.unravel_index(ranked[:, :count].ravel(), width.shape[1:])
+            score = -width[rows]  # The widest paths.
+        spine, up_lane, down_lane = _lowest_paths(score, is_usable[has_k_paths], k)
 
-        owner = np.repeat(flow[fitting], count)
-        subflow_size = np.repeat(size[has_enough_paths], count)
-        placed.append(on_paths(residual.fabric, owner, spine, subflow_size, up_lane, down_lane))
-        is_placed[fitting] = True
-        may_fit[fitting] = False
+        owners = np.repeat(flow[rows], k)
+        sizes = np.repeat(subflow_size[rows], k)
+        placed.append(on_paths(residual.fabric, owners, spine, sizes, up_lane, down_lane))
+        is_placed[rows] = True
+        is_untried[rows] = False
 
     subflows = concatenate_by_flow(placed) if placed else no_subflows()
     reserve(flows, subflows, residual)
     return subflows, is_placed
 
 
+def _lowest_paths(score: FloatArray, is_usable: NDArray[np.bool_], k: int) -> tuple[IntArray, ...]:
+    """Return the spines, up lanes and down lanes of each flow's k lowest-scoring usable paths.
+
+    Both arrays are [flow, spine, up lane, down lane]. The results list the paths flow by flow.
+    """
+    flow_count, spines, up_lanes, down_lanes = score.shape
+    usable_score = np.where(is_usable, score, np.inf)
+    score_by_path = usable_score.reshape(flow_count, spines * up_lanes * down_lanes)
+    lowest = np.argpartition(score_by_path, k - 1, axis=1)[:, :k]
+    return np.unravel_index(lowest.ravel(), (spines, up_lanes, down_lanes))
+
+
 def _possible_subflow_counts(width: FloatArray, size: FloatArray) -> NDArray[np.bool_]:
     """Return by [flow, k - 1] whether the k-th largest width[flow, path] is at least size / k.
 
     That is necessary for k equal subflows, and also sufficient if no paths share a link. Only k = 1
-    is marked for a flow that fits unsplit.
+    is marked for a flow that fits unsplit. For example, a flow of size 6 on paths of the widths 5,
+    2 and 2 fits only as three subflows.
     """
     may_fit = np.zeros(width.shape, dtype=bool)
     may_fit[:, 0] = width.max(axis=1) >= size
@@ -171,13 +181,20 @@ def _compatible_paths(up: FloatArray, down: FloatArray, size: FloatArray) -> NDA
         is_wide: NDArray[np.bool_] = width >= size[:, None, None, None]
         return is_wide
 
-    # A link's slots are the number of subflows that it can hold. At every spine, each uplink in
-    # turn spends its slots on different downlinks, those with the most slots left. This greedy rule
-    # (from the proof of the Gale-Ryser theorem) marks as many paths as possible.
     up_slots = np.floor(up / size[:, None, None])
     down_slots = np.floor(down / size[:, None, None])
-    is_chosen = np.zeros((*up.shape, down.shape[2]), dtype=bool)
-    for lane in range(up.shape[2]):
+    return _pair_lanes(up_slots, down_slots)
+
+
+def _pair_lanes(up_slots: FloatArray, down_slots: FloatArray) -> NDArray[np.bool_]:
+    """Mark as many paths[flow, spine, up lane, down lane] as the links have slots for.
+
+    A link's slots[flow, spine, lane] are the number of subflows that it can hold. At every spine,
+    each uplink in turn spends its slots on different downlinks, those with the most slots left.
+    This greedy rule is that of the proof of the Gale-Ryser theorem.
+    """
+    is_chosen = np.zeros((*up_slots.shape, down_slots.shape[2]), dtype=bool)
+    for lane in range(up_slots.shape[2]):
         # Sorting twice gives each downlink its rank, which is 0 for the one that can hold most.
         down_rank = np.argsort(np.argsort(-down_slots, axis=2, kind="stable"), axis=2)
         is_matched = (down_slots >= 1) & (down_rank < up_slots[:, :, lane, None])
@@ -189,13 +206,13 @@ def _compatible_paths(up: FloatArray, down: FloatArray, size: FloatArray) -> NDA
 def reserve(flows: Flows, subflows: Routed, residual: ResidualCapacity) -> None:
     """Subtract the subflows from the free capacity of their links."""
     uplink, downlink = link_slots(residual.fabric, subflows.route)
-    for free_capacity, leaf, link in (
+    for free_capacity, leaf_of_flow, link in (
         (residual.up, flows.source, uplink),
         (residual.down, flows.target, downlink),
     ):
         # Among the links of one leaf, a link has the number spine * lanes + lane.
         spine, lane = np.divmod(link, residual.fabric.lanes)
-        np.subtract.at(free_capacity, (leaf[subflows.flow], spine, lane), subflows.size)
+        np.subtract.at(free_capacity, (leaf_of_flow[subflows.flow], spine, lane), subflows.size)
 
 
 def release(flows: Flows, subflows: Routed, residual: ResidualCapacity) -> None:
