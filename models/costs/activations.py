@@ -255,18 +255,18 @@ def _copies_per_norm(copies: Counter[str], widths: Widths) -> float:
 
 
 def _with_autocast_inputs(widths: Widths, whole: Kept) -> Kept:
-    """Return `whole` if all matrices are trained, and each saves its own copy of a norm's output.
+    """Return `whole` with one copy of a norm's output for each matrix that reads it.
 
     For example, separate query, key and value matrices save three copies.
     """
     copies = Counter(matrix.source for matrix in widths.projections if matrix.targets)
-    # Matrices without `targets` are trained too, so each output is saved at least once.
+    # The count omits matrices that have no `targets`, but each output is saved at least once.
     copies_per_norm = max(_copies_per_norm(copies, widths), 1)
     return whole._replace(norm_outputs=copies_per_norm * whole.norm_outputs)
 
 
 def _with_adapter_inputs(setting: Setting, widths: Widths, whole: Kept, input_bytes: int) -> Kept:
-    """Return `whole` if only LoRA adapters are trained, so that only they save their inputs."""
+    """Return `whole` corrected for LoRA, in which only the adapters save their inputs."""
     layout = setting.layout
     adapter = layout.recipe.adapter
     assert adapter is not None

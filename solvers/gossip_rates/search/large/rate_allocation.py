@@ -30,7 +30,7 @@ MIN_DUAL_SHARE = 1e-4
 MIN_CALL_SHARE = 1e-3
 """Minimum share of an edge's calls that an end makes: from zero it could never rise."""
 _UNBUDGETED_COST = 1e-4
-"""Total dual cost that m edges would have at their maximum rates, if they were in no budget."""
+"""Scale of the small dual cost that is given to an edge which is in no budget."""
 _MIN_LOAD = 1e-4
 """Lower limit on a load by which rates are divided."""
 _LOAD_TOLERANCE = 1e-12
@@ -170,7 +170,7 @@ class RateAllocator:
             if abs(load - 1).max() < _LOAD_TOLERANCE:
                 break
 
-            # A budget that is never full would otherwise drive its dual to zero.
+            # The dual has a lower limit, since a budget that is never full would drive it to zero.
             energy_by_row = self._membership @ (current * current / rate)
             self._dual = np.maximum(self._dual * load * load, MIN_DUAL_SHARE * energy_by_row)
         return self.rescale(rate)
@@ -217,10 +217,7 @@ class RateAllocator:
         if view.total is not None:
             total_dual = float(self._dual[self._total_row]) / view.total
 
-        has_node_budgets = not (
-            view.concurrency is None and view.clock is None and view.nic_time is None
-        )
-        if not has_node_budgets:
+        if view.concurrency is None and view.clock is None and view.nic_time is None:
             return self._duals_of_total_alone(coefficient, total_dual)
 
         # The total cost and the NICs keep their current duals.
@@ -237,7 +234,7 @@ class RateAllocator:
             clock_duals = self._clock_duals(uncovered, view.clock)
             uncovered = uncovered - clock_duals[view.ends].min(axis=1)
 
-        # A unit of rate occupies both ends for `duration`, so these cover (y_i + y_j) * duration.
+        # A unit of rate occupies both ends for `duration`, and so costs (y_i + y_j) * duration.
         concurrency_duals = np.zeros(0)
         if view.concurrency is not None:
             concurrency_duals = self._concurrency_duals(uncovered / view.duration, view.concurrency)

@@ -108,6 +108,7 @@ class _RandomMoves:
 
     def swap_devices(self, arrangements: IntArray, rng: np.random.Generator) -> IntArray:
         """Swap a device of the grid with any device, which may be a spare one."""
+        # Every move begins by drawing two grid positions; this one uses only the first.
         in_grid, _ = rng.integers(self.size, size=(2, len(arrangements), 1))
         anywhere = rng.integers(len(self.positions), size=in_grid.shape)
 

@@ -9,7 +9,8 @@ Each round of `search_labels` prepends one stage to all labels. It then drops th
 label dominates, and those whose lower bound reaches the cutoff. The bounds come from
 `PrefixBounds`, which estimates the stages that must still precede a suffix, its *prefix*.
 
-The arguments of `effort.spend` are tuning values that estimate microseconds.
+One search covers a *family*: fixed parallelism degrees, with any number of stages. The arguments of
+`effort.spend` are tuning values that estimate microseconds.
 """
 
 import functools
@@ -40,7 +41,7 @@ from planner.models.heterogeneous_training.view import Configuration
 _BATCH_SIZE = 4_096
 """The number of labels that are processed at once."""
 _DOMINANCE_TESTS = 3
-"""Each label is tested for dominance against this many of the best labels with the same state."""
+"""Each label is tested for dominance against this many of the best comparable labels."""
 _MAX_PIPELINES = 4
 """The number of best pipelines that a search returns."""
 
@@ -88,10 +89,7 @@ class _Labels(NamedTuple):
 
 
 def bounds_factory(pools: Pools) -> Callable[[Configuration, list[int], Effort], PrefixBounds]:
-    """Return a function that builds the bounds of a family, given its DP degrees and an effort.
-
-    A *family* is what one search covers: fixed parallelism degrees, with any number of stages.
-    """
+    """Return a function that builds the bounds of a family, given its DP degrees and an effort."""
     if pools.view.sailor_fits:
         return functools.partial(SailorBounds, SailorTransfers(pools))
     return functools.partial(ScheduleBounds, PoolTransfers(pools))
@@ -264,7 +262,7 @@ def _quick_bound(prefixes: PrefixBounds, labels: _Labels, prefix_seconds: FloatA
 
 
 def _undominated(prefixes: PrefixBounds, labels: _Labels) -> IntArray:
-    """Return the rows of the labels that the best few with the same state do not dominate."""
+    """Return the rows of the labels that the best few of their group do not dominate."""
     times = labels.times
     rows, group = _group_by_state(prefixes, labels)
 
