@@ -1,9 +1,11 @@
 """The hosts and servers of a collective's ranks, and NCCL's rings or trees over them.
 
-A host is one NIC, also called a port of its server. An NVLink domain counts as a single server. On
-servers with k NICs, NCCL runs k copies (channels) of a ring or tree, each with 1/k of the bytes and
-its own NIC in every server, and it keeps traffic within a server off the fabric. A collective's
-field `per_nic` selects this behaviour. Rail k connects the k-th NIC of every server.
+A *server* has one or more NICs, and each NIC is a *host* (or *port*) of the network. An NVLink
+domain counts as a single server.
+
+On servers with k NICs, NCCL runs k copies (*channels*) of a ring or tree, each with 1/k of the
+bytes and its own NIC in every server. It also keeps traffic within a server off the fabric. A
+collective's field `per_nic` selects both behaviours.
 """
 
 from collections.abc import Iterator
@@ -55,11 +57,11 @@ def rank_ports(collective: Collective, topology: LeafSpine | Graph) -> list[IntA
     rank_of_host[hosts] = np.arange(len(hosts))
 
     servers = []
-    for ports in domain_ports(topology):
-        used_ports = ports[rank_of_host[ports] >= 0]
-        if len(used_ports):
-            servers.append(used_ports)
-    return sorted(servers, key=lambda ports: rank_of_host[ports].min())
+    for server_hosts in domain_ports(topology):
+        used_hosts = server_hosts[rank_of_host[server_hosts] >= 0]
+        if len(used_hosts):
+            servers.append(used_hosts)
+    return sorted(servers, key=lambda used_hosts: rank_of_host[used_hosts].min())
 
 
 def channel_ports(servers: list[IntArray], topology: LeafSpine | Graph) -> IntArray:
@@ -68,40 +70,47 @@ def channel_ports(servers: list[IntArray], topology: LeafSpine | Graph) -> IntAr
     NCCL takes the least number of channels that any node has (`initTransportsRank`, init.cc).
     """
     if isinstance(topology, LeafSpine) and topology.spines == 0:
-        # Without spines, a channel stays on one leaf, on which every server needs a port.
+        # Without spines, a channel stays on one leaf, on which every server needs a host.
         leaf = host_leaves(topology)
-        common_leaves = list(set.intersection(*(set(leaf[ports]) for ports in servers)))
+        common_leaves = list(set.intersection(*(set(leaf[hosts]) for hosts in servers)))
         if common_leaves:
-            servers = [ports[np.isin(leaf[ports], common_leaves)] for ports in servers]
+            servers = [hosts[np.isin(leaf[hosts], common_leaves)] for hosts in servers]
 
     channels = min(map(len, servers))
-    return np.array([ports[:channels] for ports in servers])
+    return np.array([hosts[:channels] for hosts in servers])
 
 
 def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Collective:
     """Return a valid collective with `per_nic` set, if it is unset and changes the traffic."""
-    if collective.per_nic is not None:
+    if collective.per_nic is not None or not _per_nic_matters(collective, topology):
         return collective
+    if not _asks_for_single_channel(collective):
+        return collective.model_copy(update={"per_nic": True})
 
-    # If each server uses a single NIC, there is one channel and no traffic within a server.
+    # Once the instance is stored, a written `stride: 1` looks like the default. The request for a
+    # single channel must then be recorded in `per_nic`.
+    if collective.stride == 1:
+        return collective.model_copy(update={"per_nic": False})
+    return collective
+
+
+def _per_nic_matters(collective: Collective, topology: LeafSpine | Graph) -> bool:
+    """Return whether `per_nic` would add channels, or take traffic off the fabric."""
     servers = rank_ports(collective, topology)
     if max(map(len, servers)) == 1:
-        return collective
+        return False  # With one NIC per server, it can do neither.
 
-    # Rails already keep the traffic within a server off the fabric, so with them `per_nic` only
-    # adds the channels of a ring or tree between servers.
-    has_channels = collective.algorithm in ONCE_PER_NIC
-    if topology.rails is not None and (len(servers) == 1 or not has_channels):
-        return collective
+    adds_channels = len(servers) > 1 and collective.algorithm in ONCE_PER_NIC
 
-    # A user who writes `stride` asks for a single ring or tree, so `per_nic` is not switched on.
-    # A stored instance cannot tell a written `stride: 1` from the default, so in that case the
-    # request is recorded as `per_nic: false`.
-    if has_channels and "stride" in collective.model_fields_set:
-        if collective.stride == 1:
-            return collective.model_copy(update={"per_nic": False})
-        return collective
-    return collective.model_copy(update={"per_nic": True})
+    # A fabric with rails (rail k connects the k-th NIC of every server) never carries the traffic
+    # within a server, with or without `per_nic`.
+    removes_local_traffic = topology.rails is None
+    return adds_channels or removes_local_traffic
+
+
+def _asks_for_single_channel(collective: Collective) -> bool:
+    """Return whether the user has written a `stride`, which selects one ring or tree."""
+    return collective.algorithm in ONCE_PER_NIC and "stride" in collective.model_fields_set
 
 
 def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterator[str]:
@@ -129,13 +138,16 @@ def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterat
             f"`{topology.host_names()[int(smallest[0])]}` has the fewest; `ranks` can leave it out."
         )
 
-    # A fabric that is wired in rails, but not declared so, misses NCCL's relaying over NVLink.
-    if collective.algorithm != "direct" or isinstance(topology, Graph) or topology.rails:
-        return
-    leaves = set(host_leaves(topology)[largest])
-    has_leaf_per_nic = len(largest) > 1 and len(leaves) == len(largest)
-    if has_leaf_per_nic:
+    if collective.algorithm == "direct" and _has_undeclared_rails(topology, largest):
         yield (
             "Messages change rails on the fabric. With NVLink, NCCL's PXN does that within the "
             f"server: set `topology.rails: {{count: {len(largest)}}}`."
         )
+
+
+def _has_undeclared_rails(topology: LeafSpine | Graph, server_hosts: IntArray) -> bool:
+    """Return whether each NIC of a server has its own leaf, although `rails` is not given."""
+    if isinstance(topology, Graph) or topology.rails:
+        return False
+    leaves = set(host_leaves(topology)[server_hosts])
+    return len(server_hosts) > 1 and len(leaves) == len(server_hosts)

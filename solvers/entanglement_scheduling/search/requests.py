@@ -50,70 +50,106 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
         return even_answer(network)
 
     answer = even_answer(network)
-    best_grants = -1.0
-    by_load = _by_load(traffic, network.minimum, int(network.even.communication.sum()))
+    even = network.even.communication
     with suppress(StoppedError):
-        for start in (by_load, network.even.communication):
-            for memories, grants in _ascent(traffic, start, network.minimum, run):
-                # An ascent only improves, so this test can only stop at the even allocation.
-                # If that does not beat the first ascent's result, no second ascent is made.
-                if grants <= best_grants:
-                    break
-                best_grants = grants
-                answer = Answer(plan=AllocationPlan(routers=network.names, memories=memories))
-                run.report("exchange", answer=answer, objective=float(per_hour(grants)))
+        for memories, grants in _improvements(traffic, network.minimum, even, run):
+            answer = Answer(plan=AllocationPlan(routers=network.names, memories=memories))
+            run.report("exchange", answer=answer, objective=float(per_hour(grants)))
         return answer
     return Answer(plan=answer.plan, stopped_by=run.stopping(), deterministic=False)
 
 
+def _improvements(
+    traffic: Traffic, minimum: IntArray, even: IntArray, run: Run
+) -> Iterator[tuple[IntArray, float]]:
+    """Yield ever better allocations, each with its grants per second."""
+    by_load = _by_load(traffic, minimum, budget=int(even.sum()))
+
+    best_grants = -1.0
+    for start in (by_load, even):
+        for memories, grants in _ascent(traffic, start, minimum, run):
+            if grants <= best_grants:
+                return  # The even start is no better than the result of the first ascent.
+            best_grants = grants
+            yield memories, grants
+
+
 def _by_load(traffic: Traffic, minimum: IntArray, budget: int) -> IntArray:
-    """Return an allocation by load, in which as many callers as possible can be served at all."""
-    # `apportion(start, total, load)` adds to `start` until it sums to `total`, one at a time to the
-    # router with the highest load per memory. With `ample` memories, a router hardly ever refuses.
+    """Return an allocation by load, in which as many callers as possible can be served at all.
+
+    `apportion(start, total, load)` adds to `start` until it sums to `total`, each time to the
+    router with the highest load per memory.
+    """
+    # With `ample` memories, a router hardly ever refuses a request.
     ample = np.maximum(minimum, traffic.ample)
     if ample.sum() <= budget:
         return apportion(ample, budget, traffic.ample.astype(float))
 
-    # These are the memories (streams, n) with which each stream's smallest request fits.
+    # The streams' needs come first, since the ascent cannot repair a route that lacks memories at
+    # two routers: no single transfer gains anything.
+    needs = _stream_needs(traffic)
+    base = _cover_needs(needs, traffic.offered, minimum, budget)
+
+    # The rest goes to the routers of the covered streams, or else of those that lack the least.
+    shortfall = _shortfall(needs, base)
+    is_best_covered = shortfall == shortfall.min()
+    is_useful_router = needs[is_best_covered].any(axis=0)
+    load = np.where(is_useful_router, traffic.load, 0.0)
+    return _apportion_in_units(base, budget, load, _size_unit(traffic))
+
+
+def _stream_needs(traffic: Traffic) -> IntArray:
+    """Return the memories (streams, n) without which each stream cannot be served.
+
+    A stream of Poisson requests needs the memories of its own smallest request. Any other caller
+    retries until it succeeds, and so gets stuck on an impossible request. Each of its streams
+    therefore needs enough memories for all of them.
+    """
     own_needs = traffic.use * traffic.smallest
 
-    # A caller either sends Poisson requests, or has no arrival rate and retries until it succeeds.
-    # One that retries gets stuck on an impossible request, so its streams are served only if all of
-    # them fit. The streams of a caller are consecutive, and begin at its entry of `traffic.first`.
-    is_poisson = traffic.arrivals[:, None] != 0
+    # The streams of a caller are consecutive, and begin at its entry of `traffic.first`.
     needs_by_caller = np.maximum.reduceat(own_needs, traffic.first)  # (callers, n)
-    needs = np.where(is_poisson, own_needs, needs_by_caller[traffic.caller])
+    is_poisson = traffic.arrivals[:, None] != 0
+    return np.where(is_poisson, own_needs, needs_by_caller[traffic.caller])
 
-    # Cover these needs first, since a route that lacks memories at two routers gains nothing from
-    # any single move. If the budget cannot cover all, take the cheapest per offered request.
-    base = minimum
-    covers_all = np.maximum(minimum, needs.max(axis=0))
+
+def _shortfall(needs: IntArray, memories: IntArray) -> IntArray:
+    """Return for each stream how many memories it lacks, over all routers."""
+    return np.asarray((needs - memories).clip(0).sum(axis=1))
+
+
+def _cover_needs(needs: IntArray, offered: FloatArray, minimum: IntArray, budget: int) -> IntArray:
+    """Return memories that cover the needs of all streams, or of as many as the budget allows.
+
+    In the latter case, streams are taken greedily by their shortfall per `offered` request.
+    """
+    covers_all: IntArray = np.maximum(minimum, needs.max(axis=0))
     if covers_all.sum() <= budget:
-        base = covers_all
+        return covers_all
+
+    memories = minimum
     while True:
-        shortfall = (needs - base).clip(0).sum(axis=1)
-        affordable = np.flatnonzero((shortfall > 0) & (shortfall <= budget - base.sum()))
+        shortfall = _shortfall(needs, memories)
+        affordable = np.flatnonzero((shortfall > 0) & (shortfall <= budget - memories.sum()))
         if not len(affordable):
-            break
-        cheapest = affordable[np.argmin((shortfall / traffic.offered)[affordable])]
-        base = np.maximum(base, needs[cheapest])
+            return memories
+        cheapest = affordable[np.argmin((shortfall / offered)[affordable])]
+        memories = np.maximum(memories, needs[cheapest])
 
-    # The rest goes by load to the routers of the covered streams, whose final shortfall is 0. If no
-    # stream could be covered, it goes to the routers of those that lack the fewest memories.
-    is_best_covered = shortfall == shortfall.min()  # (streams,)
-    is_useful = needs[is_best_covered].any(axis=0)  # (n,)
-    load = np.where(is_useful, traffic.load, 0.0)
 
-    # Requests take memories only in multiples of the sizes' greatest common divisor, so the rest is
-    # handed out in units of that many memories.
-    unit = np.gcd.reduce(traffic.sizes)
+def _size_unit(traffic: Traffic) -> int:
+    """Return the greatest common divisor of the sizes; requests take only multiples of it."""
+    return int(np.gcd.reduce(traffic.sizes))
+
+
+def _apportion_in_units(base: IntArray, budget: int, load: FloatArray, unit: int) -> IntArray:
+    """Add the rest of the budget to `base` by load, `unit` memories at a time."""
     base_units = -(-base // unit)  # Rounded up.
     spare_units = (budget - base.sum()) // unit
     added_units = apportion(base_units, base_units.sum() + spare_units, load) - base_units
-    in_whole_units = base + unit * added_units
 
-    # Less than one unit is left of the budget, and is handed out in single memories.
-    return apportion(in_whole_units, budget, load)
+    # Less than one unit is then left of the budget, and is handed out in single memories.
+    return apportion(base + unit * added_units, budget, load)
 
 
 def _ascent(
@@ -122,7 +158,10 @@ def _ascent(
     """Yield an allocation and its successive improvements, each with its grants per second."""
 
     def estimate_grants(warm_start: FloatArray, trials: IntArray) -> FloatArray:
-        """Return each trial's grants per second; -inf if a router is below its minimum."""
+        """Return each trial's grants per second; -inf if a router is below its minimum.
+
+        `warm_start` is the first guess of the fixed point.
+        """
         grants = np.full(len(trials), -np.inf)
         allowed = np.flatnonzero((trials >= minimum).all(axis=1))
         chunk_size = 1 + CHUNK // traffic.work_size
@@ -136,54 +175,63 @@ def _ascent(
     state = equilibrium(traffic, memories[None])
     yield memories, state.grants.sum()
 
-    # The steps are the sizes' common divisor times falling powers of two.
-    unit = np.gcd.reduce(traffic.sizes)
-    max_step = max(memories.mean() / FIRST_STEP_DIVISOR, traffic.sizes[0], 2 * unit)
-    doublings = int(np.log2(max_step / unit))
-    for step in unit * 2 ** np.arange(doublings, -1, -1):
-        # No allocation grants more than is offered.
-        while (target := state.grants.sum() * (1 + TOLERANCE)) < traffic.offered.sum():
+    for step in _steps(traffic, memories):
+        while True:
+            grants_to_beat = state.grants.sum() * (1 + TOLERANCE)
+            can_improve = grants_to_beat < traffic.offered.sum()
+            if not can_improve:
+                break
+
             estimate = partial(estimate_grants, state.log_fit)
             trials = memories + np.array(list(_moves(memories, step, estimate)))
             best = trials[estimate(trials).argmax()]
 
             # Confirm the gain at full accuracy.
             best_state = equilibrium(traffic, best[None])
-            if best_state.grants.sum() <= target:
+            if best_state.grants.sum() <= grants_to_beat:
                 break
             memories, state = best, best_state
             yield memories, state.grants.sum()
+
+
+def _steps(traffic: Traffic, memories: IntArray) -> IntArray:
+    """Return the sizes of a transfer, halving down to the unit: [12, 6, 3] for a unit of 3."""
+    unit = _size_unit(traffic)
+    smallest_request = traffic.sizes[0]
+    max_step = max(memories.mean() / FIRST_STEP_DIVISOR, smallest_request, 2 * unit)
+    doublings = int(np.log2(max_step / unit))
+    return np.asarray(unit * 2 ** np.arange(doublings, -1, -1))
 
 
 def _moves(
     memories: IntArray, step: int, estimate: Callable[[IntArray], FloatArray]
 ) -> Iterator[IntArray]:
     """Yield changes of the allocation, (n,), each of which keeps the total of memories."""
-    # Router v is represented by row v of `one_step`, which adds one step to it. A move is then a
-    # difference of rows: [0, 0, 4] - [4, 0, 0] moves four memories from router 0 to router 2.
-    one_step = step * np.eye(len(memories), dtype=np.int64)
+    one_step = step * np.eye(len(memories), dtype=np.int64)  # Row v adds a step to router v.
 
     # Estimate the grants if each router alone had one step less, or one step more. The best donor
     # is the router that misses a step least, and the best receiver gains most from one.
     grants = estimate(memories + np.concatenate([-one_step, one_step]))
     grants_with_less, grants_with_more = grants.reshape(2, -1)
-    donors = one_step[np.argsort(-grants_with_less, kind="stable")]
-    receivers = one_step[np.argsort(-grants_with_more, kind="stable")]
+    donors = np.argsort(-grants_with_less, kind="stable")
+    receivers = np.argsort(-grants_with_more, kind="stable")
 
     yield np.zeros_like(memories)
     for donor, receiver in itertools.product(donors[:SHORTLIST], receivers[:SHORTLIST]):
-        yield receiver - donor
+        yield one_step[receiver] - one_step[donor]
 
     # Pair the k-th best donor with the k-th best receiver, and make the first 2, 3, ... of these
     # transfers at once. That keeps the number of rounds small in a large network.
-    yield from (receivers - donors).cumsum(axis=0)[1 : len(memories) // 2]
+    transfers = one_step[receivers] - one_step[donors]
+    yield from transfers.cumsum(axis=0)[1 : len(memories) // 2]
 
-    # A swap needs two memories where an end needs one, so each of the largest routers also takes
-    # a step from two donors, or gives one to two receivers.
-    for router in one_step[np.argsort(-memories, kind="stable")[:SHORTLIST]]:
-        # With the sign 1 the router takes from its partners, and with -1 it gives to them.
-        for sign, ranked in ((1, donors), (-1, receivers)):
-            is_other_router = ranked @ router == 0  # The rows of different routers are orthogonal.
-            partners = ranked[is_other_router][:2]
-            take_from_partners = len(partners) * router - partners.sum(axis=0)
-            yield sign * take_from_partners
+    def take_from_two(router: int, ranked: IntArray) -> IntArray:
+        """Return the move that gives `router` a step from each of the first two other routers."""
+        partners = ranked[ranked != router][:2]
+        return np.asarray(len(partners) * one_step[router] - one_step[partners].sum(axis=0))
+
+    # A request holds twice as many memories within its route as at an end. So each of the largest
+    # routers also takes a step from two donors, or gives one to two receivers.
+    for router in np.argsort(-memories, kind="stable")[:SHORTLIST]:
+        yield take_from_two(router, donors)
+        yield -take_from_two(router, receivers)

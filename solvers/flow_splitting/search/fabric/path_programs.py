@@ -9,18 +9,16 @@ The delay is the relative excess of a link e over T. `generate_columns` solves t
 `optimise_sizes` solves it on given paths, and `solve_path_milp` adds a binary per flow and path,
 to count subflows or to keep flows unsplit.
 
-A route is the number of one of a flow's paths, from 0 to `routes.count` - 1. A list of paths has
-the type `Routed`, which holds a flow, a route and a size for each entry. A path has one link in
-each tier, which is a layer of links in one direction, such as all uplinks of the leaves. The links
-of a list of paths are therefore an array [tier, path].
+A list of paths has the type `Routed`. For each entry it holds a flow, a size, and a *route*, which
+is the number of the path among those of its flow.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.models.flow_splitting.evaluation.budgets import budgets
 from planner.models.flow_splitting.network.routes import Routed, Routes
@@ -41,6 +39,10 @@ MOVE_COST = 1e-4
 """Cost of moving traffic, relative to that of an overload."""
 MIN_SHARE = 1e-9
 """Shares below this are rounding errors of the solver."""
+NEGLIGIBLE_REMAINDER = 1e-12
+"""Share of a path's amount below which the unfilled part is rounding error."""
+MIN_TARGET_RATIO = 1 + 1e-11
+"""A bound replaces the target time only if it is greater by more than this factor."""
 TIE_BREAK = 1e-10
 """Weight of the terms that decide between equally short paths; link lengths are at most 1."""
 SOLVER_OPTIONS = {f"{kind}_feasibility_tolerance": 1e-9 for kind in ("primal", "dual", "mip")}
@@ -52,7 +54,7 @@ class LpResult(NamedTuple):
     subflows: Routed | None
     """The final solution."""
     length: FloatArray | None
-    """Link lengths that prove a better bound, without the placeholder links of `Routes`."""
+    """The lengths of the fabric's links that prove a better bound."""
 
 
 class _Entries(NamedTuple):
@@ -63,17 +65,6 @@ class _Entries(NamedTuple):
     coefficient: Any
 
 
-class _MasterSolution(NamedTuple):
-    """An optimal solution of the restricted master LP."""
-
-    amounts: Routed
-    """The traffic of the commodities on their paths."""
-    links: IntArray
-    """The links that have a capacity row."""
-    duals: FloatArray
-    """The non-negative dual variable of each of those rows."""
-
-
 class _SparseProgram:
     """A sparse linear program with non-negative variables, built from blocks of rows."""
 
@@ -82,14 +73,16 @@ class _SparseProgram:
         self.row_lower = np.zeros(0)
         self.row_upper = np.zeros(0)
 
-    def add(self, upper: Any, *terms: _Entries, equal: bool = False) -> None:
-        """Add the rows sum of `terms` <= `upper`, or = `upper`; terms number these rows from 0."""
+    def add(self, upper: Any, *terms: _Entries, equal: bool | BoolArray = False) -> None:
+        """Add the rows sum of `terms` <= `upper`, which are equations where `equal` is true.
+
+        The terms number these rows from 0.
+        """
         for row, column, coefficient in terms:
             entries = np.broadcast_arrays(row + len(self.row_upper), column, coefficient)
             self.entries.append(tuple(array.ravel() for array in entries))
 
-        lower = upper if equal else upper - np.inf  # Minus infinity, in the shape of `upper`.
-        self.row_lower = np.append(self.row_lower, lower)
+        self.row_lower = np.append(self.row_lower, np.where(equal, upper, -np.inf))
         self.row_upper = np.append(self.row_upper, upper)
 
     def solve(
@@ -109,7 +102,11 @@ class _SparseProgram:
 
 
 def _capacity_entries(routes: Routes, paths: Routed, time: float) -> tuple[IntArray, _Entries]:
-    """Return the links that the paths use, and size / (rate * time)[tier, path] in their rows."""
+    """Return the links that the paths use, and the entries size / (rate * time) of their rows.
+
+    A path has one link in each *tier*, which is a layer of links in one direction, such as all
+    uplinks of the leaves. The entries are therefore arrays [tier, path].
+    """
     links = routes.links(paths.flow, paths.route)
     used_links, row = np.unique(links, return_inverse=True)
     utilisation = paths.size / (routes.rate[links] * time)
@@ -122,97 +119,196 @@ def _add_demand_rows(program: _SparseProgram, paths: Routed) -> None:
     program.add(np.ones(len(flows)), _Entries(row, np.arange(len(paths.flow)), 1.0), equal=True)
 
 
+def _utilisation(routes: Routes, subflows: Routed, time: float) -> FloatArray:
+    """Return load / (rate * time) of each link. It fits up to `FIT_FACTOR`, just above 1."""
+    return routes.times(routes.loads(subflows)) / time
+
+
 def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) -> Iterator[LpResult]:
     """Split the flows freely so that they finish by `time`, or else as early as possible.
 
-    The restricted master minimises the sum of the links' delays on the paths known so far. Its
-    duals serve as link lengths, which price new paths and prove the metric bound
+    The search starts from the routing `subflows`. The duals of the restricted master LP serve as
+    link lengths, which price new paths and prove the metric bound
     sum(size * distance) / sum(length * rate). If that bound exceeds the target time, it becomes the
     next target (Dinkelbach 1967).
 
-    Flows with the same candidate paths form a commodity. It keeps its paths in the initial routing
-    `subflows` until a shorter path is found for it, and only then becomes active in the LP.
-
     Yields the link lengths of each better bound, and at last the subflows of the solution.
     """
-    # A commodity is identified by the number of one of its flows. So in `amounts` (the current
-    # traffic) and `known_paths` (the LP's columns), the field `flow` holds a commodity. The sizes
-    # of `known_paths` remain the initial amounts, since new paths are added with size zero.
-    commodities, index_of_flow = routes.commodities()
-    commodity_of_flow = commodities[index_of_flow]
-    amounts = merge_subflows(subflows._replace(flow=commodity_of_flow[subflows.flow]))
-    known_paths = amounts
-    demand = sum_by(amounts.flow, amounts.size, len(commodity_of_flow))
-    is_active = np.zeros(len(commodity_of_flow), dtype=bool)
-
-    dual = np.zeros(len(routes.rate))
-    has_row = np.zeros(len(routes.rate), dtype=bool)
+    master = _RestrictedMaster(routes, subflows, run)
     rng = run.rng("paths")
+    first_real_link = routes.first[0]  # The links before it are placeholders.
 
     while run.stopping() is None:
-        # `routes.times` divides a value of each link by the link's rate.
-        utilisation = routes.times(routes.loads(amounts)) / time
-        if utilisation.max() <= FIT_FACTOR:  # The limit is 1, plus a margin for rounding errors.
-            # The target is met. Prefer a solution that moves little traffic off its initial paths.
-            closest = _solve_master(routes, known_paths, is_active, time, run, minimise_moves=True)
-            if closest is not None and routes.time(closest.amounts) <= time * FIT_FACTOR:
-                amounts = closest.amounts
+        utilisation = _utilisation(routes, master.amounts, time)
+        if utilisation.max() <= FIT_FACTOR:
+            master.minimise_moves(time)
             break
 
-        # The length of a link is dual / rate. A link that is not yet in the LP has no dual. If it
-        # is overloaded, the guess is 1, which is the cost of a unit of delay.
-        guessed_dual = np.where(utilisation > FIT_FACTOR, 1.0, 0.0)
-        length = routes.times(np.where(has_row, dual, guessed_dual))
+        length = master.link_lengths(utilisation)
         if not length.any():
             break
         length /= length.max()
 
         # If these lengths prove that the target is out of reach, their bound is the new target.
-        # The proof omits the links before `routes.first[0]`. They are placeholders, for a tier that
-        # a path skips and for a path that does not exist.
-        real_link_length = length[routes.first[0] :]
+        real_link_length = length[first_real_link:]
         bound = route_metric(routes, real_link_length)
-        has_new_target = bound > time * (1 + 1e-11)
+        has_new_target = bound > time * MIN_TARGET_RATIO
         if has_new_target:
             time = bound
             yield LpResult(subflows=None, length=real_link_length)
 
         # Pricing: a random sample of the commodities that have a shorter path enters the LP.
-        improvable = _improvable_commodities(routes, commodities, amounts, demand, length)
+        improvable = master.improvable_commodities(length)
         entering = rng.permutation(improvable)[: MAX_NEW_PATHS // MIN_NEW_PATHS_PER_COMMODITY]
-        old_lp_size = len(known_paths.flow), is_active.sum()
         new_paths = _shortest_paths(routes, entering, length, utilisation, rng)
-        known_paths = merge_subflows(known_paths, new_paths)
-        is_active[entering] = True
-        has_lp_grown = old_lp_size != (len(known_paths.flow), is_active.sum())
+        has_lp_grown = master.add_columns(entering, new_paths)
         if not has_lp_grown and not has_new_target:  # The next LP would repeat the last one.
             break
 
-        solution = _solve_master(routes, known_paths, is_active, time, run)
+        master.minimise_delays(time)
+
+    solution = _disaggregate(routes, subflows, master.commodity_of_flow, master.amounts)
+    yield LpResult(subflows=solution, length=None)
+
+
+class _RestrictedMaster:
+    """The LP that minimises the sum of the links' delays on the paths known so far.
+
+    Flows with the same candidate paths form a *commodity*, which the LP routes as one flow under
+    the number of its first. A commodity keeps its initial paths until a shorter one is found for
+    it, and only then becomes *active* in the LP.
+
+    The columns are the shares of the active commodities' paths, and then one delay per link.
+    """
+
+    def __init__(self, routes: Routes, initial: Routed, run: Run) -> None:
+        self._routes = routes
+        self._run = run
+        self._commodities, index_of_flow = routes.commodities()
+        self.commodity_of_flow = self._commodities[index_of_flow]
+
+        self.amounts = merge_subflows(initial._replace(flow=self.commodity_of_flow[initial.flow]))
+        """The current traffic of the commodities on their paths."""
+        self._known_paths = self.amounts
+        """All paths so far, each with its initial amount as its size."""
+        self._demand = sum_by(self.amounts.flow, self.amounts.size, len(self.commodity_of_flow))
+        self._is_active = np.zeros(len(self.commodity_of_flow), dtype=bool)
+
+        self._dual = np.zeros(len(routes.rate))
+        self._has_dual = np.zeros(len(routes.rate), dtype=bool)
+
+    def link_lengths(self, utilisation: FloatArray) -> FloatArray:
+        """Return dual / rate of each link."""
+        # A link that has not been in the LP has no dual. If it is overloaded, the guess is 1, which
+        # is the cost of a unit of delay.
+        guessed_dual = np.where(utilisation > FIT_FACTOR, 1.0, 0.0)
+        return self._routes.times(np.where(self._has_dual, self._dual, guessed_dual))
+
+    def improvable_commodities(self, length: FloatArray) -> IntArray:
+        """Return the commodities whose shortest path is shorter than their mean used path."""
+        routes, commodities, amounts = self._routes, self._commodities, self.amounts
+        path_length = length[routes.links(amounts.flow, amounts.route)].sum(axis=0)
+        total_length = sum_by(amounts.flow, path_length * amounts.size, len(self._demand))
+        mean_length = total_length[commodities] / self._demand[commodities]
+
+        # Where the mean is zero no path can be shorter, so none is looked up.
+        has_length = mean_length > 0
+        candidates = commodities[has_length]
+        saving = mean_length[has_length] - routes.distances(candidates, length)
+        improvable: IntArray = candidates[saving > MIN_SHARE]
+        return improvable
+
+    def add_columns(self, commodities: IntArray, paths: Routed) -> bool:
+        """Activate some commodities and add their paths; return whether the LP has grown."""
+        old_size = len(self._known_paths.flow), self._is_active.sum()
+        self._known_paths = merge_subflows(self._known_paths, paths)
+        self._is_active[commodities] = True
+        return old_size != (len(self._known_paths.flow), self._is_active.sum())
+
+    def minimise_delays(self, time: float) -> None:
+        """Solve the LP, and keep its amounts and duals if the solver finds a solution."""
+        paths = self._paths_of(self._is_active)
+        if not len(paths.flow):
+            return
+
+        path_cost = np.zeros(len(paths.flow))
+        max_share = np.full(len(paths.flow), np.inf)
+        solution = self._solve(paths, path_cost, max_share, time)
         if solution is not None:
-            amounts = solution.amounts
-            dual[solution.links] = solution.duals
-            has_row[solution.links] = True
+            self.amounts, links, duals = solution
+            self._dual[links] = duals
+            self._has_dual[links] = True
 
-    yield LpResult(
-        subflows=_disaggregate(routes, subflows, commodity_of_flow, amounts), length=None
-    )
+    def minimise_moves(self, time: float) -> None:
+        """Once `time` is met, look for amounts that meet it too and are close to the initial ones.
+
+        Each path has a column for the traffic that moves onto it, at a small cost. An initial path
+        also has a column for the traffic that stays, which is free up to the initial amount.
+        """
+        moving = self._paths_of(self._is_active)
+        if not len(moving.flow):
+            return
+        staying = moving.take(np.flatnonzero(moving.size))
+
+        # A move costs in proportion to the utilisation that it adds on its path's slowest link.
+        _, entries = _capacity_entries(self._routes, self._with_whole_demand(moving), time)
+        move_cost = MOVE_COST * entries.coefficient.max(axis=0)
+        initial_share = staying.size / self._demand[staying.flow]
+
+        path_cost = np.append(move_cost, np.zeros(len(staying.flow)))
+        max_share = np.append(np.full(len(moving.flow), np.inf), initial_share)
+        solution = self._solve(_concatenated(moving, staying), path_cost, max_share, time)
+        if solution is None:
+            return
+
+        amounts, _, _ = solution
+        if self._routes.time(amounts) <= time * FIT_FACTOR:
+            self.amounts = amounts
+
+    def _solve(
+        self, paths: Routed, path_cost: FloatArray, max_share: FloatArray, time: float
+    ) -> tuple[Routed, IntArray, FloatArray] | None:
+        """Solve the LP with a column for each of `paths`; `None` if no solution is found.
+
+        Returns the amounts of all commodities, the links that have a capacity row, and the
+        non-negative duals of those rows.
+        """
+        routes = self._routes
+        path_count = len(paths.flow)
+
+        # The capacity rows come first. Inactive commodities only use up capacity.
+        inactive = self._paths_of(~self._is_active)
+        links, loads = _capacity_entries(routes, self._with_whole_demand(paths), time)
+        link_row = np.arange(len(links))
+        delays = _Entries(link_row, path_count + link_row, -1.0)
+        program = _SparseProgram()
+        program.add(1 - _utilisation(routes, inactive, time)[links], loads, delays)
+        _add_demand_rows(program, paths)
+
+        cost = np.append(path_cost, np.ones(len(links)))
+        column_upper = np.append(max_share, np.full(len(links), np.inf))
+        method = "ipm" if path_count > MAX_SIMPLEX_COLUMNS else "simplex"
+        outcome = program.solve(cost, column_upper, self._run, method=method)
+        if outcome.values is None or outcome.duals is None:
+            return None
+
+        rerouted = _subflows_of_shares(paths, outcome.values[:path_count], self._demand)
+        # The solver's duals are at most 0, as more capacity cannot raise the cost.
+        duals = np.maximum(-outcome.duals[: len(links)], 0.0)
+        return merge_subflows(inactive, rerouted), links, duals
+
+    def _paths_of(self, is_selected: BoolArray) -> Routed:
+        """Return the known paths of the commodities that are marked in `is_selected`."""
+        return self._known_paths.take(np.flatnonzero(is_selected[self._known_paths.flow]))
+
+    def _with_whole_demand(self, paths: Routed) -> Routed:
+        """Return the paths with the sizes that they carry at a share of 1."""
+        return paths._replace(size=self._demand[paths.flow])
 
 
-def _improvable_commodities(
-    routes: Routes, commodities: IntArray, amounts: Routed, demand: FloatArray, length: FloatArray
-) -> IntArray:
-    """Return the commodities whose shortest path is shorter than the mean of their used paths."""
-    path_length = length[routes.links(amounts.flow, amounts.route)].sum(axis=0)
-    total_length = sum_by(amounts.flow, path_length * amounts.size, len(demand))
-
-    # The saving is the mean length of the used paths, weighted by traffic, less the length of the
-    # shortest path. Where the mean is zero no path can be shorter, so none is looked up.
-    saving = total_length[commodities] / demand[commodities]
-    has_length = saving > 0
-    saving[has_length] -= routes.distances(commodities[has_length], length)
-    improvable: IntArray = commodities[saving > MIN_SHARE]
-    return improvable
+def _concatenated(first: Routed, second: Routed) -> Routed:
+    """Return the paths of `first`, followed by those of `second`."""
+    return Routed._make(map(np.append, first, second))
 
 
 def _shortest_paths(
@@ -241,65 +337,6 @@ def _shortest_paths(
     return paths.take(np.flatnonzero(routes.width(paths.flow, paths.route)))
 
 
-def _solve_master(
-    routes: Routes,
-    known_paths: Routed,
-    is_active: Any,
-    time: float,
-    run: Run,
-    *,
-    minimise_moves: bool = False,
-) -> _MasterSolution | None:
-    """Solve the restricted master, whose columns are the path shares and then a delay per link.
-
-    The sizes of `known_paths` are the initial amounts, which commodities keep unless `is_active`.
-    With `minimise_moves`, traffic has a small cost unless it stays on its initial path.
-    Returns `None` if no commodity is active, or if the solver found no solution.
-    """
-    fixed = known_paths.take(np.flatnonzero(~is_active[known_paths.flow]))
-    paths = known_paths.take(np.flatnonzero(is_active[known_paths.flow]))
-    if not len(paths.flow):
-        return None
-
-    demand = sum_by(paths.flow, paths.size, len(is_active))
-    distinct_count = len(paths.flow)
-    if minimise_moves:
-        # Each initial path gets a second column, for the traffic that stays on it. That column has
-        # no cost, and is limited to the initial amount. Traffic in any other column has moved.
-        initial_paths = np.flatnonzero(paths.size)
-        paths = paths.take(np.append(np.arange(distinct_count), initial_paths))
-    path_count = len(paths.flow)
-
-    # The capacity rows come first. The variables are shares, so the coefficients of a path are
-    # those of its commodity's whole demand. Inactive commodities only use up capacity.
-    links, loads = _capacity_entries(routes, paths._replace(size=demand[paths.flow]), time)
-    link_row = np.arange(len(links))
-    delays = _Entries(link_row, path_count + link_row, -1.0)
-    fixed_utilisation = routes.times(routes.loads(fixed))[links] / time
-    program = _SparseProgram()
-    program.add(1 - fixed_utilisation, loads, delays)
-    _add_demand_rows(program, paths)
-
-    cost = np.append(np.zeros(path_count), np.ones(len(links)))
-    column_upper = np.full(path_count + len(links), np.inf)
-    if minimise_moves:
-        # A move costs in proportion to the utilisation that it adds on its path's slowest link.
-        bottleneck_utilisation = loads.coefficient[:, :distinct_count].max(axis=0)
-        cost[:distinct_count] = MOVE_COST * bottleneck_utilisation
-        initial_share = paths.size / demand[paths.flow]
-        column_upper[distinct_count:path_count] = initial_share[distinct_count:]
-
-    method = "ipm" if path_count > MAX_SIMPLEX_COLUMNS else "simplex"
-    outcome = program.solve(cost, column_upper, run, method=method)
-    if outcome.values is None or outcome.duals is None:
-        return None
-
-    rerouted = _subflows_of_shares(paths, outcome.values[:path_count], demand)
-    # The solver's duals are at most 0, as more capacity cannot raise the cost. They are negated.
-    duals = np.maximum(-outcome.duals[: len(links)], 0.0)
-    return _MasterSolution(merge_subflows(fixed, rerouted), links, duals)
-
-
 def _subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> Routed:
     """Return subflows that divide size[flow] in proportion to the share[path] that a solver found.
 
@@ -315,9 +352,10 @@ def _subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> R
     share[omitted[first_of_flow]] = 1.0
 
     # Drop the negligible shares, and scale the rest so that they carry the entire flow.
-    flow, route, share = paths._replace(size=share).take(np.flatnonzero(share > MIN_SHARE))
-    total_share = sum_by(flow, share, len(size))
-    return Routed(flow, route, share / total_share[flow] * size[flow])
+    kept = np.flatnonzero(share > MIN_SHARE)
+    flow = paths.flow[kept]
+    total_share = sum_by(flow, share[kept], len(size))
+    return Routed(flow, paths.route[kept], share[kept] / total_share[flow] * size[flow])
 
 
 def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts: Routed) -> Routed:
@@ -336,25 +374,33 @@ def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts
     order = np.lexsort((subflows.size, path_key))
     subflows = subflows.take(order)
     path = np.searchsorted(amounts.flow * routes.count + amounts.route, path_key[order])
-
-    # The load of a path up to and including each subflow is a running sum that restarts per path.
-    # If the sizes 1, 2 and 5 are on a path with the amount 4, the loads are 1, 3 and 8, so the
-    # first two subflows stay. `rank_by` counts the earlier subflows on the same path.
-    running_sum = np.cumsum(subflows.size, dtype=np.longdouble)
-    first_on_path = np.arange(len(path)) - rank_by(path)
-    load = running_sum - (running_sum - subflows.size)[first_on_path]
-    stays = load <= amounts.size[path] * FIT_FACTOR
+    stays = _running_loads(path, subflows.size) <= amounts.size[path] * FIT_FACTOR
 
     # The paths with free capacity are the bins into which the other subflows are packed.
     unfilled = amounts.size - sum_by(path[stays], subflows.size[stays], len(amounts.size))
-    bins = amounts._replace(size=unfilled).take(np.flatnonzero(unfilled > 1e-12 * amounts.size))
+    is_bin = unfilled > NEGLIGIBLE_REMAINDER * amounts.size
+    bins = amounts._replace(size=unfilled).take(np.flatnonzero(is_bin))
+
     # A tiny subflow can vanish in the rounding error of its commodity; it then keeps its path.
-    stays |= ~np.isin(commodity[subflows.flow], bins.flow)
+    has_bin = np.isin(commodity[subflows.flow], bins.flow)
+    stays |= ~has_bin
 
     moved = subflows.take(np.flatnonzero(~stays))
     item, target_bin, size = wrap_around(commodity[moved.flow], moved.size, bins.flow, bins.size)
     pieces = Routed(moved.flow[item], bins.route[target_bin], size)
     return merge_subflows(subflows.take(np.flatnonzero(stays)), pieces)
+
+
+def _running_loads(path: IntArray, size: FloatArray) -> FloatArray:
+    """Return the load of each subflow's path, up to and including that subflow.
+
+    `path` is sorted. The sizes [1, 2, 5, 4] on the paths [0, 0, 0, 1] give [1, 3, 8, 4].
+    """
+    running_sum = np.cumsum(size, dtype=np.longdouble)
+    earlier_on_path = rank_by(path)
+    first_on_path = np.arange(len(path)) - earlier_on_path
+    sum_of_earlier_paths = (running_sum - size)[first_on_path]
+    return np.asarray(running_sum - sum_of_earlier_paths)
 
 
 def optimise_sizes(routes: Routes, subflows: Routed, time: float, run: Run) -> Routed:
@@ -410,105 +456,146 @@ def solve_path_milp(
     -------
     The subflows of all flows, or `None` if no solution was found, and the solver's outcome.
     """
-    size = routes.flows.size
-    free_flows = np.setdiff1d(routes.routed, fixed.flow)
-
-    # The candidates are a new subflow on every working path, followed by the usable old subflows.
-    slowest_rate = routes.rate[routes.every(free_flows)].min(axis=0)  # By [free flow, route].
-    position, route = np.nonzero(slowest_rate)
-    paths = Routed(free_flows[position], route, size[free_flows[position]])
-    new_count = len(paths.flow)
+    milp = _PathMilp(view, routes, fixed, time, old)
+    milp.add_share_only_if_used()
     if old is not None:
-        is_usable = np.isin(old.flow, free_flows) & (routes.width(old.flow, old.route) > 0)
-        usable_old = old.take(np.flatnonzero(is_usable))
-        paths = Routed._make(map(np.append, paths, usable_old))  # Concatenates field by field.
-    path_count = len(paths.flow)
-
-    # The columns are, in order:
-    # - x, the share of its flow that each candidate carries;
-    # - the delay, which is common to all links;
-    # - y, a binary that says whether each candidate is used;
-    # - s, for each flow the share of one subflow, which matters only for equal splits.
-    x_column = np.arange(path_count)
-    delay_column = path_count
-    y_column = x_column + path_count + 1
-    column_count = 2 * path_count + 1 + len(free_flows)
-
-    program = _path_program(routes, paths, time, routes.loads(fixed))
-
-    # The blocks that link x to y and s have one row per candidate.
-    row = np.arange(path_count)
-    zeros = np.zeros(path_count)
-    x = _Entries(row, x_column, 1.0)
-
-    # x <= max_share * y, where max_share is 1 for a new subflow, and the present share for an old
-    # one. Unsplittable flows and old subflows have a fixed size, so their rows become equations:
-    # the lower limit of x - max_share * y is raised to 0.
-    max_share = paths.size / size[paths.flow]
-    has_fixed_size = (row >= new_count) | (view.splitting == "whole")
-    program.add(zeros, x, _Entries(row, y_column, -max_share))
-    lower_of_added_rows = program.row_lower[-path_count:]  # A view into the program.
-    lower_of_added_rows[has_fixed_size] = 0.0
-
-    if old is not None:
-        # Without a delay, a share is also limited by the slowest link of its path.
-        capacity = routes.width(paths.flow, paths.route) * time * FIT_FACTOR / size[paths.flow]
-        program.add(zeros, x, _Entries(row, y_column, -np.minimum(capacity, 1.0)))
-
-        # A path holds either its old subflow or a new one. Every working path has exactly one new
-        # candidate, so there are `new_count` such rows.
-        _, distinct_path = np.unique(paths.flow * routes.count + paths.route, return_inverse=True)
-        program.add(np.ones(new_count), _Entries(distinct_path, y_column, 1.0))
-
+        milp.add_path_capacities()
+        milp.add_one_subflow_per_path()
     if view.splitting == "equal":
-        # s - (1 - y) <= x <= s, so every chosen path carries the common share s of its flow.
-        s_column = 2 * path_count + 1 + np.searchsorted(free_flows, paths.flow)
-        program.add(zeros, x, _Entries(row, s_column, -1.0))
-        program.add(
-            zeros + 1,
-            _Entries(row, x_column, -1.0),
-            _Entries(row, s_column, 1.0),
-            _Entries(row, y_column, 1.0),
-        )
+        milp.add_equal_shares()
+    milp.add_subflow_budgets()
 
-    # A budget limits the subflows of each owner, which is a flow, a host or the whole step. An
-    # owner may have one subflow for each of its flows, plus spare[owner]. Fixed subflows count too.
-    for _, owner, spare in budgets(view.limits, routes.flows):
-        flow_count = np.bincount(owner[routes.routed], minlength=len(spare))
-        fixed_count = np.bincount(owner[fixed.flow], minlength=len(spare))
-        max_subflows = np.minimum(spare + flow_count - fixed_count, path_count)
-        program.add(max_subflows, _Entries(owner[paths.flow], y_column, 1.0))
-
-    cost, column_upper = _milp_objective(
-        column_count, delay_column, counted=None if old is None else y_column[:new_count]
-    )
-    is_integer = np.isin(np.arange(column_count), y_column)
-    outcome = program.solve(cost, column_upper, run, integrality=is_integer)
+    outcome = milp.minimise_delay(run) if old is None else milp.minimise_new_subflows(run)
     if outcome.values is None:
         return None, outcome
-
-    # Unless flows split freely, y serves as the share: scaling the shares of a flow to a sum of 1
-    # then gives its chosen paths equal parts. With free splits, an old subflow takes its exact
-    # share instead of the solver's x, and the factor y removes any noise on unused paths.
-    share = outcome.values[y_column].round()
-    if view.splitting == "free":
-        share = np.where(has_fixed_size, max_share, outcome.values[x_column]) * share
-    return merge_subflows(fixed, _subflows_of_shares(paths, share, size)), outcome
+    return merge_subflows(fixed, milp.subflows(outcome.values)), outcome
 
 
-def _milp_objective(
-    column_count: int, delay_column: int, counted: IntArray | None
-) -> tuple[FloatArray, FloatArray]:
-    """Return cost[column] and upper bound[column].
+class _PathMilp:
+    """The MILP of `solve_path_milp`; the constructor adds the capacity and demand rows.
 
-    They minimise the sum of the `counted` columns at zero delay, or the delay if that is `None`.
+    The *candidates* are a new subflow on every working path of the flows to be routed, followed by
+    the old subflows of these flows whose paths still work. The columns are, in order:
+
+    - x, the share of its flow that each candidate carries;
+    - the delay, which is common to all links;
+    - y, a binary that says whether each candidate is used;
+    - s, for each flow the share of one subflow, which matters only for equal splits.
     """
-    cost = np.zeros(column_count)
-    column_upper = np.ones(column_count)
-    if counted is None:
-        cost[delay_column] = 1.0
-        column_upper[delay_column] = np.inf
-    else:
-        cost[counted] = 1.0
-        column_upper[delay_column] = 0.0
-    return cost, column_upper
+
+    def __init__(
+        self, view: View, routes: Routes, fixed: Routed, time: float, old: Routed | None
+    ) -> None:
+        self._view = view
+        self._routes = routes
+        self._fixed = fixed
+        self._time = time
+
+        flows = np.setdiff1d(routes.routed, fixed.flow)
+        candidates = _working_paths(routes, flows)
+        self._new_count = len(candidates.flow)
+        if old is not None:
+            is_usable = np.isin(old.flow, flows) & (routes.width(old.flow, old.route) > 0)
+            candidates = _concatenated(candidates, old.take(np.flatnonzero(is_usable)))
+        self._candidates = candidates
+
+        count = len(candidates.flow)
+        self._x_column = np.arange(count)
+        self._delay_column = count
+        self._y_column = self._x_column + count + 1
+        self._s_column = 2 * count + 1 + np.searchsorted(flows, candidates.flow)
+        self._column_count = 2 * count + 1 + len(flows)
+
+        self._flow_size = routes.flows.size[candidates.flow]
+        self._max_share = candidates.size / self._flow_size
+        """By candidate: 1 for a new subflow, and the present share for an old one."""
+        is_old = np.arange(count) >= self._new_count
+        self._has_fixed_size = is_old | (view.splitting == "whole")
+
+        self._program = _path_program(routes, candidates, time, routes.loads(fixed))
+
+    def add_share_only_if_used(self) -> None:
+        """Add x <= max_share * y, with equality for a candidate of fixed size."""
+        terms = (self._x_column, 1.0), (self._y_column, -self._max_share)
+        self._add_row_per_candidate(terms, upper=0.0, equal=self._has_fixed_size)
+
+    def add_path_capacities(self) -> None:
+        """Add x <= capacity * y, the share that a path's slowest link carries without a delay."""
+        slowest_rate = self._routes.width(self._candidates.flow, self._candidates.route)
+        capacity = slowest_rate * self._time * FIT_FACTOR / self._flow_size
+        terms = (self._x_column, 1.0), (self._y_column, -np.minimum(capacity, 1.0))
+        self._add_row_per_candidate(terms, upper=0.0)
+
+    def add_one_subflow_per_path(self) -> None:
+        """Let each path hold either its old subflow or a new one."""
+        path_key = self._candidates.flow * self._routes.count + self._candidates.route
+        distinct_paths, row = np.unique(path_key, return_inverse=True)
+        self._program.add(np.ones(len(distinct_paths)), _Entries(row, self._y_column, 1.0))
+
+    def add_equal_shares(self) -> None:
+        """Add s - (1 - y) <= x <= s, so that every used candidate carries its flow's share s."""
+        x, y, s = self._x_column, self._y_column, self._s_column
+        self._add_row_per_candidate([(x, 1.0), (s, -1.0)], upper=0.0)
+        self._add_row_per_candidate([(x, -1.0), (s, 1.0), (y, 1.0)], upper=1.0)
+
+    def add_subflow_budgets(self) -> None:
+        """Limit the subflows of each owner of a budget: a flow, a host or the whole step.
+
+        An owner may have one subflow for each of its flows, plus spare[owner]. Fixed subflows
+        count too.
+        """
+        routes = self._routes
+        candidate_flow = self._candidates.flow
+        for _, owner, spare in budgets(self._view.limits, routes.flows):
+            flow_count = np.bincount(owner[routes.routed], minlength=len(spare))
+            fixed_count = np.bincount(owner[self._fixed.flow], minlength=len(spare))
+            max_subflows = np.minimum(spare + flow_count - fixed_count, len(candidate_flow))
+            self._program.add(max_subflows, _Entries(owner[candidate_flow], self._y_column, 1.0))
+
+    def minimise_delay(self, run: Run) -> Outcome:
+        """Solve for the least delay."""
+        return self._minimise_sum(self._delay_column, max_delay=np.inf, run=run)
+
+    def minimise_new_subflows(self, run: Run) -> Outcome:
+        """Solve for the fewest new subflows, without a delay."""
+        return self._minimise_sum(self._y_column[: self._new_count], max_delay=0.0, run=run)
+
+    def subflows(self, values: FloatArray) -> Routed:
+        """Return the subflows of the routed flows, given the value of each column."""
+        is_used = values[self._y_column].round()
+        if self._view.splitting == "free":
+            # A fixed share is exact, unlike x. The factor y removes any noise on unused paths.
+            share = (
+                np.where(self._has_fixed_size, self._max_share, values[self._x_column]) * is_used
+            )
+        else:
+            # The used paths of a flow get equal shares, which are then scaled to a sum of 1.
+            share = is_used
+        return _subflows_of_shares(self._candidates, share, self._routes.flows.size)
+
+    def _add_row_per_candidate(
+        self,
+        terms: Iterable[tuple[IntArray, FloatArray | float]],
+        upper: float,
+        *,
+        equal: bool | BoolArray = False,
+    ) -> None:
+        """Add sum of `terms` <= `upper` for each candidate; a term is (column, coefficient)."""
+        row = np.arange(len(self._candidates.flow))
+        entries = [_Entries(row, column, coefficient) for column, coefficient in terms]
+        self._program.add(np.full(len(row), upper), *entries, equal=equal)
+
+    def _minimise_sum(self, columns: IntArray | int, max_delay: float, run: Run) -> Outcome:
+        cost = np.zeros(self._column_count)
+        cost[columns] = 1.0
+        column_upper = np.ones(self._column_count)
+        column_upper[self._delay_column] = max_delay
+        is_integer = np.isin(np.arange(self._column_count), self._y_column)
+        return self._program.solve(cost, column_upper, run, integrality=is_integer)
+
+
+def _working_paths(routes: Routes, flows: IntArray) -> Routed:
+    """Return every working path of some flows, each with the size of its whole flow."""
+    slowest_rate = routes.rate[routes.every(flows)].min(axis=0)  # By [flow, route].
+    position, route = np.nonzero(slowest_rate)
+    return Routed(flows[position], route, routes.flows.size[flows[position]])
