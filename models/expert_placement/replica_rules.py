@@ -5,11 +5,6 @@ rule of SGLang, and `ByRank` that of vLLM-Ascend. All ranks are assumed to send 
 to an expert, so a replica's share is the fraction of the ranks that choose it.
 
 Placements are arrays [n, G, c] of expert ids, or -1: n independent layers, G GPUs, c slots per GPU.
-
-To vectorise the rules, `Replicas` lists all replicas in flat arrays, sorted by expert and GPU. The
-replicas of one expert, or those of one expert on one node, then form a *run* of consecutive
-entries. Runs are described by a mask of their starts: for the experts [3, 3, 3, 7, 7] it is
-[1, 0, 0, 1, 0], and `run_totals` of the amounts [1, 2, 3, 4, 5] is then [6, 6, 6, 9, 9].
 """
 
 import math
@@ -27,8 +22,12 @@ from planner.models.base.arrays import FloatArray, IntArray
 class Replicas:
     """The slots whose expert has several replicas, sorted by layer, expert and slot.
 
+    Every attribute has one entry per replica. The replicas of one expert, or those of one expert
+    on one node, are thus a *run* of consecutive entries. Runs are described by a mask of their
+    starts: for the experts [3, 3, 3, 7, 7] it is [1, 0, 0, 1, 0].
+
     If `placed` numbers the experts differently from the model, `ids` [n, E] gives the model's
-    numbers. Every attribute has one entry per replica.
+    numbers.
 
     Attributes
     ----------
@@ -47,20 +46,20 @@ class Replicas:
     def __init__(self, placed: IntArray, ids: IntArray | None = None) -> None:
         layers, gpus, slots = placed.shape
 
-        # Give each pair of layer and expert its own key. The shift by 1 admits empty slots.
-        keys_per_layer = placed.max() + 2
-        key = (placed + 1 + keys_per_layer * np.arange(layers)[:, None, None]).ravel()
-        replica_count = np.bincount(key)[key]
+        # Give each pair of layer and expert its own label. The shift by 1 admits empty slots.
+        labels_per_layer = placed.max() + 2
+        label = (placed + 1 + labels_per_layer * np.arange(layers)[:, None, None]).ravel()
+        replica_count = np.bincount(label)[label]
         replicated_slots = np.flatnonzero((replica_count > 1) & (placed.ravel() >= 0))
 
-        self.slot = replicated_slots[np.argsort(key[replicated_slots], kind="stable")]
+        self.slot = replicated_slots[np.argsort(label[replicated_slots], kind="stable")]
         self.count = replica_count[self.slot]
         self.gpu = self.slot // slots % gpus
         self.expert = placed.ravel()[self.slot]
         if ids is not None:
             layer = self.slot // (gpus * slots)
             self.expert = ids[layer, self.expert]
-        self.is_first = _run_starts(key[self.slot])
+        self.is_first = _run_starts(label[self.slot])
 
     def first_in(self, place: IntArray) -> NDArray[np.bool_]:
         """Return whether each replica is its expert's lowest in its `place`, a GPU or a node."""
@@ -75,7 +74,10 @@ def _run_starts(values: IntArray) -> NDArray[np.bool_]:
 
 
 def run_totals(starts: NDArray[np.bool_], amounts: NDArray[np.generic]) -> FloatArray:
-    """Return, for each entry, the sum of `amounts` over its run; `starts` marks each new run."""
+    """Return, for each entry, the sum of `amounts` over its run.
+
+    The `starts` [1, 0, 0, 1, 0] and the `amounts` [1, 2, 3, 4, 5] give [6, 6, 6, 9, 9].
+    """
     run = starts.cumsum() - 1
     return np.asarray(np.bincount(run, amounts.astype(np.float64))[run], dtype=np.float64)
 
@@ -83,6 +85,13 @@ def run_totals(starts: NDArray[np.bool_], amounts: NDArray[np.generic]) -> Float
 def run_heads(starts: NDArray[np.bool_]) -> IntArray:
     """Return, for each entry, the index at which its run starts."""
     return np.asarray(np.flatnonzero(starts)[starts.cumsum() - 1])
+
+
+def _run_maxima(starts: NDArray[np.bool_], table: IntArray) -> IntArray:
+    """Return, for each entry of `table`, the maximum over its run within its row."""
+    maximum_by_run = np.maximum.reduceat(table, np.flatnonzero(starts), axis=1)
+    run = starts.cumsum() - 1
+    return np.asarray(maximum_by_run[:, run])
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -148,21 +157,24 @@ class Nearest(ReplicaRule):
         return np.bincount(self.node)
 
     def pinned(self, replicas: Replicas) -> FloatArray:
-        """Return, for each replica, the number of ranks that send it all their expert's tokens.
+        """Return, for each replica, the number of ranks that always choose it for its expert.
 
-        The other ranks choose a replica at random. This is unrelated to the input field `pin`.
+        For example, take an expert on the GPUs 0, 1 and 4 of two nodes with four GPUs each. Its
+        replicas get the ranks {0, 2, 3}, {1} and {4, 5, 6, 7}, so the result is [3, 1, 4].
         """
         node = self.node[replicas.gpu]
         is_first_on_gpu = replicas.first_in(replicas.gpu)
         is_first_on_node = replicas.first_in(node)
-        spans_nodes = run_totals(replicas.is_first, is_first_on_node) > 1
+        nodes_of_expert = run_totals(starts=replicas.is_first, amounts=is_first_on_node)
+        holders_on_node = run_totals(starts=is_first_on_node, amounts=is_first_on_gpu)
 
-        # The first replica on a GPU gets that GPU's rank. The first on a node also gets the node's
-        # ranks that have no replica of their own.
-        ranks_with_replica = run_totals(is_first_on_node, is_first_on_gpu)
-        ranks_without_replica = self.node_sizes[node] - ranks_with_replica
+        # The first replica on a GPU gets that GPU's rank.
         from_own_gpu = is_first_on_gpu.astype(np.float64)
-        from_own_node = np.where(is_first_on_node & spans_nodes, ranks_without_replica, 0.0)
+
+        # The first on a node also gets the node's ranks that hold no replica, unless all replicas
+        # are on that node.
+        serves_node = is_first_on_node & (nodes_of_expert > 1)
+        from_own_node = np.where(serves_node, self.node_sizes[node] - holders_on_node, 0.0)
         return np.asarray(from_own_gpu + from_own_node)
 
     def senders(self, replicas: Replicas) -> FloatArray:
@@ -176,16 +188,16 @@ class Nearest(ReplicaRule):
         node = self.node[replicas.gpu]
         is_first_on_gpu = replicas.first_in(replicas.gpu)
         is_first_on_node = replicas.first_in(node)
-        spans_nodes = run_totals(replicas.is_first, is_first_on_node) > 1
+        nodes_of_expert = run_totals(starts=replicas.is_first, amounts=is_first_on_node)
+        serves_node = is_first_on_node & (nodes_of_expert > 1)
 
         # A rank's priority is 2 for the replica of its GPU, 1 for that of its node, and else 0.
         is_gpu_choice = (np.arange(self.ranks)[:, None] == replicas.gpu) & is_first_on_gpu
-        is_node_choice = (self.node[:, None] == node) & is_first_on_node & spans_nodes
+        is_node_choice = (self.node[:, None] == node) & serves_node
         priority = np.select([is_gpu_choice, is_node_choice], [2, 1], default=0)
 
-        # Find a rank's highest priority for each expert, and repeat it for the expert's replicas.
-        highest_by_expert = np.maximum.reduceat(priority, np.flatnonzero(replicas.is_first), axis=1)
-        highest = highest_by_expert[:, replicas.is_first.cumsum() - 1]
+        # It takes the expert's replica with the highest priority, or any one if all have 0.
+        highest = _run_maxima(replicas.is_first, priority)
         return np.asarray(np.where(highest > 0, priority == highest, 1 / replicas.count))
 
     def share_bounds(self, count: int) -> tuple[float, float]:
@@ -194,27 +206,43 @@ class Nearest(ReplicaRule):
         node_size = int(self.node_sizes.max())
         has_equal_nodes = nodes * node_size == len(self.node)
 
-        # In these cases the shares are equal in every placement. Two replicas, for example, each
-        # get their own rank if they share a node, or else their own node, and half of the rest.
-        if nodes == 1 or count == 1 or (has_equal_nodes and count == 2):
+        # On one node, each replica gets its own rank and an equal part of the others.
+        if nodes == 1 or count == 1:
+            return 1 / count, 1 / count
+
+        # Two replicas on equal nodes are symmetric, whether they share a node or not.
+        if has_equal_nodes and count == 2:
             return 1 / count, 1 / count
 
         # Every replica gets its own rank, and its part of the ranks on nodes without a replica.
-        smallest = (1 + max(self.ranks - count * node_size, 0) / count) / self.ranks
+        min_remote_ranks = max(self.ranks - count * node_size, 0)
+        smallest = (1 + min_remote_ranks / count) / self.ranks
 
-        # The largest share is at least the mean. No more can be said if the replicas fit into one
-        # node, or one into each node, since their shares can then be equal. The stronger bound
-        # below needs equal nodes.
-        if count <= max(nodes, node_size) or not has_equal_nodes:
-            return 1 / count, smallest
+        # The shares can be equal if the replicas fit into one node, or one into each node.
+        can_be_equal = count <= max(nodes, node_size)
+        if can_be_equal or not has_equal_nodes:
+            return 1 / count, smallest  # The largest share is at least the mean.
+        return _min_ranks_of_busiest(count, nodes, node_size) / self.ranks, smallest
 
-        # If u nodes hold replicas, one of them has at most count // u. That node's first replica
-        # gets all the node's ranks but those of its other replicas, and an equal part of the ranks
-        # on the nodes without a replica. As u is unknown, take the minimum over all u.
-        used_nodes = np.arange(math.ceil(count / node_size), nodes + 1)
-        from_own_node = node_size - count // used_nodes + 1
-        from_other_nodes = (nodes - used_nodes) * node_size / count
-        return float((from_own_node + from_other_nodes).min()) / self.ranks, smallest
+
+def _min_ranks_of_busiest(count: int, nodes: int, node_size: int) -> float:
+    """Bound from below the ranks that the busiest of `count` replicas gets under `Nearest`.
+
+    The nodes are equal, and the replicas do not fit into one. Suppose that u nodes hold replicas.
+
+    1. One of these nodes has at most count // u replicas.
+    2. Its first replica gets all ranks of that node, except those of its other replicas.
+    3. That replica also gets 1 / count of the ranks on the nodes without a replica.
+    4. As u depends on the placement, the bound is the minimum over all u.
+
+    For example, 5 replicas on 2 nodes of 4 GPUs need u = 2. One node has at most 2 of them, and its
+    first replica gets at least 3 ranks.
+    """
+    used_nodes = np.arange(math.ceil(count / node_size), nodes + 1)
+    replicas_on_node = count // used_nodes
+    from_own_node = node_size - (replicas_on_node - 1)
+    from_other_nodes = (nodes - used_nodes) * node_size / count
+    return float((from_own_node + from_other_nodes).min())
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)

@@ -3,25 +3,11 @@
 `Network.rings` prices the gradient reduction of a pipeline stage, and `Network.sends` the transfers
 between stages. Rates are in bytes per second (B/s), and most costs in seconds per byte (s/B).
 
-A stage has several data-parallel *replicas*, each a tensor-parallel group of `tensor` GPUs. The
-GPUs of an NVLink *domain* (usually one node) communicate directly. All other traffic uses NICs, on
-the fastest *fabric* (a network, such as InfiniBand) that all the clusters involved share. A *trunk*
-is the link between two clusters, and all transfers across it share its bandwidth. A `Place` is the
-GPUs of a stage, and has one `Part` for each cluster in which the stage has replicas.
+A stage has several data-parallel *replicas*, each a tensor-parallel group of `tensor` GPUs. A
+`Place` is the GPUs of a stage, and has one `Part` for each cluster in which the stage has replicas.
 
-Each tensor rank has its own ring through the replicas. A ring enters and leaves each node once, so
-the rings of a node's tensor ranks share its NICs. A ring runs at the rate of its slowest hop. One
-pass (reduce-scatter or all-gather) of S bytes round n members takes (Thakur et al. 2005)
-
-    (n - 1) (latency + S / (n rate)).
-
-The oversubscribed *uplinks* of a switch slow only the traffic that crosses them. For the groups
-within a stage, we assume that equal groups fill the cluster and wait for the slowest. Their cost is
-then the same wherever the stage lies, so the lower bounds can use the exact cost. Pipeline sends
-are counted on the plan's own GPUs.
-
-`shared_nics` adds the contention between different sends, and `shared_rings` finds the stages whose
-rings share a node. `spreading` extends the model to stages that are not on consecutive GPUs.
+The GPUs of an NVLink *domain* (usually one node) communicate directly. All other traffic takes a
+`Hop` through the NICs, and may be slowed further by the oversubscribed uplinks of switches.
 """
 
 import functools
@@ -54,7 +40,10 @@ INSIDE = "(node)"
 
 
 class Hop(NamedTuple):
-    """The path between nodes of one or more clusters, on one fabric."""
+    """The path between nodes of one or more clusters, on one *fabric*, such as InfiniBand.
+
+    A *trunk* is the link between two clusters, and all transfers across it share its bandwidth.
+    """
 
     fabric: str
     cards: tuple[float, ...]
@@ -70,7 +59,13 @@ class Hop(NamedTuple):
 
 
 class Ring(NamedTuple):
-    """The cost of one reduce-scatter or all-gather among the replicas of a stage."""
+    """The cost of one reduce-scatter or all-gather among the replicas of a stage.
+
+    Each tensor rank has its own ring through the replicas, which runs at the rate of its slowest
+    hop. One pass of S bytes round n members takes (Thakur et al. 2005)
+
+        (n - 1) (latency + S / (n rate)).
+    """
 
     latency: float
     """Seconds, of all hops together."""
@@ -123,10 +118,10 @@ class Network:
     def __init__(self, given: Fields, constants: Sequence[Calibration]) -> None:
         clusters = given.clusters
 
-        # `collectives: flat` rules out hierarchical reductions. `uneven_domains` prices stages that
-        # have more GPUs in one NVLink domain than in the next.
-        self._is_flat = given.training is not None and given.training.collectives == "flat"
-        self._is_uneven = given.training is not None and given.training.uneven_domains
+        self._only_flat_rings = given.training is not None and given.training.collectives == "flat"
+        """Whether hierarchical reductions are ruled out."""
+        self._prices_uneven_domains = given.training is not None and given.training.uneven_domains
+        """Whether it counts that a stage may have more GPUs in one domain than in the next."""
 
         self._names = [cluster.name for cluster in clusters]
         self._gpu_types = [cluster.gpu for cluster in clusters]
@@ -145,6 +140,7 @@ class Network:
         """For each cluster, the NICs of a node by their fabric."""
 
         self._links = {(frozenset((link.a, link.b)), link.fabric): link for link in given.links}
+
         self._uplinks: dict[str, Uplinks] = {}
         for fabric in {fabric for cluster in clusters for fabric in cluster.switches}:
             pools = [
@@ -174,7 +170,8 @@ class Network:
     ) -> tuple[IntArray, IntArray]:
         """Return the sending and the receiving GPUs of the replicas whose sends need NICs.
 
-        `source` and `target` are a pair from `facing`. Both arrays are `[replica, tensor rank]`.
+        Replica i of `source` sends to replica i of `target`. Both arrays are
+        `[replica, tensor rank]`.
         """
         source_gpus = self.gpus(sender, source).reshape(source.replicas, -1)
         target_gpus = self.gpus(receiver, target).reshape(target.replicas, -1)
@@ -199,32 +196,32 @@ class Network:
 
     # Paths between nodes
 
-    def hop(self, members: tuple[int, ...]) -> Hop | None:
-        """Return the path on the fastest fabric that joins the clusters `members`, or `None`.
+    def hop(self, clusters: tuple[int, ...]) -> Hop | None:
+        """Return the path on the fastest fabric that joins some `clusters`, or `None`.
 
         For a single cluster, this is the path between two of its nodes.
         """
-        if members not in self._hops:
-            hops = (self._hop_on(members, fabric) for fabric in sorted(self.nics[members[0]]))
-            self._hops[members] = max(
+        if clusters not in self._hops:
+            hops = (self._hop_on(clusters, fabric) for fabric in sorted(self.nics[clusters[0]]))
+            self._hops[clusters] = max(
                 filter(None, hops), key=lambda hop: (hop.rate, -hop.latency), default=None
             )
-        return self._hops[members]
+        return self._hops[clusters]
 
-    def _hop_on(self, members: tuple[int, ...], fabric: str) -> Hop | None:
+    def _hop_on(self, clusters: tuple[int, ...], fabric: str) -> Hop | None:
         """Return the path between some clusters on one fabric; `None` if it does not join them."""
-        if any(fabric not in self.nics[cluster] for cluster in members):
+        if any(fabric not in self.nics[cluster] for cluster in clusters):
             return None
 
         links = []
-        for pair in combinations((self._names[cluster] for cluster in members), 2):
+        for pair in combinations((self._names[cluster] for cluster in clusters), 2):
             for link_fabric in (fabric, None):  # A link without a fabric applies to all fabrics.
                 if link := self._links.get((frozenset(pair), link_fabric)):
                     links.append(link)
         if any(link.down for link in links):
             return None
 
-        nics = [self.nics[cluster][fabric] for cluster in members]
+        nics = [self.nics[cluster][fabric] for cluster in clusters]
         latency = max(LATENCY[nic.protocol] if nic.latency is None else nic.latency for nic in nics)
         return Hop(
             fabric,
@@ -245,14 +242,14 @@ class Network:
         if flat is None:
             return ()
 
-        members = tuple(part.cluster for part in place.parts)
-        if self._is_flat or len(members) == 1:
+        clusters = tuple(part.cluster for part in place.parts)
+        if self._only_flat_rings or len(clusters) == 1:
             return (flat,)
-        hop = self.hop(members)
+        hop = self.hop(clusters)
         if hop is None:
             return (flat,)
 
-        internal_hops = filter(None, (self.hop((cluster,)) for cluster in members))
+        internal_hops = filter(None, (self.hop((cluster,)) for cluster in clusters))
         is_as_fast_as_inside = all(
             hop.rate >= internal.rate and hop.latency <= internal.latency
             for internal in internal_hops
@@ -273,15 +270,15 @@ class Network:
         if is_local:
             return Ring(0.0, (1 - 1 / size) / self.inside_rate(cluster, tensor, size), INSIDE)
 
-        members = tuple(part.cluster for part in parts)
-        hop = self.hop(members)
+        clusters = tuple(part.cluster for part in parts)
+        hop = self.hop(clusters)
         if hop is None:
             return None
 
         # Where a domain holds several replicas, the ring also has hops inside the domain.
         inside_rates = [
             self.inside_rate(cluster, tensor, size)
-            for cluster in members
+            for cluster in clusters
             if tensor < self.width[cluster]
         ]
         rate = min([self._inter_node_rate(tensor, parts, hop, sharing), *inside_rates])
@@ -294,13 +291,14 @@ class Network:
             if ring := self._flat_ring(place.tensor, (part,), sharing):
                 inner_rings.append(ring)
 
-        # The inner ring leaves each replica with a slice of the gradients. All NVLink domains of a
-        # part then send their slices to the other parts at once, so their NIC rates add up. A
-        # replica that is wider than a domain counts as one domain here.
+        # The inner ring leaves each replica with a slice of the gradients. All domains of a part
+        # then send their slices to the other parts at once, so their NIC rates add up.
         part_rates = []
         for part, nic_rate in zip(place.parts, hop.cards, strict=True):
-            domains = part.replicas * place.tensor / max(self.width[part.cluster], place.tensor)
-            part_rates.append(nic_rate * max(1.0, domains))
+            # A replica that is wider than a domain counts as one sender.
+            gpus_per_sender = max(self.width[part.cluster], place.tensor)
+            senders = part.replicas * place.tensor / gpus_per_sender
+            part_rates.append(nic_rate * max(1.0, senders))
         outer_hop = hop._replace(cards=tuple(part_rates))
         outer_rate = self._inter_node_rate(place.tensor, place.parts, outer_hop, sharing)
 
@@ -317,52 +315,55 @@ class Network:
         This is the smallest of its shares of the trunk, of the NICs of each part, and of the
         uplinks.
         """
-        stages = sharing.trunks  # The stages whose rings cross between the same clusters.
-        # All `tensor` rings of all these stages share the trunk.
-        rates = [hop.trunk / tensor / stages]
+        trunk_stages = sharing.trunks
+        rates = [hop.trunk / tensor / trunk_stages]
 
         for (cluster, _, replicas), nic_rate in zip(parts, hop.cards, strict=True):
             domain_gpus = self.width[cluster]
+            node_gpus = self._gpus_per_node[cluster]
             part_gpus = replicas * tensor
 
-            # Within one domain, the part has `nodes` nodes, whose NICs carry one ring for each
-            # tensor rank there. With TP 2 on a node of 8 GPUs, each ring thus gets half of the
-            # node's NICs. If the part is smaller than a domain, several of the `stages` may lie in
-            # that domain, and they divide the NICs further.
-            nodes = math.ceil(min(part_gpus, domain_gpus) / self._gpus_per_node[cluster])
+            # A ring enters and leaves a domain once, through the NICs of the part's nodes there.
+            # The rings of all tensor ranks in the domain share these NICs.
+            nodes = math.ceil(min(part_gpus, domain_gpus) / node_gpus)
             rings = min(tensor, domain_gpus)
-            stages_in_domain = min(stages, math.ceil(domain_gpus / part_gpus))
+
+            # The stages on the same trunk are taken to lie side by side, as many as fit a domain.
+            stages_in_domain = min(trunk_stages, math.ceil(domain_gpus / part_gpus))
             rates.append(nic_rate * nodes / rings / stages_in_domain)
 
-            # A second limit applies where the plan is known to put k stages on one of these nodes.
-            # This stage then keeps 1 / k of that node's NICs and loses the rest, which leaves it
-            # the NICs of `nodes - lost_share` nodes.
-            lost_share = 1 - 1 / sharing.on_a_node(cluster, hop.fabric)
-            rates.append(nic_rate * (nodes - lost_share) / rings)
+            # The plan may also put other stages on one of the nodes.
+            node_stages = sharing.on_a_node(cluster, hop.fabric)
+            rates.append(_rate_with_shared_node(nic_rate, nodes, rings, node_stages))
 
-            if self._is_uneven and len(parts) == 1 and nodes > 1:
-                # Domain boundaries may cut a stage into unequal pieces, such as 12 and 4 GPUs. The
-                # rings pass through each piece, so the NICs of the smallest are a third limit.
-                piece_gpus = smallest_piece(part_gpus, domain_gpus, self._gpu_counts[cluster])
-                piece_nodes = math.ceil(piece_gpus / self._gpus_per_node[cluster])
-                rates.append(nic_rate * (piece_nodes - lost_share) / min(tensor, piece_gpus))
+            if self._prices_uneven_domains and len(parts) == 1 and nodes > 1:
+                rates.append(self._smallest_piece_rate(parts[0], tensor, nic_rate, node_stages))
 
-        if uplink_time := self._ring_uplinks(tensor, parts, hop, stages):
+        if uplink_time := self._ring_uplinks(tensor, parts, hop, trunk_stages):
             rates.append(1 / uplink_time)
         return min(rates)
 
-    def inside_rate(self, cluster: int, tensor: int, size: int) -> float:
-        """Return the B/s inside a node of a ring of `size` GPUs that lie `tensor` apart.
+    def _smallest_piece_rate(
+        self, part: Part, tensor: int, nic_rate: float, node_stages: int
+    ) -> float:
+        """Return the B/s of a ring in the domain in which a stage has the fewest GPUs.
 
-        Some GPUs are dies of one *package*, as in the MI250X, and have their own links within it.
-        The rate of a ring then depends on how many GPUs it spans.
+        Domain boundaries may cut a stage into unequal pieces, such as 12 and 4 GPUs. The rings
+        pass through each piece, so they are limited by the NICs of the smallest.
         """
+        cluster, _, replicas = part
+        gpus = smallest_piece(replicas * tensor, self.width[cluster], self._gpu_counts[cluster])
+        nodes = math.ceil(gpus / self._gpus_per_node[cluster])
+        return _rate_with_shared_node(nic_rate, nodes, min(tensor, gpus), node_stages)
+
+    def inside_rate(self, cluster: int, tensor: int, size: int) -> float:
+        """Return the B/s inside a node of a ring of `size` GPUs that lie `tensor` apart."""
         gpu = self._gpu_types[cluster]
         if gpu.package is None:
-            # Even with point-to-point links (a mesh), the ring gets a GPU's whole bandwidth,
-            # because stored results depend on that.
-            return self.inside[cluster]
+            return self.inside[cluster]  # This is kept for a mesh too, as stored results use it.
 
+        # The GPUs are dies of a package, as in the MI250X, and have their own links within it. The
+        # rate of a ring then depends on how many GPUs it spans.
         links = Links(
             gpu.link_bandwidth, gpu.link == "mesh", self.width[cluster], package=gpu.package
         )
@@ -370,23 +371,25 @@ class Network:
 
     def tensor_ring(self, cluster: int, tensor: int) -> tuple[float, float]:
         """Return the latency and the s/B of one pass round a tensor-parallel group."""
-        ring = self._flat_ring(1, (Part(cluster, 0, tensor),))
+        # That is the ring of a stage with `tensor` replicas of one GPU each.
+        ring = self._flat_ring(1, (Part(cluster, first=0, replicas=tensor),))
         assert ring is not None
         return ring.latency, ring.per_byte
 
     def ring_fabrics(self, place: Place, part: Part) -> set[str]:
         """Return the fabrics on which the rings of a consecutive stage may leave a part's nodes."""
         cluster, first, replicas = part
-        has_several_parts = len(place.parts) > 1
-        hops = []
-        if has_several_parts:
-            hops.append(self.hop(tuple(member.cluster for member in place.parts)))
-
-        # A ring inside the part uses the cluster's own fastest fabric. There is no such ring if the
-        # stage has several parts and only flat rings: these use the common fabric for every hop.
-        uses_only_common_fabric = has_several_parts and self._is_flat
         leaves_domain = not self._in_one_domain(cluster, first, first + replicas * place.tensor)
-        if replicas > 1 and leaves_domain and not uses_only_common_fabric:
+        has_inner_hop = replicas > 1 and leaves_domain
+
+        hops = []
+        if len(place.parts) > 1:
+            hops.append(self.hop(tuple(other.cluster for other in place.parts)))
+
+        # A ring within the part alone uses the fastest fabric of its own cluster. Such a ring is
+        # either that of the whole stage, or the first phase of a hierarchical reduction.
+        may_have_own_ring = len(place.parts) == 1 or not self._only_flat_rings
+        if may_have_own_ring and has_inner_hop:
             hops.append(self.hop((cluster,)))
         return {hop.fabric for hop in hops if hop}
 
@@ -401,25 +404,36 @@ class Network:
         # its share of the trunk to that cluster, or of the NICs at either end. Neither the cluster
         # nor the fabric is known, so the bound is the maximum over all of them.
         best_rate = 0.0 * tensor  # It has the shape of `tensor`.
+        for other, hop in self._hops_to_other_clusters(cluster):
+            own_nics, other_nics = hop.cards
+            trunk_share = hop.trunk / tensor / stages
+            own_share = self._max_nic_share(cluster, own_nics, tensor, stages)
+            other_share = self._max_nic_share(other, other_nics, tensor, stages=1)
+            rate = np.minimum(np.minimum(trunk_share, own_share), other_share)
+            best_rate = np.maximum(best_rate, rate)
+        return best_rate
+
+    def _hops_to_other_clusters(self, cluster: int) -> Iterator[tuple[int, Hop]]:
+        """Yield each other cluster with the path to it, once for every fabric that joins them."""
         for other in range(len(self.nics)):
             if other == cluster:
                 continue
             for fabric in self.nics[cluster]:
                 hop = self._cached_hop_on((cluster, other), fabric)
-                if hop is None:
-                    continue
+                if hop is not None:
+                    yield other, hop
 
-                rate = hop.trunk / tensor / stages
-                for member, nic_rate in zip((cluster, other), hop.cards, strict=True):
-                    # A flat ring leaves through the NICs of one domain, whereas a hierarchical
-                    # reduction uses those of all nodes at once.
-                    gpus = self.width[member] if self._is_flat else self._gpu_counts[member]
-                    nodes = gpus // self._gpus_per_node[member]
-                    sharing_stages = stages if member == cluster and self._is_flat else 1
-                    rings = np.minimum(tensor, self.width[member]) * sharing_stages
-                    rate = np.minimum(rate, nic_rate * nodes / rings)
-                best_rate = np.maximum(best_rate, rate)
-        return best_rate
+    def _max_nic_share(self, cluster: int, nic_rate: float, tensor: Any, stages: int) -> Any:
+        """Return the most B/s with which one ring can leave a cluster, at `nic_rate` per node."""
+        rings = np.minimum(tensor, self.width[cluster])
+        if self._only_flat_rings:
+            # A flat ring leaves through the NICs of one domain, which `stages` stages share.
+            domain_nodes = self.width[cluster] // self._gpus_per_node[cluster]
+            return nic_rate * domain_nodes / (rings * stages)
+
+        # A hierarchical reduction may use the NICs of all nodes at once.
+        all_nodes = self._gpu_counts[cluster] // self._gpus_per_node[cluster]
+        return nic_rate * all_nodes / rings
 
     # Pipeline sends
 
@@ -430,31 +444,26 @@ class Network:
         and a further boundary leads from the last stage to the first.
         """
         pairs = stage_pairs(places, is_interleaved=chunks > 1)
-        boundary_crossings = [_trunk_crossings(*pair) for pair in pairs]
-        total_crossings = Counter[frozenset[int]]()
-        for crossings in filter(None, boundary_crossings):
-            total_crossings.update(crossings)
 
-        # A *crossing* is one replica's transfer over a trunk, and the crossings of all boundaries
-        # share that trunk equally. If 8 replicas pass from one cluster to the next, each gets 1 / 8
-        # of the trunk. No transfer is given more than that, even if only some replicas cross. An
-        # interleaved pipeline is a cycle that returns to each cluster, so there the limit is
-        # 1 / 16.
-        min_crossings = sum(part.replicas for part in places[0].parts)
-        if chunks > 1:
-            min_crossings *= 2
+        # A *crossing* is one replica's transfer over a trunk. The crossings of all boundaries
+        # share that trunk equally.
+        crossings_by_boundary = [_trunk_crossings(*pair) for pair in pairs]
+        crossings_of_trunk = Counter[frozenset[int]]()
+        for crossings in filter(None, crossings_by_boundary):
+            crossings_of_trunk.update(crossings)
 
+        min_crossings = _min_crossings(places[0], is_interleaved=chunks > 1)
         sends = []
-        for pair, trunks in zip(pairs, boundary_crossings, strict=True):
-            busiest = max([min_crossings, *(total_crossings[trunk] for trunk in trunks)])
-            sends.append(self._cached_send(*pair, busiest))
+        for pair, trunks in zip(pairs, crossings_by_boundary, strict=True):
+            most_crossings = max([min_crossings, *(crossings_of_trunk[trunk] for trunk in trunks)])
+            sends.append(self._cached_send(*pair, most_crossings))
         return self.with_uplinks(sends, pairs, chunks)
 
     def send(self, sender: Place, receiver: Place, crossings: int) -> Send | None:
         """Return the boundary between two stages, by its slowest replicas; `None` without a fabric.
 
         Each tensor rank sends its slice. The GPUs of a stage share the NICs of their node, and
-        `crossings` transfers share a trunk. Uplinks are left out, so bounds may use any GPUs.
+        `crossings` transfers share a trunk. Uplinks are left out; `with_uplinks` adds them.
         """
         ranks = min(sender.tensor, receiver.tensor)
         rates = []  # The B/s of one replica, and its fabric, for each pair of parts.
@@ -496,7 +505,8 @@ class Network:
     def group_uplinks(self, cluster: int, pattern: Pattern, members: Any, stride: Any) -> Any:
         """Return the s/B that the uplinks take for a collective in groups that fill a cluster.
 
-        Each group has `members` GPUs whose ranks are `stride` apart; both may be arrays.
+        Each group has `members` GPUs whose ranks are `stride` apart; both may be arrays. All groups
+        are assumed to wait for the slowest, so the cost is the same wherever a stage lies.
         """
         hop = self.hop((cluster,))
         if hop is None or hop.fabric not in self._uplinks:
@@ -504,10 +514,7 @@ class Network:
         return self._uplinks[hop.fabric].filled(cluster, pattern, members, stride)
 
     def uplink_cuts(self, cluster: int) -> list[tuple[int, float]]:
-        """Return `Uplinks.cuts` of the fabric that a cluster uses.
-
-        That is, for each tier of switches, the most GPUs below a switch and the B/s of all uplinks.
-        """
+        """Return for each tier of switches the most GPUs below one, and the B/s of all uplinks."""
         hop = self.hop((cluster,))
         if hop is None or hop.fabric not in self._uplinks:
             return []
@@ -539,10 +546,10 @@ class Network:
 
         times = self._cached_uplink_times(*pairs)
         if chunks > 1:
-            # The last pair is the boundary from the last stage back to the first. It is idle after
-            # the last chunk, so the other boundaries are then timed without it. Each boundary gets
-            # the mean of its times over all chunks.
-            last_chunk_times = np.append(self._cached_uplink_times(*pairs[:-1]), times[-1])
+            # The last pair leads from the last stage back to the first, and is idle after the last
+            # chunk. So the others meet its traffic in all chunks but one, and get the mean time.
+            times_without_return = self._cached_uplink_times(*pairs[:-1])
+            last_chunk_times = np.append(times_without_return, times[-1])
             times = ((chunks - 1) * times + last_chunk_times) / chunks
 
         return [
@@ -585,6 +592,26 @@ class Network:
                 boundaries = np.full_like(source_gpus, boundary)
                 flows.append(np.array([boundaries, source_gpus, target_gpus]))
         return np.hstack(flows)
+
+
+def _rate_with_shared_node(nic_rate: float, nodes: int, rings: int, node_stages: int) -> float:
+    """Return the B/s of each of `rings` rings that share the NICs of `nodes` nodes.
+
+    One of these nodes is divided among `node_stages` stages. For example, a stage with 2 nodes that
+    shares one of them with another stage has the NICs of 1.5 nodes.
+    """
+    lost_share = 1 - 1 / node_stages
+    return nic_rate * (nodes - lost_share) / rings
+
+
+def _min_crossings(stage: Place, *, is_interleaved: bool) -> int:
+    """Return the fewest shares into which a trunk is divided, even if only some replicas cross it.
+
+    That is one for each replica, or two if the pipeline is interleaved: it is then a cycle, which
+    returns to each cluster that it leaves.
+    """
+    replicas = sum(part.replicas for part in stage.parts)
+    return 2 * replicas if is_interleaved else replicas
 
 
 @functools.lru_cache(maxsize=4_096)

@@ -6,18 +6,9 @@ placement of its pipeline stages on GPUs, and the partition of the layers over t
 
 `explore` takes configurations in the order of their lower bounds. Each gets a few heuristic
 placements with a balanced partition. Only the best of these candidates are improved by local search
-and simulated. The other steps of the search are functions that share this state; see `method.py`.
+and simulated. The other phases of the search are functions that share this state; see `method.py`.
 
-There are two proofs of a lower bound:
-
-- The *period bound* comes from a relaxation, and holds for every placement.
-- The *exhaustion* enumerates plans. It is stronger, but covers only contiguous placements, in which
-  the stages take consecutive GPUs of one cluster after another.
-
-The search prefers a plan with a contiguous placement, because the stronger bound applies to it. The
-code calls such a plan *in scope*.
-
-Times are seconds per iteration. Effort is counted in steps, so that answers do not depend on the
+Times are seconds per iteration. Effort is counted in *steps*, so that answers do not depend on the
 machine: the arguments of `spend` estimate the microseconds of the work beside them.
 """
 
@@ -60,12 +51,12 @@ from planner.solvers.heterogeneous_training.search.layouts.partitioning import (
     scores,
 )
 
-Stage = Callable[["LayoutSearch"], None]
+SearchPhase = Callable[["LayoutSearch"], None]
 by_time = attrgetter("time")
 
 
 class StepBudget(NamedTuple):
-    """The steps that each stage of the search may spend, and the size of the shortlist."""
+    """The steps that each phase of the search may spend, and the size of the shortlist."""
 
     exploration: float = 0
     hill_climbing: float = 0
@@ -80,6 +71,10 @@ class LayoutSearch(PipelineSearch):
     lower `bound`, and the `target`. That is `objective` less the requested gap, so a configuration
     whose bound reaches it need not be searched.
 
+    The *period bound* comes from a relaxation, and holds for every placement. The *exhaustion*
+    enumerates plans and gives a stronger bound, but only for the plans *in scope*: those whose
+    stages take consecutive GPUs of one cluster after another. The search prefers such plans.
+
     Parameters
     ----------
     cutoff
@@ -91,7 +86,7 @@ class LayoutSearch(PipelineSearch):
     """
 
     table: FamilyTable
-    """All configurations and their lower bounds; the first search stage sets it."""
+    """All configurations and their lower bounds; the first phase of the search sets it."""
     exploration_margin = 0.0
     """Share by which the plans that `explore` considers may be slower than the best."""
 
@@ -113,7 +108,7 @@ class LayoutSearch(PipelineSearch):
         self.budget = StepBudget()
 
         self.best_in_scope = True
-        """Whether the best plan has a contiguous placement."""
+        """Whether the best plan is in scope."""
         self.shortlist = Configurations.concatenate([])
         """The most promising configurations, with their lower bounds."""
         self.unlisted_bound = 0.0
@@ -130,15 +125,15 @@ class LayoutSearch(PipelineSearch):
         """Candidates that fit into memory, and are waiting to be improved and simulated."""
         self._steps = 0
 
-    def run_stages(self, stages: Iterable[Stage], budget: StepBudget = StepBudget()) -> None:
-        """Run stages of the search in order; raises `StoppedError`."""
+    def run_stages(self, phases: Iterable[SearchPhase], budget: StepBudget = StepBudget()) -> None:
+        """Run phases of the search in order; raises `StoppedError`."""
         self.budget = budget
-        for stage in stages:
-            stage(self)
+        for phase in phases:
+            phase(self)
 
     @property
     def cutoff(self) -> float:
-        """The time from which `submit` rejects every plan, whatever its placement."""
+        """The time from which no plan can replace the best one, even if it is in scope."""
         return self.objective * (1 + parameters.OUT_OF_SCOPE_MARGIN)
 
     @property
@@ -159,14 +154,7 @@ class LayoutSearch(PipelineSearch):
     def submit(self, solution: PipelinePlan, objective: float, *, in_scope: bool = True) -> bool:
         """Keep and report a plan if it is the best so far; return whether it is."""
         objective = self.corrected(solution, objective)
-
-        to_beat = self.objective
-        if self.solution is not None and in_scope != self.best_in_scope:
-            # A plan in scope has the stronger bound. So it replaces a plan out of scope even if it
-            # is slightly slower, and is replaced by one only if that is clearly faster.
-            margin = 1 + parameters.OUT_OF_SCOPE_MARGIN
-            to_beat = to_beat * margin if in_scope else to_beat / margin
-        if objective >= to_beat * (1 - self.tolerance / 2):
+        if objective >= self._time_to_beat(in_scope) * (1 - self.tolerance / 2):
             return False
 
         self.solution = solution
@@ -177,6 +165,15 @@ class LayoutSearch(PipelineSearch):
             self.certify(self._period_certificate)
         self.report("search")
         return True
+
+    def _time_to_beat(self, in_scope: bool) -> float:
+        """Return the time below which a new plan, in scope or not, replaces the best one."""
+        if self.solution is None or in_scope == self.best_in_scope:
+            return self.objective
+
+        # Of the two plans, the one in scope has the stronger bound, and may be slightly slower.
+        allowance = 1 + parameters.OUT_OF_SCOPE_MARGIN
+        return self.objective * allowance if in_scope else self.objective / allowance
 
     def corrected(self, plan: PipelinePlan, seconds: float) -> float:
         """Return the time that counts for a plan whose candidate took `seconds`.
@@ -233,10 +230,8 @@ class LayoutSearch(PipelineSearch):
         """Queue the best candidate of each new configuration that may beat the target."""
         margin = self.exploration_margin
         for degrees, bound in self.by_bound(configs):
-            # An overrun serves only to find a first plan. It is not needed if a candidate is
-            # queued, or if there already is a time to beat.
-            may_stop = self._pending or self.has_cutoff or not may_overrun
-            if self.steps > step_limit and may_stop:
+            needs_first_plan = not self._pending and not self.has_cutoff
+            if self.steps > step_limit and not (may_overrun and needs_first_plan):
                 break
             if bound >= self.target * (1 + margin) or degrees in self._explored:
                 continue
@@ -272,9 +267,10 @@ class LayoutSearch(PipelineSearch):
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
         """Yield a candidate per initial placement; `seconds` is the expected iteration time."""
         arranger = self.arranger(degrees)
-        # `seconds` includes a factor that corrects predictions by the user's measured runs, but the
-        # arranger works with uncorrected costs. `factor_bound` is the least such factor.
-        predicted = seconds / self.view.corrections.factor_bound(degrees)
+
+        # The arranger works with uncorrected predictions, so undo the correction by measured runs.
+        least_correction = self.view.corrections.factor_bound(degrees)
+        predicted = seconds / least_correction
         for arrangement in arranger.initial_arrangements(predicted):
             if candidate := self.candidate_on(arranger, arrangement):
                 yield candidate
@@ -305,33 +301,35 @@ class LayoutSearch(PipelineSearch):
             if candidate is None:
                 continue
 
-            # The estimate misses stalls behind slow links, which extra warm-up is meant to avoid,
-            # and stalls between unequal chunks (the virtual stages of an interleaved pipeline).
-            # Only a simulation shows these.
-            steps = pipeline.simulation_steps(1)
-            is_cheap_interleaved = pipeline.chunks > 1 and steps < parameters.CHEAP_SIMULATION_STEPS
-            is_promising = candidate.time < parameters.PROMISING_RATIO * self.objective
-            needs_simulation = max_extra_warmup > 0 or (is_cheap_interleaved and is_promising)
-            if candidate.fits and needs_simulation:
-                self.spend(steps)
+            if self._needs_simulation(candidate, compares_warmups=max_extra_warmup > 0):
+                self.spend(pipeline.simulation_steps(1))
                 candidate = self.simulate(candidate)
             candidates.append(candidate)
 
         return min(candidates, key=by_time, default=None)
 
+    def _needs_simulation(self, candidate: Candidate, *, compares_warmups: bool) -> bool:
+        """Return whether to simulate a new candidate at once, as its estimate misses stalls."""
+        if not candidate.fits:
+            return False
+
+        # Extra warm-up avoids stalls behind slow links, so only a simulation shows its gain.
+        if compares_warmups:
+            return True
+
+        # An interleaved pipeline can stall between unequal chunks (virtual stages).
+        is_interleaved = candidate.pipeline.chunks > 1
+        is_cheap = candidate.pipeline.simulation_steps(1) < parameters.CHEAP_SIMULATION_STEPS
+        is_promising = candidate.time < parameters.PROMISING_RATIO * self.objective
+        return is_interleaved and is_cheap and is_promising
+
     def _partition(self, pipeline: PlacedPipeline, placement: Hashable) -> Candidate | None:
         """Return a balanced partition, improved by local search if the model's layers differ."""
         candidate = self._memoised(partial(balanced_partition, pipeline), pipeline, placement)
 
-        # `kinds` has the kind of each layer (such as dense or MoE), numbered from 0.
-        has_equal_layers = not self.view.prices.kinds.any()
-
-        # `balanced_partition` ends with a bisection if the layers differ and there is no
-        # interleaving. Only that bisection is charged here. Its work grows with the size of the
-        # cost tables, for which `handoff` stands: one entry per recomputation, cluster and stage.
-        was_bisected = not has_equal_layers and pipeline.chunks == 1
-        bisection_steps = 400 + 60 * pipeline.handoff.size
-        self.spend(bisection_steps if was_bisected else 0)
+        kind_of_layer = self.view.prices.kinds  # Such as dense or MoE, numbered from 0.
+        has_equal_layers = not kind_of_layer.any()
+        self.spend(_balancing_steps(pipeline, has_equal_layers=has_equal_layers))
 
         if candidate is None or has_equal_layers:
             return candidate
@@ -372,10 +370,11 @@ class LayoutSearch(PipelineSearch):
         best_time = math.inf  # The best simulated time on this placement.
         while True:
             # Simulate only the partitions that fit, and whose estimates promise an improvement.
-            # A score is an estimated time, plus at least `OUT_OF_MEMORY` if memory overflows.
+            # The score of one that does not fit is at least `OUT_OF_MEMORY`.
             costs = pipeline.stage_costs(partitions)
+            estimates = scores(pipeline, costs)
             to_beat = min(best_time, self.objective * (1 + margin), OUT_OF_MEMORY)
-            promising = np.flatnonzero(scores(pipeline, costs) < to_beat)
+            promising = np.flatnonzero(estimates < to_beat)
             self.spend(400 + partitions.size)
             if not len(promising):
                 break
@@ -407,3 +406,11 @@ class LayoutSearch(PipelineSearch):
         if time < self.cutoff and not self.is_collecting:
             in_scope = is_contiguous_placement(self.view, pipeline.places)
             self.submit(candidate.plan(), time, in_scope=in_scope)
+
+
+def _balancing_steps(pipeline: PlacedPipeline, *, has_equal_layers: bool) -> int:
+    """Return the effort that `balanced_partition` counts, which is that of its final bisection."""
+    if has_equal_layers or pipeline.chunks > 1:
+        return 0  # There is no bisection in these cases.
+    cost_table_entries = pipeline.handoff.size  # Recomputations times clusters times stages.
+    return 400 + 60 * cost_table_entries
