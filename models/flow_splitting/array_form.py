@@ -7,12 +7,7 @@ switches. A path is one cell (row, route) of the array.
 
 Link loads are linear in the shares, so one product with a sparse matrix [path, link] gives the
 loads of a whole batch. A step lasts as long as its busiest link or NIC needs, and the objective is
-the sum over the steps, weighted by their repeats. Further incidence matrices count the subflows of
-each budget and the next hops of each switch, which decide feasibility.
-
-A tier is one direction of one layer of links, and a path uses at most one link of each. A pin is a
-spine that the user has fixed for a flow. Under `routes: per_target`, all traffic from a switch to
-one target NIC must take the same next hop.
+the sum over the steps, weighted by their repeats.
 """
 
 from collections import Counter
@@ -36,6 +31,7 @@ from planner.models.flow_splitting.network.routes import NO_PATH, Routes
 from planner.models.flow_splitting.plan import ExplicitPlan, FlowPlan, TieredPlan
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.plans.next_hops import link_tails, targets
+from planner.models.topologies.fabrics.arrays import Fabric
 
 MAX_PATHS = 5_000_000
 """Limit on the cells of one routing, which bounds the memory of the incidence matrices."""
@@ -52,6 +48,19 @@ class _RowBudget(NamedTuple):
     """Subflows[owner] that are allowed beyond one per flow."""
 
 
+class _NextHops(NamedTuple):
+    """Sparse incidences that count the next hops in each entry of the forwarding tables.
+
+    An *entry* is a pair (target NIC, switch). A *hop* is a pair (target NIC, link), and belongs to
+    the entry of the switch that sends on that link.
+    """
+
+    path_hops: Any
+    """Incidence [path, hop]."""
+    hop_entries: Any
+    """Incidence [hop, entry]."""
+
+
 class SpineShares(ArrayForm):
     """Routings on a Clos fabric; every positive share is one subflow."""
 
@@ -66,36 +75,26 @@ class SpineShares(ArrayForm):
                 "a graph has no spine shares; give `evaluate` a plan or its table"
             )
         self.routes = Routes(view.fabric)
+        """The numbering of the fabric's routes and links."""
         if sum(len(step.traffic) for step in view.steps) * self.routes.count > MAX_PATHS:
             raise CapabilityError(
                 f"there are over {MAX_PATHS:,} shares; merge flows into `demands`"
             )
 
-        # By step: the candidate paths of its flows, the time of its NICs, and its repeats.
-        self.steps = steps = [Routes(view.fabric, step.flows) for step in view.steps]
+        self.paths_by_step = [Routes(view.fabric, step.flows) for step in view.steps]
+        """The flows of each step with their paths; `routed` lists the flows that use a link."""
         self.nic_time = np.array([nic_time(view, step) or 0.0 for step in view.steps])
         self.repeat = np.array([step.repeat for step in view.steps])
 
-        # By row: the step, the flow's number within that step, and the flow's size.
-        self.step = np.repeat(np.arange(len(steps)), [len(routes.routed) for routes in steps])
-        self.flow = np.concatenate([routes.routed for routes in steps])
-        self.size = np.concatenate([routes.flows.size[routes.routed] for routes in steps])
+        by_step = self.paths_by_step
+        rows_per_step = [len(paths.routed) for paths in by_step]
+        self.step_of_row = np.repeat(np.arange(len(by_step)), rows_per_step)
+        self.flow_of_row = np.concatenate([paths.routed for paths in by_step])
+        self.size_of_row = np.concatenate([paths.flows.size[paths.routed] for paths in by_step])
 
-        # links[tier, row, route] is the link that a path uses in each tier of the fabric. A route
-        # that the flow cannot take has the placeholder NO_PATH in tier 0, and adds no load.
-        links = np.concatenate([routes.every(routes.routed) for routes in steps], axis=1)
-        path_size = self.size[:, None] * (links[0] != NO_PATH)
-
-        # Each step has its own copy of the links, so the matrix is [path, (step, link)].
-        link_count = len(self.routes.rate)
-        link_of_step = self.step[:, None] * link_count + links
-        self.link_loads = _incidence(link_of_step, len(steps) * link_count, path_size)
-
-        # is_barred[row, route] marks the routes that do not exist or that a pin rules out.
-        pinned = (Routes(view.fabric, routes.flows, keeps_pins=True) for routes in steps)
-        self.is_barred = np.concatenate(
-            [routes.every(routes.routed)[0] == NO_PATH for routes in pinned]
-        )
+        links = np.concatenate([_path_links(paths) for paths in by_step], axis=1)
+        self.link_loads = self._link_loads(links)
+        self.is_barred = self._barred_paths(view.fabric)
         self.budgets = list(self._budgets())
         self.next_hops = self._next_hops(links) if view.per_target else None
 
@@ -107,7 +106,7 @@ class SpineShares(ArrayForm):
     def score(self, plans: FloatArray) -> Scores:
         """Evaluate shares[plan, row, route]; the time is NaN if a failed link carries traffic."""
         loads = plans.reshape(len(plans), -1) @ self.link_loads
-        loads = loads.reshape(len(plans), len(self.steps), -1)  # [plan, step, link]
+        loads = loads.reshape(len(plans), len(self.paths_by_step), -1)  # [plan, step, link]
         link_time = self.routes.times(loads).max(axis=2)
         time = np.maximum(link_time, self.nic_time) @ self.repeat
 
@@ -120,8 +119,12 @@ class SpineShares(ArrayForm):
         """Return the plan that lists the positive shares."""
         row, route = np.nonzero(array)
         up, spine, core, down = self.routes.choices(route)
-        columns: dict[str, Any] = {"step": self.step[row], "flow": self.flow[row], "spine": spine}
-        columns["size"] = self.size[row] * array[row, route]
+        columns: dict[str, Any] = {
+            "step": self.step_of_row[row],
+            "flow": self.flow_of_row[row],
+            "spine": spine,
+            "size": self.size_of_row[row] * array[row, route],
+        }
         if self.routes.fabric.lanes > 1:
             columns |= {"up_lane": up, "down_lane": down}
 
@@ -135,13 +138,13 @@ class SpineShares(ArrayForm):
             raise CapabilityError("this is a plan for a graph, and the instance has a fabric")
 
         shares = []
-        for routes, subflows in zip(self.steps, list_subflows(self.view, plan), strict=True):
-            flow, route, size = subflows.routed(routes)
-            if not np.isin(flow, routes.routed).all():
+        for paths, subflows in zip(self.paths_by_step, list_subflows(self.view, plan), strict=True):
+            flow, route, size = subflows.routed(paths)
+            if not np.isin(flow, paths.routed).all():
                 raise CapabilityError("the plan routes a flow within one leaf; evaluate it first")
-            table = np.zeros((len(routes.flows), routes.count))
-            np.add.at(table, (flow, route), size / routes.flows.size[flow])
-            shares.append(table[routes.routed])
+            table = np.zeros((len(paths.flows), paths.count))
+            np.add.at(table, (flow, route), size / paths.flows.size[flow])
+            shares.append(table[paths.routed])
         return np.concatenate(shares)
 
     def _violations(self, plans: FloatArray) -> Iterator[BoolArray]:
@@ -156,19 +159,13 @@ class SpineShares(ArrayForm):
         if self.view.splitting == "whole":
             yield extra_subflows > 0
         if self.view.splitting == "equal":
-            # The batch is checked at once, by treating each (plan, row) as a flow of its own.
-            is_unequal = np.zeros(extra_subflows.shape, dtype=bool)
-            used_cells = np.flatnonzero(is_used)  # Flat indices into [plan, row, route].
-            batch_flow = used_cells // self.routes.count  # Flat indices into [plan, row].
-            unequal = unequal_flows(batch_flow, plans[is_used], is_unequal.size)
-            is_unequal.flat[unequal] = True
-            yield is_unequal
+            yield _has_unequal_shares(plans, is_used)
 
         for budget in self.budgets:
             owner_extra = extra_subflows[:, budget.in_step] @ budget.row_owners  # [plan, owner]
             yield owner_extra > budget.allowed_extra
 
-        # With routes per target, each forwarding table entry has at most one next hop.
+        # With routes per target, a switch sends all traffic for one target NIC on the same link.
         if self.next_hops is not None:
             path_hops, hop_entries = self.next_hops
             is_path_used = is_used.reshape(len(plans), -1)  # [plan, path]
@@ -176,43 +173,82 @@ class SpineShares(ArrayForm):
             hops_per_entry = is_hop_used @ hop_entries  # [plan, entry]
             yield hops_per_entry > 1
 
+    def _link_loads(self, links: IntArray) -> Any:
+        """Return the sparse load [path, (step, link)] of a share of 1, given `_path_links`."""
+        link_count = len(self.routes.rate)
+        step_and_link = self.step_of_row[:, None] * link_count + links
+        path_size = self.size_of_row[:, None] * _is_possible(links)
+        return _incidence(step_and_link, len(self.paths_by_step) * link_count, path_size)
+
+    def _barred_paths(self, fabric: Fabric) -> BoolArray:
+        """Mark each [row, route] that does not exist, or avoids the flow's pinned spine."""
+        is_barred = []
+        for paths in self.paths_by_step:
+            paths_with_pins = Routes(fabric, paths.flows, keeps_pins=True)
+            is_barred.append(~_is_possible(_path_links(paths_with_pins)))
+        return np.concatenate(is_barred)
+
     def _budgets(self) -> Iterator[_RowBudget]:
         """Yield each subflow budget of the instance once for every step."""
-        for step, routes in enumerate(self.steps):
-            for budget in budgets(self.view.limits, routes.flows):
-                owner = budget.owner[None, routes.routed]
+        for step, paths in enumerate(self.paths_by_step):
+            for budget in budgets(self.view.limits, paths.flows):
+                owner = budget.owner[None, paths.routed]
                 row_owners = _incidence(owner, len(budget.allowed_extra))
-                yield _RowBudget(self.step == step, row_owners, budget.allowed_extra)
+                yield _RowBudget(self.step_of_row == step, row_owners, budget.allowed_extra)
 
-    def _next_hops(self, links: IntArray) -> tuple[Any, Any]:
-        """Return the incidences [path, hop] and [hop, entry], given links[tier, row, route].
-
-        A hop is a pair (target, link). A forwarding table entry is a pair (target, switch), and a
-        hop belongs to the entry of the switch that sends on its link.
-        """
-        target = np.concatenate([targets(routes)[routes.routed] for routes in self.steps])
-        sender = link_tails(self.routes)
-        link_count = len(sender)
+    def _next_hops(self, links: IntArray) -> _NextHops:
+        """Return the incidences of paths, hops and entries, given `_path_links`."""
+        target = np.concatenate([targets(paths)[paths.routed] for paths in self.paths_by_step])
+        switch_of_link = link_tails(self.routes)
+        link_count = len(switch_of_link)
 
         # Number the distinct hops, each encoded as target * link_count + link.
-        hop_code = target[:, None] * link_count + links  # [tier, row, route]
-        hops, hop = np.unique(hop_code, return_inverse=True)
-        hop_target, hop_link = np.divmod(hops, link_count)
+        hop_codes = target[:, None] * link_count + links  # [tier, row, route]
+        distinct_codes, hops_of_path = np.unique(hop_codes, return_inverse=True)
+        hop_target, hop_link = np.divmod(distinct_codes, link_count)
 
-        # Number the distinct entries; `entry` gives the entry of each hop.
-        entries, entry = np.unique([hop_target, sender[hop_link]], axis=1, return_inverse=True)
-        return _incidence(hop, len(hops)), _incidence(entry.reshape(1, -1), entries.shape[1])
+        # Number the distinct entries, each a column (target, switch).
+        target_and_switch = [hop_target, switch_of_link[hop_link]]
+        distinct_entries, entry_of_hop = np.unique(target_and_switch, axis=1, return_inverse=True)
+        return _NextHops(
+            path_hops=_incidence(hops_of_path, len(distinct_codes)),
+            hop_entries=_incidence(entry_of_hop.reshape(1, -1), distinct_entries.shape[1]),
+        )
 
     def _flow_names(self, labels: Labels) -> Iterator[str]:
         """Yield a unique label for each row: its step, and the flow's name or its two ends."""
         seen = Counter[str]()
-        for step, flow in zip(self.step.tolist(), self.flow.tolist(), strict=True):
-            flows = self.steps[step].flows
+        for step, flow in zip(self.step_of_row.tolist(), self.flow_of_row.tolist(), strict=True):
+            flows = self.paths_by_step[step].flows
             name = flows.names[flow] if flows.names else labels.flow_ends(flows, flow)
-            if len(self.steps) > 1:
+            if len(self.paths_by_step) > 1:
                 name = f"step {step}: {name}"
             seen[name] += 1
             yield name if seen[name] == 1 else f"{name} ({seen[name]})"
+
+
+def _path_links(paths: Routes) -> IntArray:
+    """Return link[tier, row, route] for the rows of one step.
+
+    A *tier* is one direction of one layer of links, and a path uses at most one link of each.
+    """
+    return paths.every(paths.routed)
+
+
+def _is_possible(links: IntArray) -> BoolArray:
+    """Mark each [row, route] that the flow can take; any other has `NO_PATH` in tier 0."""
+    return np.asarray(links[0] != NO_PATH)
+
+
+def _has_unequal_shares(plans: FloatArray, is_used: BoolArray) -> BoolArray:
+    """Mark each [plan, row] whose used routes have different shares."""
+    plan_count, row_count, route_count = plans.shape
+    is_unequal = np.zeros(plan_count * row_count, dtype=bool)
+
+    # The batch is checked at once, by numbering each (plan, row) as a flow of its own.
+    flow_of_share = np.flatnonzero(is_used) // route_count
+    is_unequal[unequal_flows(flow_of_share, plans[is_used], len(is_unequal))] = True
+    return is_unequal.reshape(plan_count, row_count)
 
 
 def _incidence(group: IntArray, groups: int, weight: ArrayLike = 1.0) -> Any:

@@ -37,6 +37,8 @@ REASSIGNMENT_CHANCES_UNDER_RULE = (0.5, 0.15)
 """The same under an engine's replica rule, where merely moving a replica changes the shares."""
 ANNEALING_TEMPERATURE = 0.2
 """Initial temperature for replica counts, relative to the score per GPU."""
+MIN_GAIN = 1e-9
+"""Relative fall of a score that counts as an improvement."""
 STOP_CHECK_PERIOD = 64
 """Iterations of the annealing between two looks at the clock."""
 
@@ -51,53 +53,78 @@ def iterated_local_search(
     its peak is at most its `target` [n], and all stop after `iterations`.
     """
     rng = run.rng("swaps")
-    width = batch.gpus * batch.slots
-    max_iterations = min(iterations, width**3 // 8)  # Tiny problems need fewer.
-    max_failures = width**2 // 4  # About as many as a placement has neighbours.
+    slot_count = batch.gpus * batch.slots
+    max_iterations = min(iterations, slot_count**3 // 8)  # Tiny problems need fewer.
     repack_period = 2 if batch.rule is None else 4  # Repacking discards a layout tuned to the rule.
 
-    best = descend(batch, placed, rounds=4, steps=4 * batch.gpus)
-    best_peaks = batch.peaks(best)
-    current = best.copy()
-    current_scores = _acceptance_scores(batch, best)
-    failures = np.zeros(len(best), dtype=np.int64)
-
+    state = _SearchState(batch, descend(batch, placed, rounds=4, steps=4 * batch.gpus))
     for iteration in range(max_iterations):
-        active = np.flatnonzero(best_peaks > target)
+        active = np.flatnonzero(state.best_peaks > target)
         if not len(active) or run.stopping():
             break
 
         # The trials of each active row are consecutive rows of a larger batch.
-        work_per_trial = len(active) * width * batch.slots
+        work_per_trial = len(active) * slot_count * batch.slots
         trials_per_row = int(np.clip(TRIAL_WORK // work_per_trial, 1, MAX_TRIALS))
-        first_trial = trials_per_row * np.arange(len(active))
         trial_rows = active.repeat(trials_per_row)
         trial_batch = batch[trial_rows]
+
         repack = iteration % repack_period == 1
-        trials = _perturb(trial_batch, current[trial_rows], rng, repack=repack)
+        trials = _perturb(trial_batch, state.current[trial_rows], rng, repack=repack)
         trials = descend(trial_batch, trials, rounds=2, steps=12)
 
-        scores = _acceptance_scores(trial_batch, trials)
-        chosen = first_trial + scores.reshape(-1, trials_per_row).argmin(axis=1)
-        improves = scores[chosen] < current_scores[active] * (1 - 1e-9)
-        failures[active] = np.where(improves, 0, failures[active] + trials_per_row)
+        # From here on, the first two axes are [active row, trial].
+        shape = len(active), trials_per_row
+        scores = _acceptance_scores(trial_batch, trials).reshape(shape)
+        peaks = trial_batch.peaks(trials).reshape(shape)
+        trials_by_row = trials.reshape(*shape, batch.gpus, batch.slots)
+        state.update_current(active, trials_by_row, scores)
+        state.update_best(active, trials_by_row, peaks)
 
-        # A row that is stuck in a local optimum accepts its first trial, however bad.
-        is_stuck = failures[active] > max_failures
-        chosen[is_stuck] = first_trial[is_stuck]
-        failures[active[is_stuck]] = 0
-        is_accepted = is_stuck | (scores[chosen] <= current_scores[active])
-        current[active[is_accepted]] = trials[chosen[is_accepted]]
-        current_scores[active[is_accepted]] = scores[chosen[is_accepted]]
+    return state.best
 
-        # The best placement is judged by its true peak, so it may come from another trial.
-        trial_peaks = trial_batch.peaks(trials)
-        lowest = first_trial + trial_peaks.reshape(-1, trials_per_row).argmin(axis=1)
-        is_new_best = trial_peaks[lowest] < best_peaks[active]
-        best[active[is_new_best]] = trials[lowest[is_new_best]]
-        best_peaks[active[is_new_best]] = trial_peaks[lowest[is_new_best]]
 
-    return best
+class _SearchState:
+    """The current placement of each row, judged by its score, and the best one, by its peak.
+
+    The updates take the indices of the active `rows`, and arrays [active row, trial, ...].
+    """
+
+    def __init__(self, batch: PackingBatch, start: IntArray) -> None:
+        self.best = start
+        self.best_peaks = batch.peaks(start)
+        self.current = start.copy()
+        self._current_scores = _acceptance_scores(batch, start)
+
+        self._failures = np.zeros(len(start), dtype=np.int64)
+        """The trials of each row since its score last improved."""
+        self._max_failures = (batch.gpus * batch.slots) ** 2 // 4
+        """About as many as a placement has neighbours."""
+
+    def update_current(self, rows: IntArray, trials: IntArray, scores: FloatArray) -> None:
+        """Move each row to its best trial, unless that is worse than its current placement."""
+        old_scores = self._current_scores[rows]
+        improves = scores.min(axis=1) < old_scores * (1 - MIN_GAIN)
+        failures = np.where(improves, 0, self._failures[rows] + scores.shape[1])
+
+        # A row that is stuck in a local optimum moves to its first trial instead, however bad.
+        is_stuck = failures > self._max_failures
+        self._failures[rows] = np.where(is_stuck, 0, failures)
+        chosen = np.where(is_stuck, 0, scores.argmin(axis=1))
+        new_scores = scores[np.arange(len(rows)), chosen]
+
+        moving = np.flatnonzero(is_stuck | (new_scores <= old_scores))
+        self.current[rows[moving]] = trials[moving, chosen[moving]]
+        self._current_scores[rows[moving]] = new_scores[moving]
+
+    def update_best(self, rows: IntArray, trials: IntArray, peaks: FloatArray) -> None:
+        """Keep each row's trial with the lowest peak, if it beats the best so far."""
+        chosen = peaks.argmin(axis=1)
+        new_peaks = peaks.min(axis=1)
+
+        improved = np.flatnonzero(new_peaks < self.best_peaks[rows])
+        self.best[rows[improved]] = trials[improved, chosen[improved]]
+        self.best_peaks[rows[improved]] = new_peaks[improved]
 
 
 def _acceptance_scores(batch: PackingBatch, placed: IntArray) -> FloatArray:
@@ -121,66 +148,73 @@ def _soft_peak(times: FloatArray) -> FloatArray:
 def _perturb(
     batch: PackingBatch, placed: IntArray, rng: np.random.Generator, *, repack: bool
 ) -> IntArray:
-    """Return a random, feasible variation of `placed` [n, G, c], which may be overwritten.
-
-    Some redundant slots go to other experts. Then the replicas are packed again if `repack` is set
-    and there are redundant slots. Otherwise a few of them are swapped.
-    """
+    """Return a random, feasible variation of `placed` [n, G, c], which may be overwritten."""
     row_count, experts = batch.weights.shape
-    rows = np.arange(row_count)
-    slots = placed.reshape(row_count, -1)
-    width = slots.shape[1]
+    slot_experts = placed.reshape(row_count, -1)
+    slot_count = slot_experts.shape[1]
 
     busiest_gpu = batch.gpu_times(placed).argmax(axis=1)
     busy_slot = busiest_gpu * batch.slots + rng.integers(batch.slots, size=row_count)
-    swapped_slots = [busy_slot]
 
-    if width > experts:
-        chances: tuple[float, ...] = REASSIGNMENT_CHANCES
-        # Under a rule, the swap below changes the shares by itself, so fewer slots are reassigned.
-        # Repacking makes no such swap.
-        if batch.rule is not None and not repack:
-            chances = REASSIGNMENT_CHANCES_UNDER_RULE
-        for chance in chances:
-            _reassign_redundant_slot(batch, slots, busy_slot, chance, rng)
-        if repack:
-            return batch.pack(slots)
-    else:
-        # Swaps are the only possible change, so make two more.
-        swapped_slots.extend(rng.integers(width, size=(2, row_count)))
+    # Without redundant slots, swaps are the only possible change, so make three.
+    if slot_count <= experts:
+        for slot in (busy_slot, *rng.integers(slot_count, size=(2, row_count))):
+            _swap_with_random_slot(slot_experts, slot, rng)
+        return batch.repair(slot_experts.reshape(placed.shape))
 
-    for slot in swapped_slots:
-        other = rng.integers(width, size=row_count)
-        slots[rows, slot], slots[rows, other] = slots[rows, other], slots[rows, slot]
-    return batch.repair(slots.reshape(placed.shape))
+    # Change the replica counts, and pack all replicas again.
+    if repack:
+        for chance in REASSIGNMENT_CHANCES:
+            _reassign_redundant_slot(batch, slot_experts, busy_slot, chance, rng)
+        return batch.pack(slot_experts)
+
+    # Change the replica counts in place, and move one replica of the busiest GPU.
+    chances = REASSIGNMENT_CHANCES if batch.rule is None else REASSIGNMENT_CHANCES_UNDER_RULE
+    for chance in chances:
+        _reassign_redundant_slot(batch, slot_experts, busy_slot, chance, rng)
+    _swap_with_random_slot(slot_experts, busy_slot, rng)
+    return batch.repair(slot_experts.reshape(placed.shape))
+
+
+def _swap_with_random_slot(
+    slot_experts: IntArray, slot: IntArray, rng: np.random.Generator
+) -> None:
+    """In each row of `slot_experts` [n, G c], exchange the expert in `slot` [n] with any other."""
+    row_count, slot_count = slot_experts.shape
+    rows = np.arange(row_count)
+    other = rng.integers(slot_count, size=row_count)
+
+    expert = slot_experts[rows, slot]
+    slot_experts[rows, slot] = slot_experts[rows, other]
+    slot_experts[rows, other] = expert
 
 
 def _reassign_redundant_slot(
     batch: PackingBatch,
-    slots: IntArray,
+    slot_experts: IntArray,
     busy_slot: IntArray,
     chance: float,
     rng: np.random.Generator,
 ) -> None:
-    """In each row of `slots` [n, G c], give a redundant slot to another expert with some `chance`.
+    """In each row of `slot_experts` [n, G c], give a redundant slot away with some `chance`.
 
     The new expert is, with equal probability, the one in `busy_slot` [n], a light one, or any one.
     """
     row_count, experts = batch.weights.shape
     rows = np.arange(row_count)
-    counts = by_expert(slots, experts)
+    counts = by_expert(slot_experts, experts)
 
     # The largest of some random keys selects one redundant slot uniformly.
-    is_redundant = counts[rows[:, None], slots] > 1
-    slot = np.where(is_redundant, rng.uniform(1, 2, slots.shape), 0.0).argmax(axis=1)
+    is_redundant = counts[rows[:, None], slot_experts] > 1
+    slot = np.where(is_redundant, rng.uniform(1, 2, slot_experts.shape), 0.0).argmax(axis=1)
 
-    busy_expert = slots[rows, busy_slot]
+    busy_expert = slot_experts[rows, busy_slot]
     light_expert = (batch.weights / counts * rng.random(counts.shape)).argmin(axis=1)
     any_expert = rng.integers(experts, size=row_count)
     expert = np.choose(rng.integers(3, size=row_count), (busy_expert, light_expert, any_expert))
 
     is_changed = (counts[rows, expert] < batch.max_replicas) & (rng.random(row_count) < chance)
-    slots[rows[is_changed], slot[is_changed]] = expert[is_changed]
+    slot_experts[rows[is_changed], slot[is_changed]] = expert[is_changed]
 
 
 def anneal_replica_counts(
@@ -195,12 +229,10 @@ def anneal_replica_counts(
     rng = run.rng("pairs")
     row_count, experts = batch.weights.shape
     rows = np.arange(row_count)
-    expert_ids = np.tile(np.arange(experts), row_count)
 
     # The state is the `counts` [n, E], and the expert of each redundant slot [n, redundant].
     counts = by_expert(placed, experts).copy()
-    extra_replicas = counts.ravel() - 1  # Counts [1, 3, 2] give the redundant experts [1, 1, 2].
-    redundant_experts = expert_ids.repeat(extra_replicas).reshape(row_count, -1)
+    redundant_experts = _list_experts(counts - 1)
     redundant = redundant_experts.shape[1]
     scores = np.full(row_count, np.inf)
 
@@ -219,7 +251,8 @@ def anneal_replica_counts(
         replica_loads = (batch.weights / trial_counts).ravel().repeat(trial_counts.ravel())
         ascending = np.sort(replica_loads.reshape(row_count, -1))
         descending = ascending[:, ::-1]
-        trial_scores = _soft_peak(ascending[:, : batch.gpus] + descending[:, : batch.gpus])
+        gpu_loads = ascending[:, : batch.gpus] + descending[:, : batch.gpus]
+        trial_scores = _soft_peak(gpu_loads)
 
         # This is the Metropolis rule for the relative change in the score.
         # With an exponential variate, a relative rise d is accepted with probability exp(-d / T).
@@ -230,7 +263,13 @@ def anneal_replica_counts(
         scores[is_accepted] = trial_scores[is_accepted]
         redundant_experts[rows[is_accepted], slot[is_accepted]] = new_expert[is_accepted]
 
-    packed = batch.pack(expert_ids.repeat(counts.ravel()).reshape(row_count, -1))
+    packed = batch.pack(_list_experts(counts))
     annealed = descend(batch, packed, rounds=0, steps=batch.gpus)
     is_better = batch.peaks(annealed) < batch.peaks(placed)
     return np.where(is_better[:, None, None], annealed, placed)
+
+
+def _list_experts(counts: IntArray) -> IntArray:
+    """List each expert as often as `counts` [n, E] says: the row [0, 2, 1] gives [1, 1, 2]."""
+    row_count, experts = counts.shape
+    return np.tile(np.arange(experts), row_count).repeat(counts.ravel()).reshape(row_count, -1)

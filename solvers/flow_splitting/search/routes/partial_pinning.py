@@ -21,10 +21,11 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import PlanWarning
 from planner.models.flow_splitting.evaluation import fluid
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.plans.listing import list_subflows
@@ -42,8 +43,8 @@ from planner.solvers.flow_splitting.search.routes.per_target import (
     prefer_routes,
 )
 
-LEAST_GAIN = 1.005
-"""Ratio of times below which the simpler deployment is kept; samples are about this accurate."""
+NOISE_FACTOR = 1.005
+"""Ratio by which two sampled times must differ for one to be *measurably* faster."""
 
 # The constants below are tuning values.
 LEVELS = (1.0, 0.9, 0.75, 0.5)
@@ -58,39 +59,44 @@ PINNING_SHARE = 0.5
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the fastest of the plans that pin all, some and none of the targets."""
-    # Local search for a fully pinned plan gets a share of the time. The later phases reuse its
-    # state, but may take all the time that remains.
     search = DestinationRoutingSearch(instance.view, run.part(PINNING_SHARE))
     best = search.improve()
     pinning_stopped_by = search.run.stopping()
-    search.run = run
+    search.run = run  # The later phases may take all the time that remains.
     run.report("routes per target", answer=best)
 
     best = _hash_remainder(instance, search, best)
-
-    # `total_bound` is the lower bound for fully pinned plans. If it is below the best time, CP-SAT
-    # (in `finish`, on small instances) may still find a faster one.
-    pinning_may_win = search.total_bound * FIT_FACTOR < _time(best)
-    if pinning_may_win and run.stopping() is None:
-        # CP-SAT's bound is dropped, as it holds only for plans that pin everything.
-        fully_pinned = replace(search.finish(), solver_bound=None, solver=None)
-        best = min(fully_pinned, best, key=_time)
-
+    best = _with_exact_pinning(search, best)
     best = with_balanced_jobs(instance, search, best)
 
     # A deployed plan stays unless the new one is measurably faster.
     if uses_ecmp(run.previous):
         deployed = hashed_answer(instance, run.previous)
-        if _time(deployed) < LEAST_GAIN * _time(best):
+        if _time(deployed) < NOISE_FACTOR * _time(best):
             best = deployed
 
     return replace(best, stopped_by=run.stopping() or pinning_stopped_by or best.stopped_by)
 
 
+def _with_exact_pinning(search: DestinationRoutingSearch, best: Answer) -> Answer:
+    """Return the faster of `best` and the fully pinned plan, which CP-SAT solves if it is small."""
+    fully_pinned_bound = search.total_bound
+    pinning_may_win = fully_pinned_bound * FIT_FACTOR < _time(best)
+    if not pinning_may_win or search.run.stopping() is not None:
+        return best
+
+    # CP-SAT's bound is dropped, as it holds only for plans that pin everything.
+    fully_pinned = replace(search.finish(), solver_bound=None, solver=None)
+    return min(fully_pinned, best, key=_time)
+
+
 def with_balanced_jobs(
     instance: FlowSplitting, search: DestinationRoutingSearch, best: Answer
 ) -> Answer:
-    """Return the answer with routes that slow its shorter jobs less, if they are as fast."""
+    """Return the answer with routes that are fairer to concurrent jobs, if they are as fast.
+
+    The objective depends only on the busiest link, so other routes may speed up the shorter jobs.
+    """
     assert isinstance(best.plan, ExplicitPlan)
     plan = balance_jobs(search, best.plan)
     if plan is best.plan or not _jobs_gain(instance, best.plan, plan, search.run):
@@ -99,7 +105,7 @@ def with_balanced_jobs(
     # Balancing never lengthens the busiest pinned link, but it may hinder the hashed flows.
     if uses_ecmp(plan):
         balanced = hashed_answer(instance, plan)
-        return balanced if _time(balanced) <= LEAST_GAIN * _time(best) else best
+        return balanced if _time(balanced) <= NOISE_FACTOR * _time(best) else best
 
     # Balancing changes only plans of a single step.
     (subflows,) = list_subflows(instance.view, plan)
@@ -113,37 +119,35 @@ def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, ru
     Balancing judges each link by itself, so its result is checked by the simulation whose job times
     the answer reports. Returns `False` if the flows are too many to simulate, or the time runs out.
     """
-    # `is_late` asks whether the time since its last call would fit into the run once more. Its
-    # second call thus uses the first simulation to predict whether the second can finish.
-    deadline = run.part()
-    if len(instance.view.steps[0].traffic) > fluid.MAX_SIMULATED_FLOWS or deadline.is_late():
+    clock = run.part()
+    if len(instance.view.steps[0].traffic) > fluid.MAX_SIMULATED_FLOWS or clock.is_late():
         return False
 
     startups = job_startups(instance)  # NCCL's start-up time of each job.
     old_times = fluid.job_times(instance, old) + startups
-    if deadline.is_late():
+    if clock.is_late():  # A second simulation, as long as the first, would not finish in time.
         return False
     new_times = fluid.job_times(instance, new) + startups
 
     takes_time = old_times > 0
-    is_gain = np.log(new_times[takes_time] / old_times[takes_time]).sum() < 0
-    return bool(is_gain and new_times.max() <= LEAST_GAIN * old_times.max())
+    gains_on_average = np.log(new_times[takes_time] / old_times[takes_time]).sum() < 0
+    return bool(gains_on_average and new_times.max() <= NOISE_FACTOR * old_times.max())
 
 
 def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
-    """Review the final answer of any method, with regard to routes per target.
-
-    If the instance does not require such routes, they replace an equally fast plan, since switches
-    can load them. If it requires pinning every target, the answer gets a warning where partial
-    pinning would be faster.
-    """
-    view = instance.view
-    if not view.per_target:
+    """Review the final answer of any method, with regard to routes per target."""
+    if not instance.view.per_target:
+        # Switches can load such routes, so they replace another plan if they are equally fast.
         return prefer_routes(instance, answer, run)
+    return _with_hashing_warning(instance, answer, run)
 
-    # There is nothing to suggest if the instance allows ECMP already, if the answer has no time to
-    # save, or if ECMP cannot be planned for this instance (as on InfiniBand).
-    if view.may_hash or not answer.objective or instance.why_not_hashed(view):
+
+def _with_hashing_warning(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
+    """Add a warning if the instance pins every target, and partial pinning would be faster."""
+    view = instance.view
+    if view.may_hash or not answer.objective:
+        return answer
+    if instance.why_not_hashed(view):  # ECMP cannot be planned, as on InfiniBand.
         return answer
 
     # Hashing cannot beat the degree bound, the busiest node's traffic over its total link rate.
@@ -151,13 +155,7 @@ def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     if _time(answer) <= WARNED_GAIN * splittable_bound:
         return answer
 
-    # Estimate the time with hashing, from the initial routes and without local search.
-    workload = instance.workload.model_copy(update={"routes": "per_target_or_ecmp"})
-    relaxed = instance.model_copy(update={"workload": workload})
-    search = DestinationRoutingSearch(relaxed.view, run)
-    search.rounds_left = 0
-    search.improve()
-    time_with_hashing = _time(_hash_remainder(relaxed, search, answer))
+    time_with_hashing = _estimate_with_hashing(instance, answer, run)
     if _time(answer) <= WARNED_GAIN * time_with_hashing:
         return answer
 
@@ -168,6 +166,17 @@ def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     )
     warning = PlanWarning(code="ecmp-excluded", field="workload.routes", message=message)
     return replace(answer, warnings=(warning,))
+
+
+def _estimate_with_hashing(instance: FlowSplitting, answer: Answer, run: Run) -> float:
+    """Return the time that partial pinning reaches from the initial routes of a new search."""
+    workload = instance.workload.model_copy(update={"routes": "per_target_or_ecmp"})
+    relaxed = instance.model_copy(update={"workload": workload})
+
+    search = DestinationRoutingSearch(relaxed.view, run)
+    search.rounds_left = 0  # No local search.
+    search.improve()
+    return _time(_hash_remainder(relaxed, search, answer))
 
 
 def _time(answer: Answer) -> float:
@@ -182,7 +191,8 @@ def _hash_remainder(
     view = instance.view
     run = search.run
     step_bound = np.array([proof.value for proof in simple_proofs(view)])
-    good_enough = LEAST_GAIN * (search.repeat @ step_bound)
+    splittable_bound = search.repeat @ step_bound
+    good_enough = NOISE_FACTOR * splittable_bound  # No plan is measurably faster than this.
     if _time(best) <= good_enough:
         return best
 
@@ -196,7 +206,7 @@ def _hash_remainder(
             return math.inf
 
         answer = hashed_answer(instance, sampled_plan)
-        if _time(answer) * LEAST_GAIN < _time(best):
+        if _time(answer) * NOISE_FACTOR < _time(best):
             best = answer
             run.report("hashing the remainder", answer=best)
         return _time(answer)
@@ -212,11 +222,12 @@ def _hash_remainder(
         if plan is None:
             break
         time = try_plan(plan)
-        if time > LEAST_GAIN * previous_time:
+        if time > NOISE_FACTOR * previous_time:
             break
         previous_time = time
 
-    if len(instance.workload.jobs) > 1:  # Fewer queue pairs could slow all but the longest job.
+    # With several jobs, fewer queue pairs could slow a shorter one without changing the objective.
+    if len(instance.workload.jobs) > 1:
         return best
     return _with_fewer_queue_pairs(instance, best, run)
 
@@ -237,7 +248,7 @@ def _with_most_queue_pairs(
 
 def _with_fewer_queue_pairs(instance: FlowSplitting, best: Answer, run: Run) -> Answer:
     """Halve the queue pairs of a plan for as long as it is not measurably slower than at first."""
-    max_time = LEAST_GAIN * _time(best)
+    max_time = NOISE_FACTOR * _time(best)
     while uses_ecmp(best.plan) and best.plan.queue_pairs > 1 and run.stopping() is None:
         halved = best.plan.model_copy(update={"queue_pairs": best.plan.queue_pairs // 2})
         answer = hashed_answer(instance, halved)
@@ -251,10 +262,9 @@ def _plans_by_level(
     search: DestinationRoutingSearch, step_bound: FloatArray, plain_ecmp: ExplicitPlan
 ) -> Iterator[ExplicitPlan]:
     """Yield the distinct plans that pin some flows and hash others, from the highest level down."""
-    routes = search.routes
-
-    # Each level is a time[step], like the times of the fully pinned plan in `search.times`.
-    levels = [np.maximum(BELOW_PINNED * search.times, step_bound)]
+    # Each level is a time[step].
+    fully_pinned_times = search.times
+    levels = [np.maximum(BELOW_PINNED * fully_pinned_times, step_bound)]
     levels += [share * step_bound for share in LEVELS]
 
     seen_starts = set()
@@ -262,27 +272,26 @@ def _plans_by_level(
         if search.run.stopping():
             return
 
-        # A group is the traffic from one leaf to one target. The packing starts with those groups
-        # of the fully pinned plan that fit within the level, and hashes the others. A level is
-        # skipped if an earlier one had the same start.
+        # The packing starts with the routes of the fully pinned plan that fit within the level.
         packing = LinkPacking(search, level)
         start = packing.route.tobytes()
         if start in seen_starts:
             continue
         seen_starts.add(start)
 
-        # Pin further groups, and give each flow the route of its group. Plans that hash all flows
-        # or none have been considered already.
+        # It then pins further groups of flows. A group has one source leaf and one target.
         route_of_group = packing.improve()
-        route = route_of_group[search.group_of_flow[routes.routed]]
+        route = route_of_group[search.group_of_flow[search.routes.routed]]
         is_hashed = route == HASHED
-        if is_hashed.all() or not is_hashed.any():
-            continue
+        if is_hashed.any() and not is_hashed.all():
+            yield _with_routes(plain_ecmp, search.routes, route)
 
-        # `HASHED` is negative and so no route number. Hashed flows are decoded as if they took
-        # route 0, and their spine is then set to `HASHED`.
-        up_lane, spine, _, down_lane = routes.choices(route.clip(0))
-        columns = {"spine": np.where(is_hashed, HASHED, spine)}
-        if routes.fabric.lanes > 1:
-            columns |= {"up_lane": up_lane, "down_lane": down_lane}
-        yield plain_ecmp.model_copy(update=columns)
+
+def _with_routes(plain_ecmp: ExplicitPlan, routes: Routes, route: IntArray) -> ExplicitPlan:
+    """Return the plan in which each flow takes route[flow], or is left to ECMP if `HASHED`."""
+    # `HASHED` is negative and cannot be decoded, so route 0 stands in for it.
+    up_lane, spine, _, down_lane = routes.choices(route.clip(0))
+    columns = {"spine": np.where(route == HASHED, HASHED, spine)}
+    if routes.fabric.lanes > 1:
+        columns |= {"up_lane": up_lane, "down_lane": down_lane}
+    return plain_ecmp.model_copy(update=columns)
