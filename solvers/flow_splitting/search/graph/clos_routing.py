@@ -8,9 +8,6 @@ shortest path. No LP is solved:
 2. Items leave overloaded arcs and may displace others in turn, which pushes an overload along an
    alternating path, as in bipartite edge colouring.
 3. If overloads remain, `split` divides the flows that cause them.
-
-With three tiers, a pod is a group of leaves and the middle switches above them. A path within a pod
-has two hops, via a middle switch. A path between pods goes on upwards from the middle switch.
 """
 
 from collections import defaultdict, deque
@@ -28,6 +25,9 @@ SLACK = 1e-11
 """Relative excess over the time that counts as none: the time may be a rounded-down bound."""
 _OVERLOAD_TOLERANCE = 1e-9
 """Relative difference of two sums of overloads that is rounding error."""
+
+HOPS_WITHIN_POD = 2
+"""Arcs of a path from a leaf to a switch above it, and down to another leaf."""
 
 # The limits below are tuning values.
 PATIENCE = 2
@@ -58,7 +58,7 @@ class ClosRouting:
         self._first_path = clos.start[pair_of_item]
         self._end_path = clos.start[pair_of_item + 1]
         self._path = self._first_path.copy()
-        """The current path of each item. It starts as the first, so `+= i` selects candidate i."""
+        """The current path of each item."""
         self._fixed_items: set[int] = set()
 
         # Short paths are padded with arc -1, so a last entry stands for an arc that is never full.
@@ -90,14 +90,16 @@ class ClosRouting:
         if has_merged_flows:
             return None
 
-        # If free splitting fails, the LP takes over. Equal splitting retries other placements.
         plan = self._split_excess(is_equal=is_equal)
-        if is_equal:
-            for _ in range(RETRIES):
-                if plan is not None:
-                    break
-                self._repair()
-                plan = self._split_excess(is_equal=True)
+        if not is_equal:
+            return plan  # If free splitting fails, an LP takes over.
+
+        # Equal splitting is retried from other placements.
+        for _ in range(RETRIES):
+            if plan is not None:
+                break
+            self._repair()
+            plan = self._split_excess(is_equal=True)
         return plan
 
     def _candidates(self, item: int) -> IntArray:
@@ -107,41 +109,46 @@ class ClosRouting:
     def _fix_items_within_pods(self) -> None:
         """Fix items that stay in their pod on the middle switches that have lost uplinks.
 
-        Such a switch cannot pass on enough traffic between pods to fill its links from the leaves.
-        At full load, the items within the pod must therefore fill those links. Single moves do not
-        find that arrangement.
+        With three tiers, a *pod* is a group of leaves and the *middle switches* above them. A path
+        within a pod has two hops, via a middle switch.
+
+        A switch that has lost uplinks cannot fill its links from the leaves with traffic between
+        pods. At full load, the items within the pod must therefore fill them. Single moves do not
+        find that arrangement, so these items are used here to level the switches' *throughput*:
+        the capacity of their uplinks, plus the items fixed on them.
         """
         table = self._clos.table
-        network = self._clos.network
-        if table.shape[1] <= 2:  # Two tiers have no pods.
+        if table.shape[1] <= HOPS_WITHIN_POD:  # Two tiers have no pods.
             return
 
-        # Paths between pods have a third hop (column 2 of `table`). Their second hop (column 1) is
-        # an uplink of the middle switch.
-        # A switch's throughput is the capacity of these uplinks, plus the items fixed on it.
-        leaves_pod = table[:, 2] >= 0
-        uplinks = np.unique(table[leaves_pod, 1])
-        throughput = sum_by(network.tail[uplinks], self._capacity[uplinks], network.nodes)
-
+        throughput = self._uplink_capacities()
         hop_count = (table[self._first_path] >= 0).sum(axis=1)
-        for item in np.flatnonzero(hop_count == 2).tolist():
+        for item in np.flatnonzero(hop_count == HOPS_WITHIN_POD).tolist():
             candidates = self._candidates(item)
             size = self._size[item]
-            middle_switch = network.head[candidates[:, 0]]
+            middle_switch = self._clos.network.head[candidates[:, 0]]
             fits = (self._load[candidates] + size <= self._capacity[candidates]).all(axis=1)
 
-            # A switch's deficit is how far its throughput is below the best among the candidates.
-            # An item lowers the deficit of its switch by its size. It is fixed on the switch with
-            # the largest deficit if that ends closer to zero, which needs deficit > size / 2.
-            deficit = np.where(
-                fits, throughput[middle_switch].max() - throughput[middle_switch], 0.0
-            )
+            # Take the switch that is furthest below the highest throughput, if the item brings it
+            # closer. An item of size 4 turns a deficit of 3 into -1, but one of 1 into -3.
+            deficit = throughput[middle_switch].max() - throughput[middle_switch]
+            deficit[~fits] = 0.0
             if deficit.max() > size / 2:
                 best = int(deficit.argmax())
                 self._fixed_items.add(item)
-                self._path[item] += best
+                self._path[item] = self._first_path[item] + best
                 self._load[candidates[best]] += size
                 throughput[middle_switch[best]] += size
+
+    def _uplink_capacities(self) -> FloatArray:
+        """Return by node the capacity of a middle switch's uplinks; 0 for any other node."""
+        table = self._clos.table
+        network = self._clos.network
+
+        # An uplink is the second arc of a path that is long enough to leave its pod.
+        leaves_pod = table[:, HOPS_WITHIN_POD] >= 0
+        uplinks = np.unique(table[leaves_pod, 1])
+        return sum_by(network.tail[uplinks], self._capacity[uplinks], network.nodes)
 
     def _place_greedily(self) -> None:
         """Place the items that are not fixed, largest first; after a stop, on their first paths."""
@@ -156,7 +163,7 @@ class ClosRouting:
 
                 # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
                 best = np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
-                self._path[item] += best
+                self._path[item] = self._first_path[item] + best
             self._load[self._clos.table[self._path[item]]] += self._size[item]
 
     def _repair(self) -> None:
@@ -165,15 +172,15 @@ class ClosRouting:
         max_hops = table.shape[1]
         last_hop = (table >= 0).sum(axis=1) - 1
 
-        # At first, only the arcs at either end of a path have a weight.
+        # The arcs at a leaf are the first and the last of each path.
         leaf_weight = np.zeros(len(self._load))
         leaf_weight[table[:, 0]] = 1.0
         leaf_weight[table[np.arange(len(table)), last_hop]] = 1.0
-        self._displace(leaf_weight)
+        self._displace(weight=leaf_weight)
 
-        # Then all arcs count, but an arc at a leaf outweighs all inner arcs of a path.
-        if max_hops > 2:
-            self._displace(1 + max_hops * leaf_weight)
+        # Now all arcs count, but an arc at a leaf outweighs all inner arcs of a path together.
+        if max_hops > HOPS_WITHIN_POD:
+            self._displace(weight=1 + max_hops * leaf_weight)
 
     def _displace(self, weight: FloatArray) -> None:
         """Move the oldest item off each overloaded arc, to the path with the least overload.
