@@ -170,7 +170,7 @@ class Network:
     ) -> tuple[IntArray, IntArray]:
         """Return the sending and the receiving GPUs of the replicas whose sends need NICs.
 
-        Replica i of `source` sends to replica i of `target`. Both arrays are
+        Replica i of `source` sends to replica i of `target`. The results are both arrays
         `[replica, tensor rank]`.
         """
         source_gpus = self.gpus(sender, source).reshape(source.replicas, -1)
@@ -315,7 +315,7 @@ class Network:
         This is the smallest of its shares of the trunk, of the NICs of each part, and of the
         uplinks.
         """
-        trunk_stages = sharing.trunks
+        trunk_stages = sharing.trunks  # The stages whose rings cross the same trunk.
         rates = [hop.trunk / tensor / trunk_stages]
 
         for (cluster, _, replicas), nic_rate in zip(parts, hop.cards, strict=True):
@@ -360,7 +360,7 @@ class Network:
         """Return the B/s inside a node of a ring of `size` GPUs that lie `tensor` apart."""
         gpu = self._gpu_types[cluster]
         if gpu.package is None:
-            return self.inside[cluster]  # This is kept for a mesh too, as stored results use it.
+            return self.inside[cluster]  # A GPU's whole bandwidth, even on point-to-point links.
 
         # The GPUs are dies of a package, as in the MI250X, and have their own links within it. The
         # rate of a ring then depends on how many GPUs it spans.
@@ -469,6 +469,7 @@ class Network:
         rates = []  # The B/s of one replica, and its fabric, for each pair of parts.
         latency = handling = 0.0
 
+        # `facing` pairs the parts of the two stages whose replicas send to each other.
         for source, target in facing(sender, receiver):
             handling = max(handling, self._handling[source.cluster], self._handling[target.cluster])
             if source.cluster == target.cluster:

@@ -178,7 +178,7 @@ def _ascent(
     for step in _steps(traffic, memories):
         while True:
             grants_to_beat = state.grants.sum() * (1 + TOLERANCE)
-            can_improve = grants_to_beat < traffic.offered.sum()
+            can_improve = grants_to_beat < traffic.offered.sum()  # At most all are granted.
             if not can_improve:
                 break
 

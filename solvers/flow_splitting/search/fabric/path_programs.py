@@ -157,7 +157,8 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
             time = bound
             yield LpResult(subflows=None, length=real_link_length)
 
-        # Pricing: a random sample of the commodities that have a shorter path enters the LP.
+        # Pricing: a random sample of the commodities (groups of equivalent flows) that have a
+        # shorter path enters the LP.
         improvable = master.improvable_commodities(length)
         entering = rng.permutation(improvable)[: MAX_NEW_PATHS // MIN_NEW_PATHS_PER_COMMODITY]
         new_paths = _shortest_paths(routes, entering, length, utilisation, rng)
@@ -174,9 +175,9 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
 class _RestrictedMaster:
     """The LP that minimises the sum of the links' delays on the paths known so far.
 
-    Flows with the same candidate paths form a *commodity*, which the LP routes as one flow under
-    the number of its first. A commodity keeps its initial paths until a shorter one is found for
-    it, and only then becomes *active* in the LP.
+    Flows with the same candidate paths form a *commodity*, which the LP routes as a single flow.
+    It has the number of its first flow. A commodity keeps its initial paths until a shorter one is
+    found for it, and only then becomes *active* in the LP.
 
     The columns are the shares of the active commodities' paths, and then one delay per link.
     """
@@ -202,7 +203,8 @@ class _RestrictedMaster:
         # A link that has not been in the LP has no dual. If it is overloaded, the guess is 1, which
         # is the cost of a unit of delay.
         guessed_dual = np.where(utilisation > FIT_FACTOR, 1.0, 0.0)
-        return self._routes.times(np.where(self._has_dual, self._dual, guessed_dual))
+        dual = np.where(self._has_dual, self._dual, guessed_dual)
+        return self._routes.times(dual)  # `times` divides by the links' rates.
 
     def improvable_commodities(self, length: FloatArray) -> IntArray:
         """Return the commodities whose shortest path is shorter than their mean used path."""
@@ -564,10 +566,9 @@ class _PathMilp:
         """Return the subflows of the routed flows, given the value of each column."""
         is_used = values[self._y_column].round()
         if self._view.splitting == "free":
-            # A fixed share is exact, unlike x. The factor y removes any noise on unused paths.
-            share = (
-                np.where(self._has_fixed_size, self._max_share, values[self._x_column]) * is_used
-            )
+            # Remove solver noise: take a fixed share as it is, and 0 for an unused candidate.
+            x = np.where(self._has_fixed_size, self._max_share, values[self._x_column])
+            share = x * is_used
         else:
             # The used paths of a flow get equal shares, which are then scaled to a sum of 1.
             share = is_used

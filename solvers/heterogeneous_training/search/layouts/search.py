@@ -409,7 +409,7 @@ class LayoutSearch(PipelineSearch):
 
 
 def _balancing_steps(pipeline: PlacedPipeline, *, has_equal_layers: bool) -> int:
-    """Return the effort that `balanced_partition` counts, which is that of its final bisection."""
+    """Return the effort to count for `balanced_partition`: only that of its final bisection."""
     if has_equal_layers or pipeline.chunks > 1:
         return 0  # There is no bisection in these cases.
     cost_table_entries = pipeline.handoff.size  # Recomputations times clusters times stages.
