@@ -1,22 +1,17 @@
 """Lagrangian bound that dualises the constraint "one start in each window".
 
-An admitted demand runs one of its alternatives (candidate protocols) once in each of its windows,
-which are consecutive intervals of one period. The schedule repeats after the hyperperiod of H
-slots. The shape of an alternative says when it holds qubits of which pool.
+A schedule repeats after the hyperperiod of H slots. An admitted demand runs one of its alternatives
+(candidate protocols) once in each of its windows, which are consecutive intervals of one period.
 
-A pool is the communication or storage qubits of one node, and a certificate names groups of pools.
-Each group gets its own copy of the schedule. The constraint that ties the copies together says: if
-a demand's alternative uses the group, the copy has a start in each window of that demand. It is
-relaxed with one multiplier y >= 0 per group and window. The problem then falls into independent
-parts, whose optima add up to an upper bound:
+A certificate names groups of qubit pools, and each group gets its own copy of the schedule. If a
+demand's alternative uses the group, that copy must have a start in each window of the demand. This
+constraint is relaxed with one multiplier y >= 0 per group and window. The problem then falls into
+independent parts, whose optima add up to an upper bound:
 
 - A demand gains the value of its best alternative, but pays the multipliers of all its windows to
   each group that this alternative uses. An optional demand may instead be rejected, and gain zero.
 - A group earns a window's multiplier for each start in that window. Its starts must not collide, so
-  it earns at most the longest path in its collision automaton (see `automaton`).
-
-Unlike the utilisation LP, this bound counts the idle slots between protocols. It is evaluated at
-each leaf of a branch-and-bound tree, whose `Fixings` say which demands are admitted or rejected.
+  it earns at most the longest path in an automaton whose paths are the collision-free sequences.
 """
 
 import math
@@ -78,7 +73,9 @@ def _shapes_of(view: View, table: Alternatives) -> list[Shape]:
 class WindowModel:
     """The W windows of all demands, and the slots in which their A alternatives may start.
 
-    Windows are numbered demand by demand, and then in order of time.
+    Windows are numbered demand by demand, and then in order of time. The *shape* of an alternative
+    says when it holds qubits of which pool. Methods that take `fixings` apply to one node of a
+    branch-and-bound tree, at which some demands are fixed as admitted (true) or rejected (false).
 
     Attributes
     ----------
@@ -89,7 +86,8 @@ class WindowModel:
     shape
         (A,): the index of each alternative's shape in `shapes`.
     collide
-        (shapes, shapes, 2L + 1): entry [a, b, L + d] says that b cannot start d slots after a.
+        (shapes, shapes, 2L + 1): entry [a, b, L + d] says that b cannot start d slots after a. L is
+        the length of the longest shape, and the offset d runs from -L to L.
     count, first
         (demands,): the number of each demand's windows, and the index of its first one.
     slack
@@ -138,10 +136,10 @@ class WindowModel:
         rejected = [j for j, is_admitted in fixings.items() if not is_admitted]
         starts[np.isin(demand, rejected)] = False
 
-        for required in np.flatnonzero(self.required(fixings)).tolist():
-            # A required demand needs a start in each window, so no other demand may block one.
-            is_blocking = self._blocking(required)[self.shape]  # (A, H)
-            is_same_demand = (demand == required)[:, None]
+        # A required demand needs a start in each window, so no other demand may block one.
+        for required_demand in np.flatnonzero(self.required(fixings)).tolist():
+            is_blocking = self._blocking(required_demand)[self.shape]  # (A, H)
+            is_same_demand = (demand == required_demand)[:, None]
             starts &= ~is_blocking | is_same_demand
 
         # An alternative needs a start in every one of its windows.
@@ -154,28 +152,34 @@ class WindowModel:
     def _blocking(self, demand: int) -> Flags:
         """Return the starts (shapes, H) that collide with every start in a window of a demand."""
         period = int(self.view.period[demand])
-        zero_offset = self.collide.shape[2] // 2  # L, the index of the offset d = 0.
 
-        # The pattern repeats with the period. A start must block each alternative of the demand.
+        # The demand may use any of its alternatives, so a start must block them all.
         blocks_all = np.ones((len(self.shapes), period), bool)
         for alternative in np.flatnonzero(self.table.demand == demand).tolist():
-            # A window offers `width` consecutive starts, so a shape blocks it if it collides at
-            # `width` consecutive offsets. prefix[i + width] - prefix[i] counts the collisions at
-            # the indices i + 1 to i + width, and `before` holds each i at which all collide.
-            width = int(self.slack[alternative]) + 1
-            collides_at = self.collide[:, self.shape[alternative]]  # (shapes, offsets)
-            prefix = np.cumsum(collides_at, axis=1)
-            collisions_in_run: IntArray = prefix[:, width:] - prefix[:, :-width]
-            shape, before = np.nonzero(collisions_in_run == width)
-
-            # The run begins at the index `before` + 1, which is the offset `opens_after`. A start
-            # in slot s thus blocks a window that opens in slot s + opens_after. Windows open at
-            # multiples of the period, so the blocking starts are s = -opens_after modulo it.
-            opens_after = before + 1 - zero_offset
-            blocks = np.zeros_like(blocks_all)
-            blocks[shape, -opens_after % period] = True
-            blocks_all &= blocks
+            blocks_all &= self._blocking_in_period(alternative, period)
         return np.tile(blocks_all, int(self.count[demand]))
+
+    def _blocking_in_period(self, alternative: int, period: int) -> Flags:
+        """Return the starts (shapes, period) that leave an alternative no start in some window.
+
+        1. A window offers the alternative `choices` consecutive starts, from its first slot on.
+        2. A shape thus blocks a window that opens d slots after its own start, if it collides with
+           the alternative at all `choices` offsets from d on.
+        3. Windows open at multiples of the period, so the shape then starts at -d modulo it.
+
+        For example, let a window of 5 slots offer 2 starts, and let a shape collide at the offsets
+        -1, 0 and 1. Then d is -1 or 0, and the shape may start in neither slot 1 nor slot 0.
+        """
+        choices = int(self.slack[alternative]) + 1
+
+        collides_at = self.collide[:, self.shape[alternative]]  # (shapes, 2L + 1)
+        blocking_shape, first_column = _true_runs(collides_at, choices)
+        longest = self.collide.shape[2] // 2  # L
+        d = first_column - longest
+
+        blocks = np.zeros((len(self.shapes), period), bool)
+        blocks[blocking_shape, -d % period] = True
+        return blocks
 
     def bound(
         self, automata: Sequence[Automaton], fixings: Fixings, multipliers: FloatArray
@@ -194,7 +198,7 @@ class WindowModel:
             earned += self._earnings(automaton, group_multipliers, allowed)
             # Sum the multipliers over each demand's windows.
             payment_by_demand = np.add.reduceat(group_multipliers, self.first)
-            uses_group = automaton.kind[self.shape] >= 0  # Shapes that it ignores have the kind -1.
+            uses_group = automaton.kind[self.shape] >= 0  # The group's automaton ignores the rest.
             reduced_value -= np.where(uses_group, payment_by_demand[table.demand], 0.0)
 
         # Each demand takes its best alternative that has starts; an optional one may take none.
@@ -204,13 +208,18 @@ class WindowModel:
         if np.isinf(surplus).any():
             return -math.inf
 
-        # Allow for rounding errors: `upper` adds one ulp of `magnitude` for each of the estimated
-        # `operations` in the sums above. `round_down` then lowers the bound to a multiple of the
-        # gcd of the values, as every objective value is such a multiple.
-        magnitude = earned + float(multipliers.sum() + np.abs(table.value).sum())
-        operations = multipliers.size + self.view.hyperperiod + 2 * len(reduced_value) + 16
-        rounding_margin = upper(magnitude, operations) - magnitude
-        return round_down(earned + float(surplus.sum()) + rounding_margin, table.value)
+        # Every objective value is a multiple of the gcd of the values, so round down to one.
+        margin = self._rounding_margin(earned, multipliers)
+        return round_down(earned + float(surplus.sum()) + margin, table.value)
+
+    def _rounding_margin(self, earned: float, multipliers: FloatArray) -> float:
+        """Return an allowance for the rounding errors in `bound`: one ulp for each operation."""
+        values = self.table.value
+        magnitude = earned + float(multipliers.sum() + np.abs(values).sum())
+
+        # The sums run over the multipliers, the slots and the alternatives; 16 covers the rest.
+        operations = multipliers.size + self.view.hyperperiod + 2 * len(values) + 16
+        return upper(magnitude, operations) - magnitude
 
     def _earnings(self, automaton: Automaton, multipliers: FloatArray, allowed: Flags) -> float:
         """Return the most that one group can earn, for its multipliers (W,) and `allowed` starts.
@@ -219,11 +228,23 @@ class WindowModel:
         multiplier among the alternatives of that kind that may start in the slot.
         """
         kind = automaton.kind[self.shape]  # -1 for the alternatives that the group ignores.
-        gain = np.zeros((len(automaton.forbids), self.view.hyperperiod))
+        kind_count = len(automaton.forbids)
+        gain = np.zeros((kind_count, self.view.hyperperiod))
         for alternative in np.flatnonzero(kind >= 0).tolist():
             by_slot = np.where(allowed[alternative], multipliers[self.window[alternative]], 0.0)
             gain[kind[alternative]] = np.maximum(gain[kind[alternative]], by_slot)
         return automaton.longest_path(gain)
+
+
+def _true_runs(flags: Flags, length: int) -> tuple[IntArray, IntArray]:
+    """Return the row and the first column of every `length` consecutive true entries.
+
+    Column 0 is ignored. For the row [0, 1, 1, 1, 0] and the length 2, the columns are 1 and 2.
+    """
+    count_so_far = np.cumsum(flags, axis=1)
+    count_in_run = count_so_far[:, length:] - count_so_far[:, :-length]
+    row, column_before_run = np.nonzero(count_in_run == length)
+    return row, column_before_run + 1
 
 
 def sequences_bound(view: View, certificate: SequencesCertificate) -> float | None:
@@ -240,9 +261,10 @@ def sequences_bound(view: View, certificate: SequencesCertificate) -> float | No
             return None
         automata.append(automaton)
 
-    by_leaf = certificate.price.reshape(len(leaves), len(automata), int(windows.count.sum()))
+    window_count = int(windows.count.sum())
+    multipliers_by_leaf = certificate.price.reshape(len(leaves), len(automata), window_count)
     bound = max(
         windows.bound(automata, fixings, multipliers)
-        for fixings, multipliers in zip(leaves, by_leaf, strict=True)
+        for fixings, multipliers in zip(leaves, multipliers_by_leaf, strict=True)
     )
     return bound if math.isfinite(bound) else None

@@ -1,20 +1,15 @@
 """Combinatorial lower bounds on the peak GPU load, as for makespan on parallel machines.
 
-There are L layers of E experts, and G GPUs with c slots per layer. A layer thus has G c slots
-(`view.width`), of which G c - E are *spare* and can hold extra replicas of experts. An expert's
-*weight* is its load, which its replicas divide. They take equal shares, unless the plan chooses the
-shares or the serving engine's rule (`view.planning_rule`) sets them. A layer's *peak* is the
-maximum over the GPUs of load / speed.
+There are L layers of E experts, and G GPUs with c slots per layer. Of a layer's G c slots
+(`view.width`), G c - E are *spare* and can hold extra replicas of experts. An expert's *weight* is
+its load, which its replicas divide. A layer's *peak* is the maximum over the GPUs of load / speed.
 
-The *counting bound* says that the peak is at least the mean load, and at least the heaviest replica
-plus the lightest replicas that can fill the other slots of its GPU. Three functions build on it:
+Each of these functions builds on the one before:
 
-1. `peak_bounds` strengthens it if each group of consecutive experts must stay on one node, or if
-   *pins* restrict experts to some GPUs.
-2. `layer_bounds` applies it to each *step*, a recorded batch or time window, if the objective sums
-   the peaks of several steps.
-3. `load_bound` adds up the layers, and accounts for a price or a limit on *moves*. A move copies an
-   expert to a GPU that does not hold it in the current placement.
+1. `counting_bound` bounds a peak by the mean load, and by the GPU of the heaviest replica.
+2. `peak_bounds` strengthens that if experts are restricted to some nodes or GPUs.
+3. `layer_bounds` applies it to each recorded batch, if the objective sums their peaks.
+4. `load_bound` adds up the layers, and accounts for the cost of changing the current placement.
 """
 
 import math
@@ -35,109 +30,108 @@ STEP_WORK = 10_000_000
 """Budget for the bounds of single steps, in array elements: about 0.1 s."""
 CALL_WORK = 10_000
 """The overhead of one pass of numpy calls, in the unit of `STEP_WORK`."""
+EXACT_INTEGER_SUM = 2**40
+"""Sums of integers below this are far below 2**53, and so have no rounding error."""
 
 
 def share_divisors(view: View, limit: int) -> tuple[FloatArray, FloatArray]:
-    """Return the tables `heavy` and `light` [limit] that bound the loads of an expert's replicas.
+    """Return two tables [limit] of divisors, which bound the loads of an expert's replicas.
 
     If an expert of weight w has at most r replicas, its heaviest replica carries at least
-    w / heavy[r - 1], and every replica at least w / light[r - 1].
+    w / heavy_divisor[r - 1], and every replica at least w / light_divisor[r - 1].
     """
     counts = np.arange(1.0, limit + 1)
-    rule = view.planning_rule
+    engine_rule = view.planning_rule  # How the serving engine divides an expert's tokens.
     if view.splits_evenly:
         return counts, counts
 
-    # Without a known lower bound on the shares, a replica may get no tokens.
-    if rule is None or not view.fields.limits.distinct_gpus:
+    # A replica may get no tokens, unless an engine's rule guarantees it a share. Those guarantees
+    # assume that the replicas are on different GPUs.
+    if engine_rule is None or not view.fields.limits.distinct_gpus:
         return counts, np.full(limit, np.inf)
 
-    # The running minimum turns bounds for exactly r replicas into bounds for at most r.
-    shares = np.minimum.accumulate([rule.share_bounds(count) for count in range(1, limit + 1)])
+    # Row r - 1 bounds the largest and the smallest share of r replicas from below.
+    shares_of_exactly = [engine_rule.share_bounds(count) for count in range(1, limit + 1)]
+    shares_of_at_most = np.minimum.accumulate(shares_of_exactly)
     with np.errstate(divide="ignore"):
-        heavy, light = 1 / shares.T
-    return heavy, light
+        heavy_divisor, light_divisor = 1 / shares_of_at_most.T
+    return heavy_divisor, light_divisor
 
 
 def counting_bound(view: View, weights: FloatArray, speed: FloatArray) -> FloatArray:
     """Return a lower bound [n] on the peak for each row of expert `weights` [n, E].
 
     The experts and their replicas fill all slots of the GPUs with these speeds.
-
-    The bound compares a placement with greedy replication, in which each round gives one spare slot
-    to the expert whose replicas are heaviest:
-
-    1. Let j be the last round after which the placement still has at least as many replicas of
-       every expert as greedy replication has.
-    2. The expert that the next round would choose then has exactly its greedy number of replicas.
-       So one of them is at least as heavy as the heaviest replica after j rounds.
-    3. The same GPU holds c - 1 other replicas. As j spare slots are accounted for, only the
-       remaining ones can make these lighter.
-
-    This bounds the load of that GPU for a given j. As j is unknown, the bound is the minimum over
-    all j, and each pass of the loop handles one.
     """
-    slots = view.slots
-    distinct_gpus = view.fields.limits.distinct_gpus
-    gpus = len(speed)
-    spare_slots = gpus * slots - weights.shape[1]
+    spare_slots = len(speed) * view.slots - weights.shape[1]
     if not spare_slots:
-        return _unreplicated_bound(weights, speed, slots)
+        return _unreplicated_bound(weights, speed, view.slots)
 
+    gpu_load = _load_with_heaviest_replica(view, weights, len(speed), spare_slots)
+    mean_load = weights.sum(axis=1) / speed.sum()
+    return np.asarray(np.maximum(mean_load, gpu_load / speed.max()))
+
+
+def _load_with_heaviest_replica(
+    view: View, weights: FloatArray, gpus: int, spare_slots: int
+) -> FloatArray:
+    """Return a load [n] that some GPU reaches, however the spare slots are used.
+
+    Greedy replication gives one spare slot per round to the expert with the heaviest replicas.
+    Compare any placement with it:
+
+    1. The placement follows the first j rounds, in that it has all the replicas that they add. Take
+       the largest such j.
+    2. It does not follow the next round, if there is one. So the expert with the heaviest replicas
+       gets no further slot, and some GPU holds a replica that heavy.
+    3. That GPU holds c - 1 other replicas. At best, their experts get all the slots that are left.
+    4. As j is unknown, the bound is the minimum over all j.
+
+    For example, take the weights 9, 7 and 2, and two GPUs with two slots. With j = 0, a GPU has at
+    least 9 + 2 / 2. With j = 1, the 9 is halved, and a GPU has at least 7 + 2. The bound is 9.
+    """
+    other_slots = view.slots - 1
+    distinct_gpus = view.fields.limits.distinct_gpus  # Whether a GPU holds an expert at most once.
     max_replicas = gpus if distinct_gpus else spare_slots + 1
     heavy_divisor, light_divisor = share_divisors(view, max_replicas)
-    row_index = np.arange(len(weights))
-    replicas = np.ones(weights.shape, dtype=np.int64)
-    bound = np.full(len(weights), np.inf)
 
-    for slots_left in range(spare_slots, -1, -1):
+    row_index = np.arange(len(weights))
+    replicas = np.ones(weights.shape, dtype=np.int64)  # Of each expert, after j rounds.
+    bound = np.full(len(weights), np.inf)
+    for j in range(spare_slots + 1):
+        # Step 2: the heaviest replica.
         replica_loads = weights / heavy_divisor[replicas - 1]
         gpu_load = replica_loads.max(axis=1)
 
-        # Fill the GPU's other slots as if every expert could get all the remaining spare slots.
-        if slots > 1:
+        # Step 3: the lightest replicas that could fill the other slots.
+        if other_slots > 0:
+            slots_left = spare_slots - j
             reachable_replicas = np.minimum(replicas + slots_left, max_replicas)
             lightest = np.sort(weights / light_divisor[reachable_replicas - 1], axis=1)
             if distinct_gpus:
-                gpu_load += lightest[:, : slots - 1].sum(axis=1)
+                gpu_load += lightest[:, :other_slots].sum(axis=1)
             else:
-                gpu_load += (slots - 1) * lightest[:, 0]
+                gpu_load += other_slots * lightest[:, 0]
         bound = np.minimum(bound, gpu_load)
 
+        # The next greedy round.
         hottest = replica_loads.argmax(axis=1)
         replicas[row_index, hottest] = np.minimum(replicas[row_index, hottest] + 1, max_replicas)
-
-    mean_load = weights.sum(axis=1) / speed.sum()
-    return np.asarray(np.maximum(mean_load, bound / speed.max()))
+    return bound
 
 
 def _unreplicated_bound(weights: FloatArray, speed: FloatArray, slots: int) -> FloatArray:
     """Return the counting bound [n] when every expert has exactly one slot."""
     ascending = np.sort(weights, axis=1)
-    descending = ascending[:, ::-1]
     fastest_first = np.sort(speed)[::-1]
     if slots == 1:
         # With one expert per GPU, it is optimal to give heavier experts to faster GPUs.
-        return np.asarray((descending / fastest_first).max(axis=1))
+        return np.asarray((ascending[:, ::-1] / fastest_first).max(axis=1))
 
-    # For each k from 1 to G, some k GPUs hold the k heaviest experts and k (c - 1) others. Their
-    # mean load is lowest if they are the fastest GPUs, and the others are the lightest experts.
-    k = np.arange(1, len(speed) + 1)
-    last_heavy = k - 1
-    last_light = k * (slots - 1) - 1
-    light_sums = ascending.cumsum(axis=1)
-    load_of_k_gpus = descending.cumsum(axis=1)[:, last_heavy] + light_sums[:, last_light]
-    bound = (load_of_k_gpus / fastest_first.cumsum()).max(axis=1)
-
-    # A second bound looks at one GPU. If the k heaviest experts are on different GPUs, k (c - 1)
-    # other experts share these GPUs, and the heaviest of those weighs at least as much as the
-    # k (c - 1)-th lightest expert. If two of the k share a GPU, each has a partner that is at least
-    # that heavy too. So some GPU holds one of the k heaviest experts and such a partner. Its other
-    # c - 2 slots hold at least the c - 2 lightest experts.
-    gpu_load = (descending[:, last_heavy] + ascending[:, last_light]).max(axis=1)
-    if slots > 2:
-        gpu_load = gpu_load + light_sums[:, slots - 3]
-    bound = np.maximum(bound, gpu_load / fastest_first[0])
+    bound = np.maximum(
+        _mean_load_of_heavy_gpus(ascending, fastest_first, slots),
+        _load_with_heavy_pair(ascending, len(speed), slots) / fastest_first[0],
+    )
 
     # An integer peak allows rounding up. The factor keeps rounding error from adding a token.
     if (speed == 1).all() and (weights == np.rint(weights)).all():
@@ -145,11 +139,51 @@ def _unreplicated_bound(weights: FloatArray, speed: FloatArray, slots: int) -> F
     return np.asarray(bound)
 
 
+def _mean_load_of_heavy_gpus(
+    ascending: FloatArray, fastest_first: FloatArray, slots: int
+) -> FloatArray:
+    """Return a bound [n] on the peak, from the GPUs that hold the heaviest experts.
+
+    For each k from 1 to G, some k GPUs hold the k heaviest experts and k (c - 1) others. Their mean
+    load is lowest if they are the fastest GPUs, and the others are the lightest experts.
+    """
+    k = np.arange(1, len(fastest_first) + 1)
+    descending = ascending[:, ::-1]
+    heavy_total = descending.cumsum(axis=1)[:, k - 1]
+    light_total = ascending.cumsum(axis=1)[:, k * (slots - 1) - 1]
+    return np.asarray(((heavy_total + light_total) / fastest_first.cumsum()).max(axis=1))
+
+
+def _load_with_heavy_pair(ascending: FloatArray, gpus: int, slots: int) -> FloatArray:
+    """Return a load [n] that some GPU reaches, because a heavy expert gets a heavy partner.
+
+    For each k from 1 to G, let `heavy` be the k-th largest weight, and `partner` the k (c - 1)-th
+    smallest, which is at most `heavy`.
+
+    1. If two of the k heaviest experts share a GPU, these two weigh at least `heavy` + `partner`.
+    2. Otherwise their k GPUs hold k (c - 1) other experts, of which one weighs at least `partner`.
+       Again, two experts on one GPU weigh at least `heavy` + `partner`.
+    3. The remaining c - 2 slots of that GPU hold at least the c - 2 smallest weights.
+
+    For the weights 1, 5, 5 and 5 on two GPUs with two slots, k = 2 gives the load 5 + 5.
+    """
+    k = np.arange(1, gpus + 1)
+    descending = ascending[:, ::-1]
+    heavy = descending[:, k - 1]
+    partner = ascending[:, k * (slots - 1) - 1]
+    gpu_load = (heavy + partner).max(axis=1)
+
+    remaining_slots = slots - 2
+    if remaining_slots > 0:
+        gpu_load = gpu_load + ascending.cumsum(axis=1)[:, remaining_slots - 1]
+    return np.asarray(gpu_load)
+
+
 def group_assignments(view: View, *, in_every_order: bool = False) -> IntArray | None:
     """Return all A assignments [A, nodes, groups per node] of groups to nodes; `None` if too many.
 
-    If all nodes are equally fast, assignments that only permute the nodes count as one, unless
-    `in_every_order` is set.
+    A *group* is a range of consecutive experts that must stay on one node. If all nodes are equally
+    fast, assignments that only permute the nodes count as one, unless `in_every_order` is set.
     """
     groups_per_node = view.groups // view.nodes
     node_speeds = view.speed.reshape(view.nodes, -1)
@@ -177,7 +211,8 @@ def experts_of(view: View, groups: IntArray) -> IntArray:
 def assignment_bounds(view: View, assignments: IntArray) -> FloatArray:
     """Return [L, A]: the counting bound of the worst node in each of the `group_assignments`.
 
-    The bound is infinite if the assignment violates the pins.
+    The bound is infinite if the assignment violates the *pins*, which restrict experts to the GPUs
+    in `view.allowed`.
     """
     # A node's bound depends only on its set of groups and on its type, the speeds of its GPUs.
     node_speeds = view.speed.reshape(view.nodes, -1)
@@ -231,7 +266,8 @@ def _unpinned_bounds(view: View) -> FloatArray:
 def step_weights(view: View, limit: int) -> FloatArray:
     """Return the weights [T, L, E] of T <= `limit` steps, adding up consecutive steps if needed.
 
-    Unless the objective sums the peaks of several steps, there is one step with the total weights.
+    A *step* is a recorded batch or time window. Unless the objective sums the peaks of several
+    steps, there is one step with the total weights.
     """
     if not view.sums_steps:
         return view.profile.weights[None]
@@ -278,7 +314,8 @@ def _work_per_step(view: View) -> int:
 def needed_moves(view: View) -> tuple[IntArray, IntArray]:
     """Return lower bounds [L] on the moves of any placement: in total, and to a single GPU.
 
-    Moves are forced by experts that no GPU holds, and by slots that a GPU cannot fill.
+    A *move* copies an expert to a GPU that does not hold it in the current placement. Moves are
+    forced by experts that no GPU holds, and by slots that a GPU cannot fill.
     """
     # [L, G, E]: the experts that a GPU holds now, and that the pins allow it to keep.
     can_keep = view.held if view.allowed is None else view.held & view.allowed
@@ -289,22 +326,25 @@ def needed_moves(view: View) -> tuple[IntArray, IntArray]:
     shortfall = np.maximum(min_experts_per_gpu - can_keep.sum(axis=2), 0)  # [L, G]
 
     total = np.maximum(lost_experts, shortfall.sum(axis=1))
-    mean_rounded_up = -(-total // view.gpus)
-    return total, np.maximum(shortfall.max(axis=1), mean_rounded_up)
+    return total, np.maximum(shortfall.max(axis=1), _divide_rounding_up(total, view.gpus))
+
+
+def _divide_rounding_up(dividend: IntArray, divisor: IntArray | int) -> IntArray:
+    return -(-dividend // divisor)
 
 
 def load_bound(view: View, bounds: FloatArray) -> float:
     """Return the bound on the objective from the layers' bounds [L], rounded down."""
     total = _bound_with_moves(view, bounds) if view.counts_moves else float(bounds.sum())
 
-    # Sums of integers far below 2**53 have no rounding error. Even if `bounds` are integers, the
-    # peaks of the current placement can make the total fractional.
-    is_integer = total.is_integer() and (bounds == np.rint(bounds)).all()
-    if is_integer and total < 2**40 and not view.price:
+    is_sum_of_integers = total.is_integer() and (bounds == np.rint(bounds)).all()
+    if is_sum_of_integers and total < EXACT_INTEGER_SUM and not view.price:
         return total
 
+    # Allow for the rounding errors of the sums over slots, layers and steps, and for a few more.
     step_additions = view.profile.step_count if view.sums_steps else 0
-    return lower(total, view.width + view.layers + step_additions + 8)
+    operations = view.width + view.layers + step_additions + 8
+    return lower(total, operations)
 
 
 def _bound_with_moves(view: View, bounds: FloatArray) -> float:
@@ -315,10 +355,10 @@ def _bound_with_moves(view: View, bounds: FloatArray) -> float:
     forced_moves, _ = needed_moves(view)
     budget = view.fields.limits.moves
 
-    # costs[l, m] bounds the cost of layer l with m moves beyond the forced ones. `_peaks_by_moves`
-    # gives a second bound on the peak, from the loads of the current placement. It holds only in
-    # layers without forced moves.
+    # The current loads bound the peak too, but only in layers without forced moves.
     current_bounds = np.where(forced_moves[:, None] == 0, _peaks_by_moves(view), 0.0)
+
+    # costs[l, m] bounds the cost of layer l with m optional moves, beyond the forced ones.
     costs = np.maximum(bounds[:, None], current_bounds)
     costs += view.price * (forced_moves[:, None] + np.arange(costs.shape[1]))
 
@@ -346,31 +386,44 @@ def _peaks_by_moves(view: View) -> FloatArray:
     current = view.current
     assert current is not None
     bounds = np.zeros((view.layers, view.gpus + 1))
-
-    # The argument fails if the number of slots changes, or if load can shift between replicas
-    # without a move. That can happen if their shares are unequal, or if a GPU may fill more or
-    # fewer of its slots with an expert that it already holds.
-    has_spare_slots = view.width > view.experts
-    can_shift_load = has_spare_slots and not (
-        view.fields.limits.distinct_gpus and view.splits_evenly
-    )
-    if current.shape[2] != view.slots or can_shift_load:
+    slot_count_changes = current.shape[2] != view.slots
+    if slot_count_changes or _can_shift_load_without_moves(view):
         return bounds
 
     loads = slot_loads(view.profile.weights, current).sum(axis=2) / view.speed  # [L, G]
-    k = np.arange(1, view.gpus + 1)
+    moves = np.arange(view.gpus)
     for layer, busiest_first in enumerate(np.argsort(-loads, axis=1)):
-        # A move relieves the GPU on which it replaces an expert. With spare slots, it may add a
-        # replica, and then also relieves every GPU that already holds the copied expert.
-        holders = view.held[layer, busiest_first].cumsum(axis=0)  # [k, E] among the k busiest
-        max_holders = holders.max(axis=1)
-        relieved_per_move = 1 + max_holders if has_spare_slots else 1
+        # If relieving the 1, 2 and 3 busiest GPUs takes 1, 1 and 2 moves, then 0, 1 and 2 moves
+        # relieve 0, 2 and 3 GPUs.
+        required_moves = _moves_to_relieve(view, layer, busiest_first)
+        relieved_gpus = np.searchsorted(required_moves, moves, side="right")
 
-        # To relieve the k busiest GPUs takes k / relieved_per_move moves, rounded up. It also takes
-        # at least as many as for any smaller k, hence the running maximum.
-        moves_to_relieve = np.maximum.accumulate(-(-k // relieved_per_move))
-
-        # For each m, find the busiest GPU that m moves cannot reach; the 0 applies if none is left.
-        first_unrelieved = np.searchsorted(moves_to_relieve, np.arange(view.gpus), side="right")
-        bounds[layer, :-1] = np.append(loads[layer, busiest_first], 0.0)[first_unrelieved]
+        peak_by_relieved_gpus = np.append(loads[layer, busiest_first], 0.0)
+        bounds[layer, :-1] = peak_by_relieved_gpus[relieved_gpus]
     return bounds
+
+
+def _can_shift_load_without_moves(view: View) -> bool:
+    """Return whether the load of a GPU can fall although no expert is copied."""
+    if view.width <= view.experts:  # No expert has a second replica to take its load.
+        return False
+    if not view.fields.limits.distinct_gpus:  # A GPU may change how often it repeats an expert.
+        return True
+    return not view.splits_evenly
+
+
+def _moves_to_relieve(view: View, layer: int, busiest_first: IntArray) -> IntArray:
+    """Return lower bounds on the moves that relieve the k busiest GPUs, for k = 1 to G."""
+    k = np.arange(1, view.gpus + 1)
+
+    # Without spare slots, a move relieves only the GPU on which it replaces an expert.
+    if view.width <= view.experts:
+        return k
+
+    # Otherwise it may add a replica, which also relieves every GPU that holds the copied expert.
+    holders = view.held[layer, busiest_first].cumsum(axis=0)  # [k, E]: among the k busiest GPUs.
+    relieved_per_move = 1 + holders.max(axis=1)
+    moves = _divide_rounding_up(k, relieved_per_move)
+
+    # Relieving more GPUs never takes fewer moves.
+    return np.maximum.accumulate(moves)

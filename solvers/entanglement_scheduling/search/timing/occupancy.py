@@ -1,15 +1,16 @@
 """First-fit placement of periodic protocols on bitsets: bit t of an integer stands for slot t.
 
 A protocol repeats once in each period of a cycle, and holds qubits of some pools while it runs.
-Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage qubits. An `Option` gives
-the period, the protocol, and its number of lanes, which are parallel copies.
+A pool is the communication qubits, or the storage qubits, of one node. An `Option` gives the
+period, the protocol, and its number of lanes, which are parallel copies.
 
 The use of a pool is stored as levels: level k is the set of slots in which more than k qubits are
 busy. If slots 0, 1 and 2 have 1, 2 and 0 busy qubits, level 0 is 0b011 and level 1 is 0b010. Empty
 levels are not stored, so the number of levels is the pool's peak use.
 
-In a pool of `size` qubits, level `size - q` is the set of slots in which q more do not fit. Shifts
-and bitwise operations then test all start slots of the cycle at once.
+Shifts and bitwise operations on the levels test all start slots of the cycle at once. To that end,
+(1 << end) - (1 << begin) sets the bits [begin, end): 0b1000 - 0b0010 = 0b0110. With a set of
+`starts` in place of the 1, it sets one such interval after each start.
 """
 
 from collections import defaultdict
@@ -19,6 +20,9 @@ from typing import NamedTuple
 
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.protocols.fitted.options import Option
+
+_STORAGE = 1
+"""The parity of storage pools: node v has the communication pool 2v and the storage pool 2v + 1."""
 
 
 class Hold(NamedTuple):
@@ -59,7 +63,7 @@ def _multiples(period: int, cycle: int) -> int:
 
 def _any_of_next(slots: int, count: int, stride: int = 1) -> int:
     """Return the slots t for which one of t, t + stride, ... (`count` in all) is in `slots`."""
-    # Each shift doubles the number of terms that a bit covers, and the last adds the remainder.
+    # Bit t stands for `covered` slots from t on. A count of 6 is reached as 1, 2, 4 and 4 + 2.
     covered = 1
     while 2 * covered < count:
         slots |= slots >> (covered * stride)
@@ -87,6 +91,18 @@ class Occupancy:
     ) -> int:
         """Return all slots in which a repetition can start, or 0 if some period has no such slot.
 
+        Each hold removes the starts at which it would overfill its pool. If that leaves a period
+        without a start, the pool grows by a spare qubit, and the hold is tried again.
+
+        One subtraction finds the periods that have a start. With a period of 4 slots:
+
+            starts of a period        0010   0000   1000
+            1. set the last slot      1010   1000   1000
+            2. subtract the first     1001   0111   0111
+            3. add the starts again   1011   0111   1111
+
+        The highest bit, that of the last slot, ends up set exactly if the period has a start.
+
         Parameters
         ----------
         holds
@@ -102,9 +118,10 @@ class Occupancy:
         # These masks have the first and the last slot of each period that is tested.
         first_slots = 1 if is_strict else _multiples(period, self.cycle)
         last_slots = first_slots << (period - 1)
-        # Begin with the offsets 0 to period - length, at which the protocol ends within its period.
-        # In each period, subtracting bit 0 from bit k sets the k bits below: 0b1000 - 1 = 0b0111.
-        starts = (first_slots << (period - option.shape.length + 1)) - first_slots
+
+        # Begin with all starts from which the protocol ends within its period.
+        starts_per_period = period - option.shape.length + 1
+        starts = (first_slots << starts_per_period) - first_slots
 
         spare = self._unspent() if may_spend else 0
         sizes: dict[int, int] = {}  # The pools' sizes, including growth for earlier holds.
@@ -115,26 +132,23 @@ class Occupancy:
 
             # The hold restricts the starts only if it does not fit on top of the peak use.
             while size < peak_use + qubits:
+                remaining = 0
                 if size >= qubits:
-                    # Start t is blocked if the pool is too full in some slot of [t + begin,
-                    # t + end). A strict offset is blocked if that happens in any period.
-                    blocked = _any_of_next(levels[size - qubits], end - begin) >> begin
-                    if is_strict:
+                    # Start t is blocked if a slot of [t + begin, t + end) is too full for the hold.
+                    too_full = levels[size - qubits]
+                    blocked = _any_of_next(too_full, end - begin) >> begin
+                    if is_strict:  # An offset that is blocked in one period is blocked in all.
                         blocked = _any_of_next(blocked, self.cycle // period, period)
                     remaining = starts ^ (starts & blocked)
 
-                    # The size is enough if every period keeps a start. To test all periods at
-                    # once, set each period's last bit and subtract its first. The last bit is
-                    # borrowed unless a lower one was set: with a period of 4, 0b0010 becomes
-                    # 0b1001, but 0b0000 becomes 0b0111. A start in the last slot itself is read
-                    # from `remaining`.
-                    has_earlier_start = (remaining | last_slots) - first_slots
-                    if (has_earlier_start | remaining) & last_slots == last_slots:
-                        starts = remaining
-                        break
+                # The three steps of the table above.
+                has_start = ((remaining | last_slots) - first_slots) | remaining
+                if has_start & last_slots == last_slots:
+                    starts = remaining
+                    break
 
-                # Try again with one more qubit. The budget has no storage qubits (odd pools).
-                if not spare or pool % 2 == 1:
+                # Try again with one more qubit. The budget has only communication qubits.
+                if not spare or pool % 2 == _STORAGE:
                     return 0
                 size += 1
                 spare -= 1
@@ -153,10 +167,10 @@ class Occupancy:
         return self.spare - sum(max(0, len(levels) - minimum) for levels, minimum in pools)
 
     def one_per_period(self, feasible: int, period: int, *, alternates: bool) -> int:
-        """Choose the earliest of the `feasible` starts in each period, of which each has some.
+        """Choose the earliest of the `feasible` starts in each period.
 
-        With `alternates`, every second period takes its latest start instead. The idle slots of two
-        periods then form one long gap.
+        Every period must have a feasible start. With `alternates`, every second period takes its
+        latest one instead. The idle slots of two periods then form one long gap.
         """
         if not alternates:
             # x & ~(x - 1) is the lowest bit of x; this does that in all periods at once.
@@ -169,15 +183,14 @@ class Occupancy:
             if index % 2 == 0:
                 chosen = offsets & -offsets  # The lowest bit.
             else:
-                chosen = 1 << (offsets.bit_length() - 1)
+                chosen = 1 << (offsets.bit_length() - 1)  # The highest bit.
             starts |= chosen << first
         return starts
 
     def reserve(self, holds: list[Hold], starts: int) -> None:
         """Add the repetitions that begin in the given slots."""
         for pool, qubits, begin, end in holds:
-            # The subtraction sets the bits [start + begin, start + end) for every start.
-            slots = (starts << end) - (starts << begin)
+            slots = (starts << end) - (starts << begin)  # All slots in which the qubits are held.
             old = self.levels[pool]
 
             # Usually one qubit is taken while the pool is idle, which changes only level 0.
@@ -185,10 +198,15 @@ class Occupancy:
                 self.levels[pool] = [old[0] | slots, *old[1:]]
                 continue
 
-            # Within `slots`, level k gains the old level k - qubits, or all slots if k < qubits.
-            # Pair k holds the old level k (`same`) and that source (`lower`).
-            pairs = zip(old + [0] * qubits, [slots] * qubits + old, strict=True)
-            self.levels[pool] = [new for same, lower in pairs if (new := same | (lower & slots))]
+            # Within `slots`, the levels move up by `qubits`, and the lowest ones become full. For
+            # one qubit, the levels [a, b] become [a | slots, b | (a & slots), b & slots].
+            padded = old + [0] * qubits
+            moved_up = [slots] * qubits + old
+            self.levels[pool] = [
+                new
+                for level, from_below in zip(padded, moved_up, strict=True)
+                if (new := level | (from_below & slots))
+            ]
 
     def release(self, holds: list[Hold], starts: int) -> None:
         """Undo `reserve`."""
@@ -201,6 +219,11 @@ class Occupancy:
                 self.levels[pool] = [] if old[0] == slots else [old[0] ^ slots]
                 continue
 
-            # Within `slots`, level k becomes the old level k + qubits.
-            pairs = zip(old, old[qubits:] + [0] * qubits, strict=True)
-            self.levels[pool] = [new for same, higher in pairs if (new := (same & ~slots) | higher)]
+            # Within `slots`, the levels move down by `qubits`. Elsewhere, `from_above` adds
+            # nothing, because each level contains those above it.
+            moved_down = old[qubits:] + [0] * qubits
+            self.levels[pool] = [
+                new
+                for level, from_above in zip(old, moved_down, strict=True)
+                if (new := (level & ~slots) | from_above)
+            ]
