@@ -33,10 +33,11 @@ SHARES = tuple(
 )
 """The constants that cannot exceed 1."""
 
-FASTEST_ATTENTION = 0.73 * 3 / 3.5
-"""Share of the peak that attention reaches at most. FlashAttention-2 reaches 73 % on A100 (Dao
-2023, arXiv 2307.08691). That paper counts the FLOP of both passes as 3.5 times those of the forward
-pass. This cost model counts 3 times, so the same speed is a smaller share of the peak."""
+_FLASH_ATTENTION_SHARE = 0.73
+"""Share of the peak that FlashAttention-2 reaches on A100 (Dao 2023, arXiv 2307.08691)."""
+FASTEST_ATTENTION = _FLASH_ATTENTION_SHARE * 3 / 3.5
+"""The same share as this cost model counts FLOP: both passes are 3 forward passes here, and 3.5 in
+that paper. Attention is taken to be no faster on any GPU."""
 _SCORE_FLOP = 4 * 128
 """FLOP of the matrix products per attention score, for the usual head size of 128."""
 MATMUL_SHARES = {"RTX-3090": 1.08, "RTX-4090": 1.0, "RTX-5090": 1.12, "T4": 0.65, "L4": 0.59}
@@ -105,21 +106,29 @@ def _gpu_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> Mapping[str, A
     if family := family_of(gpu, constants):
         return dict(constants["gpus"][family]["factors"])
 
-    # Interpolate log(factor) over log(peak) between the reference families. Unlike taking the
-    # nearest family, that keeps a faster GPU faster.
-    references = [constants["gpus"][family] for family in constants["references"]]
-    log_peaks = [math.log(_catalog_gpu(entry["gpus"][0]).peak or 1) for entry in references]
-    names = {name for entry in references for name in entry["factors"]}
-    factors = {}
-    for name in names:
-        log_factors = [math.log(entry["factors"].get(name, 1.0)) for entry in references]
-        factors[name] = math.exp(np.interp(math.log(gpu.peak or 1), log_peaks, log_factors))
+    factors = _interpolated_factors(gpu, constants)
 
     # For some cards, a published benchmark of matrix products corrects the efficiency.
     for name, share in MATMUL_SHARES.items():
         known = _catalog_gpu(name)
         if (gpu.peak, gpu.memory_bandwidth) == (known.peak, known.memory_bandwidth):
             factors["matrix_efficiency"] *= share / A100_MATMUL_SHARE
+    return factors
+
+
+def _interpolated_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> dict[str, float]:
+    """Interpolate log(factor) over log(peak FLOP/s) between the table's reference families.
+
+    Unlike taking the nearest family, that keeps a faster GPU faster.
+    """
+    references = [constants["gpus"][family] for family in constants["references"]]
+    log_peaks = [math.log(_catalog_gpu(entry["gpus"][0]).peak or 1) for entry in references]
+    names = {name for entry in references for name in entry["factors"]}
+
+    factors = {}
+    for name in names:
+        log_factors = [math.log(entry["factors"].get(name, 1.0)) for entry in references]
+        factors[name] = math.exp(np.interp(math.log(gpu.peak or 1), log_peaks, log_factors))
     return factors
 
 
@@ -167,11 +176,7 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
         values[name] = _four_digits(value)
 
     # A framework's gain from kernels for a newer GPU must not lift an older one past its limit.
-    # Attention reaches matrix_efficiency x attention_speed / softmax_overhead of the peak, and that
-    # share must be at most `FASTEST_ATTENTION`.
-    softmax_overhead = 1 + values["softmax_flop"] / _SCORE_FLOP
-    speed_limit = FASTEST_ATTENTION * softmax_overhead / values["matrix_efficiency"]
-    values["attention_speed"] = min(values["attention_speed"], _four_digits(speed_limit))
+    values["attention_speed"] = min(values["attention_speed"], _max_attention_speed(values))
 
     if gpu.link == "measured":
         # The GPU's link bandwidth is a result of nccl-tests, which includes the losses.
@@ -179,25 +184,46 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
     elif gpu.link == "pcie":
         values["link_efficiency"] = PCIE_EFFICIENCY
 
-    if framework == "deepspeed" or (framework == "transformers" and gpu.link == "pcie"):
-        # ZeRO-3 prefetches about one matrix, not a layer. Published runs of it, and of FSDP over
-        # PCIe, hide little of their transfers, so none of them counts as hidden by computation.
+    if _exposes_sharding(gpu, framework):
         values["sharding_exposed"] = 1.0
     return Calibration(name=SHIPPED).model_copy(update=values)
 
 
+def _max_attention_speed(values: Mapping[str, float]) -> float:
+    """Return the `attention_speed` at which attention reaches `FASTEST_ATTENTION`.
+
+    Attention's share of the peak is matrix_efficiency x attention_speed / softmax_overhead.
+    """
+    softmax_overhead = 1 + values["softmax_flop"] / _SCORE_FLOP
+    return _four_digits(FASTEST_ATTENTION * softmax_overhead / values["matrix_efficiency"])
+
+
+def _exposes_sharding(gpu: DataSheet, framework: str) -> bool:
+    """Return whether none of the transfers of sharded state count as hidden by computation.
+
+    In these two cases, published runs hide little of their transfers.
+    """
+    if framework == "deepspeed":  # Its ZeRO-3 prefetches about one matrix, not a layer.
+        return True
+    return framework == "transformers" and gpu.link == "pcie"  # FSDP over PCIe.
+
+
 def completed(given: Calibration | None, gpu: DataSheet, framework: str) -> Calibration:
-    """Return a calibration with every constant; those that `given` lacks are the shipped ones."""
+    """Return `given` with every constant that it lacks.
+
+    These are the shipped ones, except that the calibration `ideal` gets loss-free values.
+    """
     if given is None:
         return shipped(gpu, framework)
 
-    # `IDEAL_MECHANISMS` has the optional constants, with their values for loss-free software. The
-    # built-in calibration `ideal` is completed with these values, and any other with shipped ones.
+    # `IDEAL_MECHANISMS` has the optional constants, with their values for loss-free software.
     missing = [name for name in IDEAL_MECHANISMS if getattr(given, name) is None]
     if not missing:
         return given
 
-    source = IDEAL_MECHANISMS if given.name == "ideal" else vars(shipped(gpu, framework))
-    # A calibration that was fitted without `handoff_time` includes that delay in its `send_time`.
-    source = source | {"handoff_time": 0.0}
-    return given.model_copy(update={name: source[name] for name in missing})
+    defaults = IDEAL_MECHANISMS if given.name == "ideal" else vars(shipped(gpu, framework))
+
+    # A calibration that was fitted without `handoff_time` includes that delay in its `send_time`,
+    # so the shipped value would count it twice.
+    defaults = defaults | {"handoff_time": 0.0}
+    return given.model_copy(update={name: defaults[name] for name in missing})

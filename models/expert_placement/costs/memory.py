@@ -5,8 +5,7 @@ weights: attention, dense layers, shared experts and the vocabulary. `missing_me
 sum with `topology.gpu_memory`. `memory_fix` suggests a lower precision, fewer slots or more GPUs.
 
 The argument `expert_memory` is the metric `memory_per_gpu`, the bytes of routed experts on the
-fullest GPU. It is `None` if the size of an expert is unknown. A model's *family* records the
-precision of its published checkpoint, and how the serving engines load it.
+fullest GPU. It is `None` if the size of an expert is unknown.
 """
 
 import functools
@@ -19,10 +18,11 @@ from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Tensor, Transformer
 from planner.models.expert_placement.input.engine_support import (
     TP_SIZES,
+    Family,
     family_of,
     shared_expert_divides,
 )
-from planner.models.expert_placement.input.fields import named_sizes
+from planner.models.expert_placement.input.fields import Model, named_sizes
 from planner.models.expert_placement.view import View
 
 ADVISED_SHARE = 0.8
@@ -67,10 +67,10 @@ def memory_taken(view: View, expert_memory: object) -> str:
 def other_weights(view: View, gpus: int) -> float | None:
     """Return a GPU's bytes of all weights but routed experts; `None` if the model is unknown.
 
-    The weights are sharded over `gpus` GPUs as by the flags that the export for SGLang prints.
+    The weights are sharded over `gpus` GPUs as the exported serving configuration shards them.
     """
     model = view.model
-    family = family_of(model.name)
+    family = family_of(model.name)  # It describes the model's published checkpoint.
     if model.name is None or family is None:
         return None
 
@@ -81,25 +81,11 @@ def other_weights(view: View, gpus: int) -> float | None:
     if is_resized or not tensors:
         return None
 
-    # Attention is sharded over all GPUs if their number is one of the `TP_SIZES`, which divide the
-    # heads of every supported model. Otherwise it is data-parallel, and each GPU holds all of it.
-    tensor_parallel = gpus if gpus in TP_SIZES else 1
-    if view.fields.split == "by_rank":  # For vLLM-Ascend, the user gives the degree.
-        tensor_parallel = max(tensor_parallel, view.fields.topology.tensor_parallel)
-
-    # For the splits `nearest` and `uneven`, SGLang runs with the all-to-all backend DeepEP, which
-    # keeps a whole shared expert on each GPU.
-    uses_deepep = view.fields.split in ("nearest", "uneven")
-    shards_shared_expert = not uses_deepep and shared_expert_divides(model, family, gpus)
-
-    # The catalog's 4-bit checkpoints quantise only the routed experts. No checkpoint quantises
-    # the vocabulary. A model is 4-bit if both the given and the published precision say so.
-    is_4bit = max(model.bytes_per_weight, family.bytes_per_weight) < 1
+    tensor_parallel = _tensor_parallel_degree(view, gpus)
+    shards_shared_expert = _shards_shared_expert(view, family, gpus)
     total = 0.0
     for tensor in tensors:
-        is_quantised = not is_4bit and tensor.kind not in ("embedding", "output")
-        size = tensor.parameters * (model.bytes_per_weight if is_quantised else UNQUANTISED_WEIGHT)
-
+        size = tensor.parameters * _bytes_per_weight(tensor, model, family)
         if tensor.kind == "shared_experts":
             if shards_shared_expert:
                 size /= gpus
@@ -107,6 +93,38 @@ def other_weights(view: View, gpus: int) -> float | None:
             size /= tensor_parallel
         total += size
     return total
+
+
+def _tensor_parallel_degree(view: View, gpus: int) -> int:
+    """Return over how many GPUs attention and the other dense weights are sharded."""
+    # The `TP_SIZES` divide the heads of every supported model. With another number of GPUs,
+    # attention is data-parallel, and each GPU holds all of it.
+    degree = gpus if gpus in TP_SIZES else 1
+
+    runs_vllm_ascend = view.fields.split == "by_rank"
+    if runs_vllm_ascend:  # For this engine, the user gives a degree too.
+        return max(degree, view.fields.topology.tensor_parallel)
+    return degree
+
+
+def _shards_shared_expert(view: View, family: Family, gpus: int) -> bool:
+    """Return whether a shared expert is sharded over all GPUs, instead of whole on each."""
+    # SGLang's all-to-all backend DeepEP keeps a whole shared expert on each GPU.
+    runs_deepep = view.fields.split in ("nearest", "uneven")
+    return not runs_deepep and shared_expert_divides(view.model, family, gpus)
+
+
+def _bytes_per_weight(tensor: Tensor, model: Model, family: Family) -> float:
+    """Return the bytes of one weight in a tensor other than a routed expert."""
+    # No checkpoint quantises the vocabulary.
+    if tensor.kind in ("embedding", "output"):
+        return UNQUANTISED_WEIGHT
+
+    # The catalog's 4-bit checkpoints quantise only the routed experts.
+    uses_4bit_checkpoint = max(model.bytes_per_weight, family.bytes_per_weight) < 1
+    if uses_4bit_checkpoint:
+        return UNQUANTISED_WEIGHT
+    return model.bytes_per_weight
 
 
 @functools.cache
@@ -146,24 +164,31 @@ def memory_fix(view: View) -> str:
 
 def _resize_advice(view: View) -> str:
     """Return advice to use fewer slots on the same GPUs or, if that is not enough, more nodes."""
-    topology = view.fields.topology
     max_slots = _max_slots(view, view.gpus)
     min_slots = math.ceil(view.experts / view.gpus)
     if max_slots >= min_slots:
-        return f"use {slots_setting(view, topology.gpus, max_slots)}"
+        return f"use {slots_setting(view, view.fields.topology.gpus, max_slots)}"
+    return _more_nodes_advice(view, spare_slots=view.slots - min_slots)
 
-    # Add one node at a time. Once each GPU has a single expert, more GPUs save nothing.
-    spare_slots = view.slots - min_slots
+
+def _more_nodes_advice(view: View, spare_slots: int) -> str:
+    """Return advice to use the fewest nodes that fit, given a GPU's `spare_slots` for replicas."""
+    topology = view.fields.topology
     gpus_per_node = topology.gpus // topology.nodes
-    failed_gpus = topology.gpus - view.gpus
-    for working in range(view.gpus + gpus_per_node, view.experts + gpus_per_node, gpus_per_node):
-        # Keep the user's spare slots for replicas, up to half of the slots that fit.
-        max_slots = _max_slots(view, working)
-        slots = math.ceil(view.experts / working) + min(spare_slots, max_slots // 2)
+    working_gpus = view.gpus
+    failed_gpus = topology.gpus - working_gpus
+
+    # Once each GPU has a single expert, more GPUs save nothing.
+    while working_gpus < view.experts:
+        working_gpus += gpus_per_node
+
+        # Keep the spare slots, up to half of the slots that fit.
+        max_slots = _max_slots(view, working_gpus)
+        slots = math.ceil(view.experts / working_gpus) + min(spare_slots, max_slots // 2)
         if slots <= max_slots:
-            gpus = working + failed_gpus
-            size = f"{counted(gpus, 'GPU')} in {counted(gpus // gpus_per_node, 'node')}"
-            return f"use {size} with {slots_setting(view, gpus, slots)}"
+            all_gpus = working_gpus + failed_gpus
+            size = f"{counted(all_gpus, 'GPU')} in {counted(all_gpus // gpus_per_node, 'node')}"
+            return f"use {size} with {slots_setting(view, all_gpus, slots)}"
     return "use GPUs with more memory"
 
 

@@ -3,16 +3,10 @@
 A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. All
 subflows of a step start together and share links and NICs. Their speeds come from progressive
 filling (Bertsekas and Gallager, Data Networks, 6.5.2), and are recomputed whenever a subflow
-completes. In this module, `rate` is the capacity of a link, and `speed` the sending rate of a
-subflow. A link's fair share is its unassigned capacity divided by its subflows without a speed.
+completes. Large steps are approximated, as far as a `Precision` allows.
 
 Paths are stored as links[hop, subflow], where a hop is a position on the path. NICs and the
 scale-up links within a server (NVLink) are modelled as further hops.
-
-Large steps use two approximations, which `Precision` controls:
-
-- Batching lets several subflows complete before the speeds are recomputed.
-- Banding saturates all links with nearly equal fair shares in one round of progressive filling.
 
 A plan that leaves flows to ECMP is simulated for several samples of the hash, and its times are
 averaged.
@@ -21,6 +15,7 @@ averaged.
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
@@ -42,16 +37,31 @@ from planner.models.topologies.fabrics.servers import scale_up_rate
 
 
 class Precision(NamedTuple):
-    """How far a simulation may approximate; `FINE` and `COARSE` hold tuning values."""
+    """How far a simulation may approximate; `FINE` and `COARSE` hold tuning values.
+
+    *Batching* lets several subflows complete before the speeds are recomputed. *Banding* saturates
+    all links that are almost equally congested in one round of progressive filling.
+    """
 
     exact_subflows: int
-    """Subflows up to which rates are recomputed at every completion."""
+    """Subflows up to which speeds are recomputed at every completion."""
     batch_share: float
     """Share of the active subflows that may complete in one batch."""
     max_delay: float
-    """Relative time by which a batch may outlast its first significant completion."""
+    """Relative time by which a batch may outlast a completion that speeds up other subflows."""
     band: float
-    """Links whose fair shares are within this factor are saturated together."""
+    """Links whose free capacities per subflow are within this factor are saturated together."""
+
+
+class _SampleLimit(NamedTuple):
+    """A limit on the simulated samples of ECMP."""
+
+    samples: int
+    total_subflows: int
+
+    def allowed_samples(self, subflows_per_sample: int) -> int:
+        """Return about as many samples as both fields allow, and at least one."""
+        return min(1 + self.total_subflows // (1 + subflows_per_sample), self.samples)
 
 
 FINE = Precision(exact_subflows=1_000, batch_share=0.03, max_delay=0.05, band=1.02)
@@ -62,13 +72,11 @@ MAX_STRETCH = 1.5
 SIGNIFICANCE = 6
 """Completions are significant if together they free more than 1 / SIGNIFICANCE of a link."""
 MIN_BANDED_SUBFLOWS = 4_000
-"""Active subflows from which `_banded_rates` and `SIGNIFICANCE` apply."""
+"""Active subflows from which `_banded_speeds` and `SIGNIFICANCE` apply."""
 MAX_SIMULATED_FLOWS = 300_000
 """Flows of the largest step that is simulated."""
-MAX_HASH_SAMPLES, HASH_SAMPLE_WORK = 8, 100_000
-"""Limits on the simulated samples of ECMP, and on their subflows in total."""
-MAX_SMALL_SAMPLES, SMALL_SAMPLE_WORK = 32, 4_000
-"""A second pair of such limits, which allows more samples of small workloads."""
+_MANY_SMALL_SAMPLES = _SampleLimit(samples=32, total_subflows=4_000)
+_FEW_LARGE_SAMPLES = _SampleLimit(samples=8, total_subflows=100_000)
 TIE = 1 + 1e-9
 """Completion times within this factor count as simultaneous."""
 SHARE_TIE = 1 + 1e-12
@@ -85,7 +93,7 @@ class FluidSimulation:
     links
         Link[hop, subflow]. NICs and intra-server links count as links, and link 0 pads short paths.
     rate
-        Capacity[link], which is infinite for link 0.
+        The capacity of each link, which is infinite for link 0.
     precision
         How far completions are batched if there are many subflows.
     """
@@ -104,7 +112,7 @@ class FluidSimulation:
         self.rate = rate
         self.precision = precision
         self.is_exact = True
-        """Whether rates have been recomputed at every completion so far."""
+        """Whether speeds have been recomputed at every completion so far."""
 
     def ends(self, active: IntArray) -> FloatArray:
         """Return completion time[flow] if only the subflows with the indices `active` are sent.
@@ -116,7 +124,7 @@ class FluidSimulation:
         active = active[uses_link]
         used_links, links = np.unique(self.links[:, active], return_inverse=True)
         links = links.reshape(len(self.links), -1)
-        rate = self.rate[used_links]
+        capacity = self.rate[used_links]
 
         is_batched = len(active) > self.precision.exact_subflows
         batch_share = self.precision.batch_share if is_batched else 0.0
@@ -125,22 +133,22 @@ class FluidSimulation:
         now = 0.0
 
         while len(active):
-            # Banding is used only once batching has made the result inexact anyway. If the subflows
-            # of each batch complete simultaneously, the simulation thus stays exact at any size.
+            # Banding is used only once batching has made the result inexact anyway.
             is_banded = not self.is_exact and len(active) >= MIN_BANDED_SUBFLOWS
-            speed = self._speeds(links, rate, is_banded=is_banded)
+            speed = self._speeds(links, capacity, is_banded=is_banded)
             due = now + remaining / speed
             first_due = float(due.min())
-            batch_end = self._batch_end(links, rate, speed, due, batch_share)
+            batch_end = self._batch_end(links, capacity, speed, due, batch_share)
             done = due <= batch_end * TIE
 
-            if batch_end > first_due * TIE:
-                # The batch has completions at different times. Spread each completing subflow
-                # evenly over the whole batch, and let the ongoing subflows share the capacity that
-                # is left. At their new speeds, some of these may complete in the batch too.
+            if batch_end > first_due * TIE:  # The batch has completions at different times.
                 self.is_exact = False
+
+                # Spread each completing subflow evenly over the whole batch.
                 mean_speed = remaining[done] / (batch_end - now)
-                residual = rate - _link_sums(links[:, done], mean_speed, len(rate))
+                residual = capacity - _link_sums(links[:, done], mean_speed, len(capacity))
+
+                # The others share the capacity that is left, and some may then complete too.
                 ongoing_links = links.compress(~done, axis=1)
                 speed[~done] = self._speeds(ongoing_links, residual, is_banded=is_banded)
                 due = now + remaining / speed
@@ -154,39 +162,27 @@ class FluidSimulation:
             now = batch_end
         return flow_end
 
-    def _speeds(self, links: IntArray, rate: FloatArray, *, is_banded: bool) -> FloatArray:
+    def _speeds(self, links: IntArray, capacity: FloatArray, *, is_banded: bool) -> FloatArray:
         if is_banded:
-            return _banded_rates(links, rate, self.precision.band)
-        return fair_rates(links, rate)
+            return _banded_speeds(links, capacity, self.precision.band)
+        return _fair_speeds(links, capacity)
 
     def _batch_end(
         self,
         links: IntArray,
-        rate: FloatArray,
+        capacity: FloatArray,
         speed: FloatArray,
         due: FloatArray,
         batch_share: float,
     ) -> float:
         """Return the time at which the speeds are next recomputed.
 
-        `due` is the completion time of each subflow at its current `speed`. With a `batch_share`
-        of 0, the result is the earliest of these times. Otherwise the batch ends when that share
-        of the subflows is complete, or earlier if `MAX_STRETCH` or `max_delay` requires it.
+        `due` is the completion time of each subflow at its current `speed`. A batch is full once
+        `batch_share` of the subflows are complete, or at the first completion if that share is 0.
         """
         batch_size = int(batch_share * len(due))
         full_batch_end = float(np.partition(due, batch_size)[batch_size])
-
-        # A completion is significant if it noticeably speeds up other subflows, so the batch must
-        # end soon afterwards. With few subflows, every completion counts as significant.
-        significant = np.flatnonzero(due < full_batch_end)
-        if len(due) >= MIN_BANDED_SUBFLOWS:
-            # With many, a link counts as relieved if the subflows that complete in the batch
-            # together use more than 1 / SIGNIFICANCE of it. Only completions on such links count.
-            batch_links = links[:, significant]
-            freed = _link_sums(batch_links, speed[significant], len(rate))
-            is_relieved = SIGNIFICANCE * freed > rate
-            uses_relieved_link = is_relieved[batch_links].any(axis=0)
-            significant = significant[uses_relieved_link]
+        significant = _significant_completions(links, capacity, speed, due < full_batch_end)
         first_significant = float(due[significant].min(initial=full_batch_end))
 
         return min(
@@ -196,22 +192,39 @@ class FluidSimulation:
         )
 
 
+def _significant_completions(
+    links: IntArray, capacity: FloatArray, speed: FloatArray, completes: NDArray[np.bool_]
+) -> IntArray:
+    """Return those of the completing subflows whose end noticeably speeds up other subflows."""
+    completing = np.flatnonzero(completes)
+    if len(speed) < MIN_BANDED_SUBFLOWS:  # Among few subflows, every completion counts.
+        return completing
+
+    their_links = links[:, completing]
+    freed_capacity = _link_sums(their_links, speed[completing], len(capacity))
+    is_relieved = SIGNIFICANCE * freed_capacity > capacity
+    uses_relieved_link = is_relieved[their_links].any(axis=0)
+    significant: IntArray = completing[uses_relieved_link]
+    return significant
+
+
 def _link_sums(links: IntArray, speed: FloatArray, link_count: int) -> FloatArray:
     """Return the total speed[link] of subflows with the given links[hop, subflow]."""
     sums = np.bincount(links.ravel(), np.tile(speed, len(links)), link_count)
     return sums.astype(np.float64, copy=False)
 
 
-def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:
-    """Return the max-min fair speed of each subflow, given links[hop, subflow] and rate[link].
+def _fair_speeds(links: IntArray, capacity: FloatArray) -> FloatArray:
+    """Return the max-min fair speed of each subflow, given links[hop, subflow] and capacity[link].
 
-    A link is a bottleneck if none of its subflows has a smaller fair share elsewhere. Each round
+    A link's *fair share* is its unassigned capacity divided by its subflows without a speed. A link
+    is a bottleneck if none of these subflows has a smaller fair share elsewhere. Each round
     saturates all bottlenecks and fixes the speeds of their subflows.
     """
     speed = np.empty(links.shape[1])
     active = np.arange(links.shape[1])  # The subflows without a speed.
-    residual = rate.copy()
-    users = np.bincount(links.ravel(), minlength=len(rate))  # Active subflows on each link.
+    residual = capacity.copy()
+    users = np.bincount(links.ravel(), minlength=len(capacity))  # Active subflows on each link.
 
     while len(active):
         fair_shares = (residual / np.maximum(users, 1)).take(links)  # [hop, subflow]
@@ -220,7 +233,7 @@ def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:
         # The hops at which a subflow has its smallest share, as flat indices into [hop, subflow].
         limiting_hops = np.flatnonzero(fair_shares <= min_share * SHARE_TIE)
         limiting_links = links.take(limiting_hops)
-        limited_users = np.bincount(limiting_links, minlength=len(rate))  # [link]
+        limited_users = np.bincount(limiting_links, minlength=len(capacity))  # [link]
         is_bottleneck = limited_users == users  # The link limits every one of its subflows.
 
         # Fix the subflows on bottlenecks. A flat index is hop * len(active) + subflow.
@@ -231,27 +244,21 @@ def fair_rates(links: IntArray, rate: FloatArray) -> FloatArray:
         speed[active[is_fixed]] = fixed_speed
 
         fixed_links = links.compress(is_fixed, axis=1)
-        residual -= _link_sums(fixed_links, fixed_speed, len(rate))
-        users -= np.bincount(fixed_links.ravel(), minlength=len(rate))
+        residual -= _link_sums(fixed_links, fixed_speed, len(capacity))
+        users -= np.bincount(fixed_links.ravel(), minlength=len(capacity))
         active = active[~is_fixed]
         links = links.compress(~is_fixed, axis=1)
     return speed
 
 
-def _banded_rates(links: IntArray, rate: FloatArray, band: float) -> FloatArray:
-    """Approximate `fair_rates`: each round saturates all links within `band` of the least share."""
+def _banded_speeds(links: IntArray, capacity: FloatArray, band: float) -> FloatArray:
+    """Approximate `_fair_speeds`: a round saturates links within `band` of the least share."""
     speed = np.zeros(links.shape[1])  # 0 until a subflow's speed is fixed.
-    residual = rate.copy()
-    users = np.bincount(links.ravel(), minlength=len(rate))
-
-    # `members` lists the subflows link by link: those of a link are the `count[link]` entries
-    # before `end[link]`. A narrow integer type lets numpy use radix sort.
-    link_of_hop = links.ravel().astype(np.min_scalar_type(len(rate)))  # Flat [hop, subflow].
-    by_link = np.argsort(link_of_hop, kind="stable")
-    members = by_link % len(speed)
-    count = users.copy()
-    end = np.cumsum(users)
-    last_position = np.empty(len(speed), dtype=np.int64)
+    residual = capacity.copy()
+    users = np.bincount(
+        links.ravel(), minlength=len(capacity)
+    )  # Subflows without a speed, by link.
+    subflows_by_link = _SubflowsByLink(links, users)
 
     while True:
         fair_share = np.where(users, residual, np.inf) / users.clip(1)
@@ -259,26 +266,46 @@ def _banded_rates(links: IntArray, rate: FloatArray, band: float) -> FloatArray:
         if not np.isfinite(min_share):
             break
 
-        # Concatenate the members of the saturated links, and keep those without a speed. Entry i of
-        # the concatenation is members[i + offset[i]]. For the slices 2:4 and 7:8 of `members`, the
-        # offsets are [2, 2, 5], which gives the indices [2, 3, 7].
         saturated = np.flatnonzero(fair_share <= min_share * band)
-        end_in_concatenation = np.cumsum(count[saturated])  # [saturated link]
-        offset = np.repeat(end[saturated] - end_in_concatenation, count[saturated])
-        subflows = members[offset + np.arange(len(offset))]
-        subflows = subflows[speed[subflows] == 0]
-
-        # A subflow on two saturated links occurs twice. To drop duplicates without sorting, each
-        # occurrence writes its position, and only the one whose write survives is kept.
-        position = np.arange(len(subflows))
-        last_position[subflows] = position
-        subflows = subflows[last_position[subflows] == position]
+        subflows = subflows_by_link.without_speed(saturated, speed)
 
         fixed_links = links.take(subflows, axis=1)
         speed[subflows] = fair_share[fixed_links].min(axis=0)
         np.subtract.at(residual, fixed_links.ravel(), np.tile(speed[subflows], len(links)))
         np.subtract.at(users, fixed_links.ravel(), 1)
     return speed
+
+
+class _SubflowsByLink:
+    """An index of the subflows on each link, given links[hop, subflow] and their count[link]."""
+
+    def __init__(self, links: IntArray, count: IntArray) -> None:
+        subflow_count = links.shape[1]
+        narrow_type = np.min_scalar_type(len(count))  # It lets numpy use radix sort.
+        hops_by_link = np.argsort(links.ravel().astype(narrow_type), kind="stable")
+
+        # `_subflows` lists the subflows link by link. The slice of a link has `_count[link]`
+        # entries, and ends before `_end[link]`.
+        self._subflows = hops_by_link % subflow_count
+        self._count = count.copy()
+        self._end = np.cumsum(count)
+        self._position_of = np.empty(subflow_count, dtype=np.int64)
+
+    def without_speed(self, chosen_links: IntArray, speed: FloatArray) -> IntArray:
+        """Return the subflows on any of the chosen links whose speed is still 0, once each."""
+        # Concatenate the slices of the links. For the slices 2:4 and 7:8, the positions [0, 1, 2]
+        # of the result are shifted by [2, 2, 5] to the indices [2, 3, 7].
+        count = self._count[chosen_links]
+        shift = np.repeat(self._end[chosen_links] - np.cumsum(count), count)
+        subflows = self._subflows[shift + np.arange(len(shift))]
+        subflows = subflows[speed[subflows] == 0]
+
+        # A subflow on two of the links occurs twice, but `_position_of` stores only one of its
+        # positions. Keeping just that one removes the duplicates without sorting.
+        position = np.arange(len(subflows))
+        self._position_of[subflows] = position
+        distinct: IntArray = subflows[self._position_of[subflows] == position]
+        return distinct
 
 
 def step_simulations(
@@ -296,20 +323,14 @@ def step_simulations(
             f"the fluid simulation supports at most {MAX_SIMULATED_FLOWS:,} flows per step"
         )
 
-    # A plan is a sample of ECMP if it leaves flows to ECMP, or lists the paths of one outcome of
-    # the hash (`hashed`). Samples are simulated coarsely under the option `counts_connections`,
-    # which a new solve switches on. That option gives each hashed queue pair (RDMA connection) a
-    # fair share of its own.
-    is_sample = uses_ecmp(plan) or getattr(plan, "hashed", False)
-    precision = COARSE if is_sample and instance.workload.counts_connections else FINE
+    precision = _precision_for(instance, plan)
     if isinstance(plan, ExplicitPathsPlan):
         return [_on_graph(view, plan, step, precision) for step in range(len(view.steps))]
 
     assert view.fabric is not None
     simulations = []
     if uses_ecmp(plan):
-        # Without `counts_connections`, a flow's queue pairs on one path merge into one subflow.
-        merge = not instance.workload.counts_connections
+        merge = _merges_connections(instance)
         for forwarded in forwarding(view, plan):
             subflows = forwarded.sample(sample, merge=merge)
             simulations.append(_on_fabric(instance, forwarded.routes, subflows, precision))
@@ -318,6 +339,21 @@ def step_simulations(
             routes = Routes(view.fabric, listed.flows)
             simulations.append(_on_fabric(instance, routes, listed.routed(routes), precision))
     return simulations
+
+
+def _merges_connections(instance: FlowSplitting) -> bool:
+    """Return whether those connections of a flow that ECMP hashes to one path form one subflow.
+
+    Otherwise each connection (RDMA queue pair) is a subflow, with a fair share of its own.
+    """
+    return not instance.workload.counts_connections
+
+
+def _precision_for(instance: FlowSplitting, plan: FlowPlan) -> Precision:
+    """Return `COARSE` for a sample of ECMP with one subflow per connection, and else `FINE`."""
+    lists_hashed_paths = getattr(plan, "hashed", False)
+    is_sample = uses_ecmp(plan) or lists_hashed_paths
+    return COARSE if is_sample and not _merges_connections(instance) else FINE
 
 
 def _on_fabric(
@@ -394,7 +430,7 @@ def simulated_samples(instance: FlowSplitting, plan: FlowPlan) -> range:
     """Return the samples of the hash over which the simulated times of a plan are averaged."""
     if not uses_ecmp(plan):
         return range(1)
-    merge = not instance.workload.counts_connections
+    merge = _merges_connections(instance)
     subflows = sum(
         len(step.sample(0, merge=merge).flow) for step in forwarding(instance.view, plan)
     )
@@ -404,14 +440,12 @@ def simulated_samples(instance: FlowSplitting, plan: FlowPlan) -> range:
 def samples_for(subflows: int, *, merge: bool = False) -> range:
     """Return the numbers of the ECMP samples to simulate, given the `subflows` of one sample.
 
-    A work limit bounds the subflows of all samples together, so it allows about work / `subflows`
-    samples, up to a maximum number. There is one such limit for small workloads and one for large
-    ones, and the one that allows more samples applies. If queue pairs on one path are merged
-    (`merge`), only the limit for small workloads applies.
+    `merge` says that the connections of a flow on one path count as one subflow.
     """
-    small = min(1 + SMALL_SAMPLE_WORK // (1 + subflows), MAX_SMALL_SAMPLES)
-    large = min(1 + HASH_SAMPLE_WORK // (1 + subflows), MAX_HASH_SAMPLES)
-    return range(small if merge else max(small, large))
+    count = _MANY_SMALL_SAMPLES.allowed_samples(subflows)
+    if not merge:
+        count = max(count, _FEW_LARGE_SAMPLES.allowed_samples(subflows))
+    return range(count)
 
 
 def job_times(instance: FlowSplitting, plan: FlowPlan) -> FloatArray:

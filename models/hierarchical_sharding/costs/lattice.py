@@ -5,14 +5,10 @@ s_q | s_p | s_g | s_o | n of such vectors (secondary parameter copy, parameters,
 optimizer state, fanouts), where a | b means that a divides b at every level. Without a secondary
 copy, s_q = s_p. The order of enumeration breaks ties between plans.
 
+A vector is stored as an index, and a set of chains as an array of indices of shape (fields,
+chains). Its six rows are the fields of `PlanBatch`: s_p, s_q, s_g, s_o, s_o / s_g and s_o / s_p.
 Divisibility holds level by level, so the chains of a machine are the Cartesian product of those of
-its levels. To form that product, it is enough to add indices, because a vector is stored as a
-mixed-radix number. Its digit at a level is the position of its degree among the divisors of the
-fanout. With the fanouts (8, 4), the first level has four divisors, so the place values (strides)
-are 1 and 4. Then (2, 1) has the index 1, (1, 4) the index 8, and (2, 4) the index 1 + 8.
-
-A set of chains is an array of such indices, of shape (fields, chains). Its six rows are the fields
-of `PlanBatch`: s_p, s_q, s_g, s_o, and the quotients s_o / s_g and s_o / s_p.
+its levels.
 """
 
 import functools
@@ -75,7 +71,18 @@ def all_chains(fanout: Vector, *, secondary: bool) -> Iterator[PlanBatch]:
 
 
 def _product(outer: IntArray, inner: IntArray) -> IntArray:
-    """Return the Cartesian product of two sets of chains, in which `inner` varies fastest."""
+    """Return the Cartesian product of two sets of chains, in which `inner` varies fastest.
+
+    The sets cover different levels, and adding their indices combines them. That is because the
+    index of a vector is a mixed-radix number, the sum of digit x stride over the levels. A digit is
+    the position of the degree among the divisors of the fanout. With the fanouts (8, 4):
+
+        level   degrees      stride   degree 2 adds   degree 4 adds
+        0       1, 2, 4, 8   1        1               2
+        1       1, 2, 4      4        4               8
+
+    So the vector (2, 1) has the index 1, (1, 4) the index 8, and (2, 4) the index 1 + 8.
+    """
     return (outer[:, :, None] + inner[:, None, :]).reshape(len(inner), -1)
 
 
@@ -114,35 +121,42 @@ def undominated_chains(vectors: DegreeVectors, gather_time: FloatArray) -> Itera
     from a copy with vector v. So a copy is useful only if it is faster than having none, and faster
     than every copy that needs less memory.
     """
+    useful_copies = _useful_copies(vectors, gather_time)
+    all_copies = np.concatenate(useful_copies)
+    copy_counts = np.array([len(copies) for copies in useful_copies])
+    list_ends = np.cumsum(copy_counts)  # Where the copies of each s_p end in `all_copies`.
+
+    for batch in all_chains(vectors.fanout, secondary=False):
+        for plans in split_batch(batch, EXPANSION_SIZE):
+            # Repeat each plan once for each useful copy of its s_p.
+            rows, copy_index = _expand_ranges(
+                ends=list_ends[plans.parameters], lengths=copy_counts[plans.parameters]
+            )
+            yield replace(plans.take(rows), secondary=all_copies[copy_index])
+
+
+def _useful_copies(vectors: DegreeVectors, gather_time: FloatArray) -> list[IntArray]:
+    """Return for each possible s_p the undominated s_q; the first is s_p itself, for no copy."""
     # Sort all vectors by increasing memory, which is by decreasing shard count, and ties by time.
     by_memory = np.lexsort((gather_time, -vectors.product))
 
-    # For each possible s_p, the candidates are its divisors in that order. The first is s_p itself,
-    # which stands for no copy. A later one is useful if it is faster than all before it.
+    # The candidates are the divisors of s_p. One is useful if it is faster than all before it.
     useful_copies = []
     for degrees in vectors.table:
         is_divisor = (degrees % vectors.table == 0).all(axis=1)
         candidates = by_memory[is_divisor[by_memory]]
         useful_copies.append(candidates[running_minima(gather_time[candidates])])
+    return useful_copies
 
-    # The lists are concatenated; that of vector v ends before `list_ends[v]`.
-    all_copies = np.concatenate(useful_copies)
-    copy_counts = np.array([len(copies) for copies in useful_copies])
-    list_ends = np.cumsum(copy_counts)
 
-    for batch in all_chains(vectors.fanout, secondary=False):
-        for plans in split_batch(batch, EXPANSION_SIZE):
-            # Repeat each plan once per useful copy of its s_p.
-            repeats = copy_counts[plans.parameters]
-            rows = np.repeat(np.arange(len(plans)), repeats)
+def _expand_ranges(ends: IntArray, lengths: IntArray) -> tuple[IntArray, IntArray]:
+    """Concatenate ranges of integers; return the range of each number, and the numbers.
 
-            # A plan's repetitions and its list in `all_copies` are ranges of equal length, so the
-            # difference of their ends maps one to the other. For example, the repetitions 3 and 4
-            # take the entries 10 and 11 by a shift of 7.
-            repetition_ends = np.cumsum(repeats)
-            shift = list_ends[plans.parameters] - repetition_ends
-            secondary = all_copies[np.arange(len(rows)) + shift[rows]]
-            yield replace(plans.take(rows), secondary=secondary)
+    The ends [7, 5] and the lengths [2, 3] give [0, 0, 1, 1, 1] and [5, 6, 2, 3, 4].
+    """
+    range_index = np.repeat(np.arange(len(lengths)), lengths)
+    shift = ends - np.cumsum(lengths)  # From the positions in the result to the numbers.
+    return range_index, np.arange(len(range_index)) + shift[range_index]
 
 
 def split_batch(plans: PlanBatch, size: int) -> list[PlanBatch]:
@@ -191,9 +205,11 @@ def _mesh_plans(vectors: DegreeVectors) -> PlanBatch:
     for level, stride in enumerate(vectors.stride):
         degrees = vectors.table[:, level]
         for digit, divisor in enumerate(vectors.digits[level]):
-            divisible = np.flatnonzero((degrees % divisor == 0) & (degrees > divisor))
-            levels_below = divisible % stride  # The index with only the digits of lower levels.
-            meshes.append(divisible)
+            divisible_meshes = np.flatnonzero((degrees % divisor == 0) & (degrees > divisor))
+            meshes.append(divisible_meshes)
+
+            # The remainder keeps the digits of the levels below. All others become 0, for degree 1.
+            levels_below = divisible_meshes % stride
             copies.append(levels_below + digit * stride)
 
     mesh = np.concatenate(meshes)

@@ -4,12 +4,12 @@ For each set of equally sharded layers, `CostAccumulator.add` builds the groups 
 of a ZeRO step, counts their traffic, and adds the bytes of state and buffers per device.
 
 A degree vector gives the number of shards at each level of the cluster. A collective moves a state
-between two degree vectors: an all-gather from the finer sharding (`upper`) to the coarser one
-(`lower`), and a reduce-scatter the other way. A child unit of a level is one of the things that it
-joins, such as a node of a rack.
+between two degree vectors: an all-gather from the `fine` sharding to the `coarse` one, and a
+reduce-scatter the other way.
 """
 
 from dataclasses import dataclass, field
+from functools import partial
 
 import numpy as np
 
@@ -32,6 +32,7 @@ class CollectiveCall:
     """One collective of a set of equally sharded layers."""
 
     layer: Layers
+    """The class of the layers."""
     layers: int
     """How many layers run it, one after the other."""
     collective: str
@@ -58,7 +59,7 @@ class PlanCosts:
     received: dict[str, FloatArray] = field(default_factory=dict)
     """Maximum bytes a device receives at each level, by collective."""
     egress: dict[str, FloatArray] = field(default_factory=dict)
-    """Maximum bytes a child unit sends at each level, by collective."""
+    """Maximum bytes a child of each level (such as a node of a rack) sends, by collective."""
     memory: dict[str, float] = field(
         default_factory=lambda: dict.fromkeys(
             ("parameters", "secondary", "gradients", "optimizer", "kept"), 0.0
@@ -90,90 +91,107 @@ class CostAccumulator:
         self._coordinates: dict[tuple[int, ...], RankCoordinates] = {}
         self._labels: dict[tuple[object, ...], IntArray] = {}
 
-    def add(self, layer: Layers, layers: int, sharding: Sharding) -> None:
-        """Add `layers` layers of a class under a well-formed sharding."""
-        self._add_memory(layer, layers, sharding)
+    def add(self, layer: Layers, count: int, sharding: Sharding) -> None:
+        """Add `count` layers of a class under a well-formed sharding."""
+        self._add_memory(layer, count, sharding)
 
+        add = partial(self._add_collective, layer, count, sharding)
         unsharded = (1,) * len(layer.fanout)
-        # Kept parameters are already whole in the backward pass, so that all-gather is empty.
-        backward_source = unsharded if sharding.keep else sharding.secondary
-        # Hybrid sharding gathers replicated weights in two steps: first between the shard groups
-        # of the gradients, then inside them. Otherwise the second step has nothing to do.
-        is_in_two_steps = self.view.hybrid_rings and sharding.parameters == unsharded
-        halfway = sharding.gradients if is_in_two_steps else sharding.parameters
+        fully_sharded = layer.fanout
 
-        for collective, operation, lower, upper in (
-            ("forward", "all_gather", unsharded, sharding.parameters),
-            ("backward", "all_gather", unsharded, backward_source),
-            ("gradients", "reduce_scatter", unsharded, sharding.gradients),
-            ("sync", "reduce_scatter", sharding.gradients, sharding.optimizer),
-            ("sync", "all_reduce", sharding.optimizer, layer.fanout),
-            ("update", "all_gather", halfway, sharding.optimizer),
-            ("update", "all_gather", sharding.parameters, halfway),
-        ):
-            self._add_collective(layer, layers, sharding, collective, operation, lower, upper)
+        # The forward pass gathers the parameters. The backward pass gathers them again from their
+        # secondary copy, unless they were kept whole.
+        backward_source = unsharded if sharding.keep else sharding.secondary
+        add("forward", "all_gather", coarse=unsharded, fine=sharding.parameters)
+        add("backward", "all_gather", coarse=unsharded, fine=backward_source)
+
+        # Each micro-batch reduces its gradients to their shards. Once per step, these are reduced
+        # to the optimizer's shards, and then summed over the replicas of each such shard.
+        add("gradients", "reduce_scatter", coarse=unsharded, fine=sharding.gradients)
+        add("sync", "reduce_scatter", coarse=sharding.gradients, fine=sharding.optimizer)
+        add("sync", "all_reduce", coarse=sharding.optimizer, fine=fully_sharded)
+
+        # The updated parameters are gathered from the optimizer's shards. Hybrid sharding gathers
+        # replicated ones in two steps: between the shard groups of the gradients, then inside them.
+        if self.view.hybrid_rings and sharding.parameters == unsharded:
+            add("update", "all_gather", coarse=sharding.gradients, fine=sharding.optimizer)
+            add("update", "all_gather", coarse=unsharded, fine=sharding.gradients)
+        else:
+            add("update", "all_gather", coarse=sharding.parameters, fine=sharding.optimizer)
 
     def _add_collective(
         self,
         layer: Layers,
-        layers: int,
+        count: int,
         sharding: Sharding,
         collective: str,
         operation: str,
-        lower: Vector,
-        upper: Vector,
+        coarse: Vector,
+        fine: Vector,
     ) -> None:
-        """Add a collective between two degree vectors; its buffer is one shard of `lower`."""
-        label = self._label(layer, lower, upper)
-        if int(label.max()) + 1 == len(label):
+        """Add a collective between two degree vectors; its buffer is one shard of `coarse`."""
+        group_of_device = self._group_of_device(layer, coarse, fine)
+        group_count = int(group_of_device.max()) + 1
+        if group_count == len(group_of_device):
             return  # Every group is a single device.
 
-        view = self.view
-        # The ZeRO stages below `bucket_stages` send gradient buckets instead of single layers,
-        # which changes the latency.
-        if zero_stage(sharding) < view.bucket_stages:
-            view = view.in_buckets()
-
+        view = self._view_for(sharding)
         bits = int(getattr(sharding.bits, collective))
         width = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
-        payload = width * layer.parameters / self._shard_count(layer, lower)
+        payload = width * layer.parameters / self._shard_count(layer, coarse)
         sent = view.wire_share(bits) * payload  # Bytes after quantisation, with its scales.
-        traffic = count_traffic(view.machine, label, sent, layer.buckets, operation)
+        traffic = count_traffic(view.machine, group_of_device, sent, layer.buckets, operation)
 
-        # Quantisation takes `kernel` seconds per byte, and an all-reduce sends the data twice.
-        kernel = getattr(view.precision.kernel, collective) if bits < 16 else 0.0
+        # Data is quantised each time that it is sent, which is twice in an all-reduce.
+        seconds_per_byte = getattr(view.precision.kernel, collective) if bits < 16 else 0.0
         passes = 2 if operation == "all_reduce" else 1
-        seconds = traffic.seconds + passes * kernel * payload
+        seconds = traffic.seconds + passes * seconds_per_byte * payload
 
-        self.total.seconds[collective] += layers * seconds
-        self.total.received[collective] += layers * traffic.received
-        self.total.egress[collective] += layers * traffic.egress
-        self.total.groups.add(by_first_device(label).astype("<i8").tobytes())
+        self.total.seconds[collective] += count * seconds
+        self.total.received[collective] += count * traffic.received
+        self.total.egress[collective] += count * traffic.egress
+        self.total.groups.add(by_first_device(group_of_device).astype("<i8").tobytes())
         self.total.calls.append(
             CollectiveCall(
-                layer, layers, collective, operation, bits, payload, label, traffic, seconds
+                layer,
+                count,
+                collective,
+                operation,
+                bits,
+                payload,
+                group_of_device,
+                traffic,
+                seconds,
             )
         )
 
-    def _add_memory(self, layer: Layers, layers: int, sharding: Sharding) -> None:
+    def _view_for(self, sharding: Sharding) -> View:
+        """Return the instance, with the latencies that apply to the collectives of a sharding."""
+        # The lowest ZeRO stages may send gradient buckets instead of single layers. That changes
+        # the number of calls, which `in_buckets` expresses as another latency.
+        sends_buckets = zero_stage(sharding) < self.view.bucket_stages
+        return self.view.in_buckets() if sends_buckets else self.view
+
+    def _add_memory(self, layer: Layers, count: int, sharding: Sharding) -> None:
         """Add the layers' state per device, and enlarge the buffers that all layers share."""
         view = self.view
         memory = self.total.memory
-        total = layers * layer.parameters
-        weights = view.parameter_bytes * total
-        memory["parameters"] += weights / self._shard_count(layer, sharding.parameters)
+        parameters = count * layer.parameters
+        weight_bytes = view.parameter_bytes * parameters
+        memory["parameters"] += weight_bytes / self._shard_count(layer, sharding.parameters)
         if sharding.secondary != sharding.parameters:
-            memory["secondary"] += weights / self._shard_count(layer, sharding.secondary)
+            memory["secondary"] += weight_bytes / self._shard_count(layer, sharding.secondary)
 
         gradient_shards = self._shard_count(layer, sharding.gradients)
-        memory["gradients"] += view.gradient_bytes * total / gradient_shards
+        memory["gradients"] += view.gradient_bytes * parameters / gradient_shards
         optimizer_shards = self._shard_count(layer, sharding.optimizer)
-        memory["optimizer"] += view.optimizer_bytes * total / optimizer_shards
-        self.total.updated += total / optimizer_shards
+        memory["optimizer"] += view.optimizer_bytes * parameters / optimizer_shards
+        self.total.updated += parameters / optimizer_shards
 
-        # Two units of parameters are gathered at a time: the current one and the prefetched one.
+        # Parameters that are not kept are gathered in units of `layer.unit`. Two units are in
+        # memory at a time: the current one and the prefetched one.
         if sharding.keep:
-            memory["kept"] += weights
+            memory["kept"] += weight_bytes
         elif self._shard_count(layer, sharding.parameters) > 1:
             buffer = 2 * view.parameter_bytes * layer.unit
             self.total.gather_buffer = max(self.total.gather_buffer, buffer)
@@ -182,18 +200,18 @@ class CostAccumulator:
             self.total.scatter_buffer = max(self.total.scatter_buffer, buffer)
 
         # Each layer is padded to the next multiple of the largest shard count, the optimizer's.
-        self.total.padding += layers * (-layer.parameters % optimizer_shards)
+        self.total.padding += count * (-layer.parameters % optimizer_shards)
 
     def _shard_count(self, layer: Layers, vector: Vector) -> int:
         """Return the size of a vector's shard groups."""
-        label = self._label(layer, (1,) * len(vector), vector)
-        return int(np.bincount(label).max())
+        group_of_device = self._group_of_device(layer, (1,) * len(vector), vector)
+        return int(np.bincount(group_of_device).max())
 
-    def _label(self, layer: Layers, lower: Vector, upper: Vector) -> IntArray:
+    def _group_of_device(self, layer: Layers, coarse: Vector, fine: Vector) -> IntArray:
         """Return each device's group in a collective between two degree vectors, cached."""
         if layer.experts not in self._coordinates:
             self._coordinates[layer.experts] = rank_coordinates(self.view.machine, layer)
-        key = (layer.experts, lower, upper)
+        key = (layer.experts, coarse, fine)
         if key not in self._labels:
-            self._labels[key] = group_labels(self._coordinates[layer.experts], lower, upper)
+            self._labels[key] = group_labels(self._coordinates[layer.experts], coarse, fine)
         return self._labels[key]

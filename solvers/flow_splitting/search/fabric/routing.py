@@ -9,17 +9,9 @@ state. A step is closed once its time is within the allowed gap of its bound.
    and, on small steps, a MILP follow.
 2. `SUBFLOW_STAGES` reduce the number of subflows of the closed steps.
 
-The instance, in its compiled form `view`, restricts the plans in three ways. `view.splitting` says
-whether a flow may be split into any sizes (`free`), into equal sizes (`equal`), or not at all
-(`whole`). The budgets in `view.limits` cap the number of subflows; heuristics may ignore them,
-since the state rejects any solution that exceeds them. `view.pins` fixes the spine of some flows.
-
-A state has two times. `state.objective` is the time of the busiest link under the best subflows.
-`state.time` is the larger of that and `state.bound`, because the bound includes the time that the
-hosts' NICs need, and nothing is gained by links that finish before the NICs do.
-
-In `state.routes`, `routed` lists the flows that need a path, and `count` is the number of paths per
-flow.
+The instance (`state.view`) restricts the plans in three ways. `splitting` says whether a flow may
+be split into any sizes (`free`), into equal sizes (`equal`), or not at all (`whole`). The budgets
+in `limits` cap the number of subflows, and `pins` fixes the spine of some flows.
 """
 
 from dataclasses import replace
@@ -102,17 +94,25 @@ TARGET_FACTOR = 1 + 1e-8
 class RoutingState(FabricState):
     """The best solution of one step within the budgets, and the routings that stages start from.
 
-    The first solution puts every flow on a random path.
+    The first solution puts every flow on a random path. Stages may ignore the budgets, since
+    `submit_subflows` rejects any solution that exceeds them.
+
+    Attributes
+    ----------
+    objective
+        The time of the busiest link under the `best` subflows.
+    bound
+        A lower bound on the time of the step, including the time that the hosts' NICs need.
+    time
+        The time of the step, which is the larger of `objective` and `bound`.
+    routes
+        The candidate paths: each of the flows in `routes.routed` has `routes.count` of them.
     """
 
     def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
         super().__init__(view, step, proof, run)
 
-        # A requested gap of at most `CONTINUOUS`, the tolerance of LPs, asks for the optimum. Split
-        # flows can meet the bound exactly, so their gap is narrowed to rounding error. Unsplit
-        # flows of many sizes only approach the bound, and keep the requested gap.
-        is_exact = run.budget.gap <= CONTINUOUS and view.splitting != "whole"
-        self.gap = TARGET_FACTOR - 1 if is_exact else run.budget.gap
+        self.gap = _allowed_gap(view, run.budget.gap)
 
         self.rng = run.rng("routing")
         start = random_routes(self.routes, self.rng)
@@ -138,6 +138,15 @@ class RoutingState(FabricState):
         return time <= self.time * FIT_FACTOR and self.submit(merge_subflows(subflows), time)
 
 
+def _allowed_gap(view: View, requested_gap: float) -> float:
+    """Return the relative gap at which a step is closed."""
+    # Split flows can meet the bound exactly, whereas unsplit flows of many sizes only approach it.
+    asks_for_optimum = requested_gap <= CONTINUOUS  # The tolerance of LPs.
+    if asks_for_optimum and view.splitting != "whole":
+        return TARGET_FACTOR - 1
+    return requested_gap
+
+
 def report_initial_plan(instance: FlowSplitting, run: Run) -> None:
     """Report an initial solution with the closed-form bound."""
     if is_infeasible(instance):
@@ -154,9 +163,9 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
 
-    # With routes per target, a switch uses one next hop for a target in all steps. That couples the
-    # steps, so they have their own search. `may_hash` also allows leaving some targets to ECMP.
-    if instance.view.may_hash:
+    # Routes per target couple the steps, because a switch uses one next hop for a target in all of
+    # them. They have their own searches.
+    if instance.view.may_hash:  # Some targets may be left to ECMP.
         return partial_pinning.solve(instance, run)
     if instance.view.per_target:
         route_search = DestinationRoutingSearch(instance.view, run)
@@ -186,9 +195,7 @@ def min_subflows(state: RoutingState) -> int:
 def construct_in_closed_form(state: RoutingState) -> None:
     """Route flows of one size on uniform spines by edge colouring, where that is optimal."""
     view = state.view
-    # `has_route_lengths` is set if there are core switches, planes or pins. The closed form knows
-    # only leaves and spines, and so does not apply then.
-    if not view.has_route_lengths and not matchings.why_unsupported(view, state.fabric, state.step):
+    if _is_plain_leaf_spine(view) and not matchings.why_unsupported(view, state.fabric, state.step):
         state.submit_subflows(matchings.plan_step(view, state.fabric, state.step))
 
 
@@ -205,20 +212,26 @@ def route_unsplit(state: RoutingState) -> None:
     routing = rehash_broken(routes, state.coloured, state.rng)
     state.submit_subflows(routing)
 
-    # Like the closed form, the LPT rule does not support core switches, planes or pins.
     target = _unsplit_target(state)
-    may_use_lpt = not view.has_route_lengths and len(routes.routed) <= MAX_LPT_FLOWS
+    may_use_lpt = _is_plain_leaf_spine(view) and len(routes.routed) <= MAX_LPT_FLOWS
     if may_use_lpt and routes.time(routing) > target * FIT_FACTOR:
         routing = min(routing, longest_first(state.fabric, state.flows), key=routes.time)
 
     if routes.time(routing) > target * FIT_FACTOR:
-        # Swapping flows is slower than only moving them. Pins often put this target out of reach,
-        # so with pins the swaps are left to `minimise_unsplit_time`, which runs after the LP.
-        uses_swaps = view.splitting != "free" and view.pins is None
-        routing = tabu_search(routes, routing, target, state.run, unsplittable=uses_swaps)
+        routing = tabu_search(routes, routing, target, state.run, unsplittable=_swaps_early(view))
 
     state.submit_subflows(routing)
     state.unsplit = state.lp_start = merge_subflows(min(state.unsplit, routing, key=routes.time))
+
+
+def _swaps_early(view: View) -> bool:
+    """Return whether the first tabu search also swaps flows, which is slower than moving them."""
+    if view.splitting == "free":  # Splitting will relieve the overloaded links instead.
+        return False
+
+    # Pins often put the first target out of reach. Swaps then wait for `minimise_unsplit_time`,
+    # which runs after the LP has raised the bound.
+    return view.pins is None
 
 
 def split_overloaded_flows(state: RoutingState) -> None:
@@ -239,9 +252,9 @@ def split_overflow_equally(state: RoutingState) -> None:
 
 def minimise_unsplit_time(state: RoutingState) -> None:
     """Continue tabu search on unsplit flows, where they are required or may match equal splits."""
-    # If the target is above the best time, no unsplit routing can match the best (split) solution.
     target = _unsplit_target(state)
-    if state.view.splitting == "free" or target > state.time * TARGET_FACTOR:
+    splitting_is_faster = target > state.time * TARGET_FACTOR
+    if state.view.splitting == "free" or splitting_is_faster:
         return
 
     for subflows in minimise_time(state.routes, state.unsplit, target, state.run):
@@ -265,12 +278,13 @@ def solve_flow_lp(state: RoutingState) -> None:
     if state.has_lp_bound:
         return
 
-    # The LP starts from a greedy repair, which is `None` if time runs out. Only the LP's bounds are
-    # kept here, since its free splits may break the rule of splitting.
     routes = state.routes
     old_bound = state.bound
     lp_run = _solver_run(state)
-    state.lp_start = repair_overloads(routes, state.coloured, state.bound, lp_run) or state.lp_start
+    repaired = repair_overloads(routes, state.coloured, state.bound, lp_run)  # `None` on timeout.
+    state.lp_start = repaired or state.lp_start
+
+    # Only the LP's bounds are kept, since its subflows may break the rule of splitting.
     _solve_relaxation(state, state.bound, lp_run)
     state.is_deterministic &= lp_run.stopping() is None
 
@@ -302,15 +316,12 @@ def solve_milp_if_small(state: RoutingState) -> None:
     if len(routes.routed) * routes.count > MAX_MILP_CHOICES:
         return
 
-    # `is_tiered` means that the fabric has core switches or planes.
-    is_plain_two_tier = not state.fabric.is_tiered and view.limits is None
-    if is_plain_two_tier:
+    has_cores_or_planes = state.fabric.is_tiered
+    if not has_cores_or_planes and view.limits is None:
         bound_by_enumeration(state)
-
-    # Unsplittable flows on two tiers are better solved by CP-SAT, in the method `exact`. The
-    # method `auto` runs that one next.
-    suits_cpsat = view.splitting == "whole" and is_plain_two_tier
-    if state.is_closed or suits_cpsat:
+        if view.splitting == "whole":
+            return  # CP-SAT solves this case better, in the method `exact`.
+    if state.is_closed:
         return
 
     subflows, outcome = solve_path_milp(
@@ -344,7 +355,7 @@ def minimise_subflows_by_milp(state: RoutingState) -> None:
         return
 
     if len(state.best.flow) > min_subflows(state):
-        # The MILP counts the subflows that are not in `old`, which here are all subflows.
+        # Given `old`, the MILP minimises the subflows that are new. With none old, all are new.
         view = _single_step_view(state)
         run = _solver_run(state)
         subflows, _ = solve_path_milp(
@@ -366,6 +377,11 @@ ROUTING_STAGES = (
 SUBFLOW_STAGES = (split_fewer_flows, minimise_subflows_by_milp)
 
 
+def _is_plain_leaf_spine(view: View) -> bool:
+    """Return whether the fabric has no core switches and no planes, and no flow is pinned."""
+    return not view.has_route_lengths
+
+
 def _single_step_view(state: RoutingState) -> View:
     """Return the instance in which the state's step runs alone and once."""
     return replace(state.view, steps=(replace(state.step, repeat=1),))
@@ -377,13 +393,10 @@ def _solver_run(state: RoutingState) -> Run:
 
 
 def _unsplit_target(state: RoutingState) -> float:
-    """Return the time at which a search for unsplit flows may end.
-
-    That is their own lower bound, which no unsplit routing can beat. If a longer time already
-    closes the step, using only half of the allowed gap, the search may end there instead.
-    """
+    """Return a time that unsplit flows cannot beat, or need not beat to close the step."""
     unsplit_bound = best_simple_proof(replace(state.view, splitting="whole"), state.step).value
-    return max(unsplit_bound, state.bound * (1 + state.gap / 2))
+    well_within_gap = state.bound * (1 + state.gap / 2)
+    return max(unsplit_bound, well_within_gap)
 
 
 def _split_within(state: RoutingState, target: float) -> None:
@@ -408,7 +421,10 @@ def _repair_greedily(state: RoutingState, target: float) -> None:
 
 
 def _solve_relaxation(state: RoutingState, target: float, run: Run) -> Routed | None:
-    """Return free splits that finish by `target`, or else earliest; submit the LP's bounds."""
+    """Solve the flow LP, submit its bounds, and return its freely split subflows.
+
+    These finish by `target` if that is possible, and otherwise as early as possible.
+    """
     state.has_lp_bound = True
 
     subflows = None
@@ -420,10 +436,13 @@ def _solve_relaxation(state: RoutingState, target: float, run: Run) -> Routed | 
 
 
 def _metric_proof(state: RoutingState, length: FloatArray) -> StepProof:
-    """Return the bound sum(size * distance) / sum(length * rate) of length[link], as a proof."""
+    """Return the proof of a bound from the LP's dual variables, a length for each link.
+
+    The bound is sum(size * shortest distance) over the flows / sum(length * rate) over the links.
+    """
     view = state.view
     fabric = state.fabric
-    if view.has_route_lengths:  # With core switches, planes or pins, each link keeps its length.
+    if not _is_plain_leaf_spine(view):
         return ArcMetricProof(value=arc_metric_bound(view, state.step, length), length=length)
 
     # On two tiers, the parallel links between a leaf and a spine (a bundle) share one length in the
@@ -433,7 +452,7 @@ def _metric_proof(state: RoutingState, length: FloatArray) -> StepProof:
     weighted_length = (length.reshape(rate.shape) * rate).sum(axis=3)
     up, down = weighted_length / np.where(bundle_rate > 0, bundle_rate, 1.0)
 
-    # The proof has lengths by class of leaves and of spines. Here each is a class of its own.
+    # This proof lets a class of leaves or spines share lengths. Here each is a class of its own.
     leaf = np.arange(fabric.leaves)
     spine = np.arange(fabric.spines)
     value = metric_bound(view, state.step, up, down, leaf, spine)
@@ -445,16 +464,17 @@ def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
     routes = state.routes
     is_overloaded = routes.times(routes.loads(state.coloured)) > state.bound * TARGET_FACTOR
 
-    # Each tier (a layer of links in one direction) numbers its links node by node, starting from
-    # `first_link`. `tier` holds their rates by [node, ...], and `node_of_flow` is the host, leaf or
-    # pod at which each flow uses that tier. `routes.first` has one more entry than there are tiers.
+    # A tier is one layer of links in one direction, such as the uplinks of all leaves.
     is_affected = np.zeros(len(state.flows), dtype=bool)
-    for first_link, node_of_flow, tier in zip(
-        routes.first, routes.ends, routes.tiers, strict=False
-    ):
-        links_per_node = tier[0].size
-        overloaded_links = np.flatnonzero(is_overloaded[first_link : first_link + tier.size])
-        is_affected |= np.isin(node_of_flow, overloaded_links // links_per_node)
+    for tier, rate_by_node in enumerate(routes.tiers):
+        first_link = routes.first[tier]
+        is_overloaded_in_tier = is_overloaded[first_link : first_link + rate_by_node.size]
+
+        # Within a tier, the links are numbered node by node.
+        links_per_node = rate_by_node[0].size
+        overloaded_nodes = np.flatnonzero(is_overloaded_in_tier) // links_per_node
+        node_of_flow = routes.ends[tier]
+        is_affected |= np.isin(node_of_flow, overloaded_nodes)
     return np.flatnonzero(is_affected)
 
 
@@ -493,19 +513,22 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
 
 
 def _counts_within_budgets(state: RoutingState, selected: IntArray, count: int) -> IntArray:
-    """Return subflows[flow]: `count` for the selected flows as far as budgets allow, and else 1."""
+    """Return subflows[flow]: `count` for the selected flows as far as budgets allow, and else 1.
+
+    A budget belongs to an owner: a flow, a host or the step. Each flow has one subflow, and the
+    owner divides the spare ones evenly among its selected flows. The remainder goes to the largest
+    flows, one each. So 5 spare subflows among 3 flows give them 3, 3 and 2 subflows in all.
+    """
     flows = state.flows
     largest_first = selected[np.argsort(-flows.size[selected])]
     subflow_count = np.ones(len(flows), dtype=np.int64)
     subflow_count[largest_first] = count
 
-    # The owner of a budget (a flow, a host or the step) divides its spare subflows evenly among its
-    # selected flows. The remainder goes to its largest flows, one each: 5 spare subflows among 3
-    # flows are 2, 2 and 1 more than the one that every flow has.
     for _, owner_of_flow, spare in budgets(state.view.limits, flows):
         owner = owner_of_flow[largest_first]
         selected_per_owner = np.bincount(owner)
         extra, remainder = np.divmod(spare[owner], selected_per_owner[owner])
-        extra[rank_by(owner) < remainder] += 1
+        size_rank = rank_by(owner)  # 0 for the largest flow of each owner, then 1, and so on.
+        extra[size_rank < remainder] += 1
         subflow_count[largest_first] = np.minimum(subflow_count[largest_first], 1 + extra)
     return subflow_count
