@@ -255,9 +255,7 @@ def _banded_speeds(links: IntArray, capacity: FloatArray, band: float) -> FloatA
     """Approximate `_fair_speeds`: a round saturates links within `band` of the least share."""
     speed = np.zeros(links.shape[1])  # 0 until a subflow's speed is fixed.
     residual = capacity.copy()
-    users = np.bincount(
-        links.ravel(), minlength=len(capacity)
-    )  # Subflows without a speed, by link.
+    users = np.bincount(links.ravel(), minlength=len(capacity))  # Unfixed subflows on each link.
     subflows_by_link = _SubflowsByLink(links, users)
 
     while True:

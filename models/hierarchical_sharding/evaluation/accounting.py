@@ -95,29 +95,29 @@ class CostAccumulator:
         """Add `count` layers of a class under a well-formed sharding."""
         self._add_memory(layer, count, sharding)
 
-        add = partial(self._add_collective, layer, count, sharding)
+        record = partial(self._add_collective, layer, count, sharding)
         unsharded = (1,) * len(layer.fanout)
         fully_sharded = layer.fanout
 
         # The forward pass gathers the parameters. The backward pass gathers them again from their
         # secondary copy, unless they were kept whole.
         backward_source = unsharded if sharding.keep else sharding.secondary
-        add("forward", "all_gather", coarse=unsharded, fine=sharding.parameters)
-        add("backward", "all_gather", coarse=unsharded, fine=backward_source)
+        record("forward", "all_gather", coarse=unsharded, fine=sharding.parameters)
+        record("backward", "all_gather", coarse=unsharded, fine=backward_source)
 
         # Each micro-batch reduces its gradients to their shards. Once per step, these are reduced
         # to the optimizer's shards, and then summed over the replicas of each such shard.
-        add("gradients", "reduce_scatter", coarse=unsharded, fine=sharding.gradients)
-        add("sync", "reduce_scatter", coarse=sharding.gradients, fine=sharding.optimizer)
-        add("sync", "all_reduce", coarse=sharding.optimizer, fine=fully_sharded)
+        record("gradients", "reduce_scatter", coarse=unsharded, fine=sharding.gradients)
+        record("sync", "reduce_scatter", coarse=sharding.gradients, fine=sharding.optimizer)
+        record("sync", "all_reduce", coarse=sharding.optimizer, fine=fully_sharded)
 
         # The updated parameters are gathered from the optimizer's shards. Hybrid sharding gathers
         # replicated ones in two steps: between the shard groups of the gradients, then inside them.
         if self.view.hybrid_rings and sharding.parameters == unsharded:
-            add("update", "all_gather", coarse=sharding.gradients, fine=sharding.optimizer)
-            add("update", "all_gather", coarse=unsharded, fine=sharding.gradients)
+            record("update", "all_gather", coarse=sharding.gradients, fine=sharding.optimizer)
+            record("update", "all_gather", coarse=unsharded, fine=sharding.gradients)
         else:
-            add("update", "all_gather", coarse=sharding.parameters, fine=sharding.optimizer)
+            record("update", "all_gather", coarse=sharding.parameters, fine=sharding.optimizer)
 
     def _add_collective(
         self,

@@ -63,7 +63,7 @@ def _multiples(period: int, cycle: int) -> int:
 
 def _any_of_next(slots: int, count: int, stride: int = 1) -> int:
     """Return the slots t for which one of t, t + stride, ... (`count` in all) is in `slots`."""
-    # Bit t stands for `covered` slots from t on. A count of 6 is reached as 1, 2, 4 and 4 + 2.
+    # Each shift doubles the terms that a bit has `covered`, and the last one adds the remainder.
     covered = 1
     while 2 * covered < count:
         slots |= slots >> (covered * stride)
@@ -99,7 +99,7 @@ class Occupancy:
             starts of a period        0010   0000   1000
             1. set the last slot      1010   1000   1000
             2. subtract the first     1001   0111   0111
-            3. add the starts again   1011   0111   1111
+            3. OR with the starts     1011   0111   1111
 
         The highest bit, that of the last slot, ends up set exactly if the period has a start.
 
@@ -135,7 +135,7 @@ class Occupancy:
                 remaining = 0
                 if size >= qubits:
                     # Start t is blocked if a slot of [t + begin, t + end) is too full for the hold.
-                    too_full = levels[size - qubits]
+                    too_full = levels[size - qubits]  # Fewer than `qubits` are free there.
                     blocked = _any_of_next(too_full, end - begin) >> begin
                     if is_strict:  # An offset that is blocked in one period is blocked in all.
                         blocked = _any_of_next(blocked, self.cycle // period, period)
