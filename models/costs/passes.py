@@ -6,12 +6,8 @@ Communication is "exposed" as far as computation does not hide it. It occurs in 
 context- and expert-parallel groups; data-parallel collectives are added in `pricing`. Recomputation
 repeats all or some of the forward pass, and is counted in the backward pass.
 
-All times are seconds per micro-batch on one GPU. `setting.fit` holds the calibration constants, and
-`widths` the dimensions of the layer. `kernels` splits the compute time of the forward pass by kind
-of kernel: `products` with the dense weights, the attention `core` softmax(Q K^T) V, and so on.
-
-`groups.exposed(seconds, cover, share)` is the delay from `seconds` of communication that run beside
-`cover` seconds of computation: seconds - (1 - share) min(seconds, cover).
+All times are seconds per micro-batch on one GPU. `setting.fit` holds the calibration constants,
+`widths` the dimensions of the layer, and `kernels` its forward compute time by kind of kernel.
 """
 
 from typing import NamedTuple
@@ -32,6 +28,9 @@ from planner.models.costs.widths import Widths
 
 SELECTIVE_OPERATIONS_REDONE = 0.3
 """Share of TorchTitan's forward pass, without the core, that `selective` repeated before 0.4."""
+
+MEAN_PASS_IN_FORWARDS = 1.5
+"""The mean compute time of a forward and a backward pass, as a multiple of the forward pass."""
 
 FITTED_PAIRED_SHARE = 0.8
 """A pass is paired if it runs beside a pass of another micro-batch, which hides its all-to-all. In
@@ -97,40 +96,76 @@ def layer_passes(setting: Setting, widths: Widths) -> Passes:
 def _exposed_waits(
     setting: Setting, widths: Widths, kernels: Kernels, forward_compute: Values
 ) -> tuple[_Waits, _Waits]:
-    """Return the exposed communication of the forward pass and of the backward pass."""
-    fit = setting.fit
-    layout = setting.layout
+    """Return the exposed communication of the forward pass and of the backward pass.
 
-    # The tensor group all-reduces the output of each of the layer's `tensor_blocks`, such as
-    # attention and the feed-forward block. That overlaps with the matrix products, which are twice
-    # as long backwards, unless the weights are frozen because only a LoRA `adapter` is trained.
-    all_reduces = widths.tensor_blocks * groups.tensor_seconds(setting, widths.hidden)
-    exposed_share = fit.tensor_exposed if layout.overlaps_tensor else 1.0
-    backward_products = kernels.products if layout.recipe.adapter else 2 * kernels.products
-    tensor_forward = groups.exposed(all_reduces, kernels.products, exposed_share)
-    tensor_backward = groups.exposed(all_reduces, backward_products, exposed_share)
-
-    context = groups.context_seconds(setting, widths)
-    if groups.exchanges_heads(setting, widths):
-        # Attention waits for the all-to-all, which is equally large in both passes.
-        context_forward = context_backward = context
-    else:
-        # The ring overlaps with the core. Backwards, it carries keys, values and their gradients.
-        context_forward = groups.exposed(context, kernels.core, fit.context_exposed)
-        context_backward = 2 * context_forward
-
-    # The expert all-to-all overlaps with either pass of another micro-batch: on average, with 1.5
-    # times the compute time of a forward pass.
-    exchange = 0.0
-    if widths.experts:
-        token_width = widths.experts.token
-        exchange = groups.expert_seconds(setting, widths.experts, token_width)
-    hideable = exchange - groups.exposed(exchange, 1.5 * forward_compute, fit.experts_exposed)
-    experts = exchange - _overlapped_share(layout) * hideable
+    Each part uses `groups.exposed(seconds, cover, share)`: the delay from `seconds` of
+    communication beside `cover` seconds of computation, if `share` of the overlap still counts.
+    For example, 10 ms beside 6 ms with a share of 0.5 cause a delay of 4 + 3 ms.
+    """
+    tensor_forward, tensor_backward = _tensor_waits(setting, widths, kernels)
+    context_forward, context_backward = _context_waits(setting, widths, kernels)
+    experts = _expert_wait(setting, widths, forward_compute)
 
     forward = _Waits(tensor_forward, context_forward, experts)
     backward = _Waits(tensor_backward, context_backward, experts)
     return forward, backward
+
+
+def _tensor_waits(setting: Setting, widths: Widths, kernels: Kernels) -> tuple[Values, Values]:
+    """Return the forward and the backward wait for the tensor group's all-reduces."""
+    layout = setting.layout
+
+    # Each block of the layer, such as attention or the feed-forward block, needs one all-reduce.
+    all_reduces = widths.tensor_blocks * groups.tensor_seconds(setting, widths.hidden)
+    exposed_share = setting.fit.tensor_exposed if layout.overlaps_tensor else 1.0
+
+    # They overlap with the dense matrix products. The backward pass has twice as many, except with
+    # a LoRA adapter, whose frozen weights need no gradients.
+    backward_products = kernels.products if layout.recipe.adapter else 2 * kernels.products
+    forward = groups.exposed(all_reduces, kernels.products, exposed_share)
+    backward = groups.exposed(all_reduces, backward_products, exposed_share)
+    return forward, backward
+
+
+def _context_waits(setting: Setting, widths: Widths, kernels: Kernels) -> tuple[Values, Values]:
+    """Return the forward and the backward wait for the context group's all-to-all or ring."""
+    transfer = groups.context_seconds(setting, widths)
+    if groups.exchanges_heads(setting, widths):
+        # Attention waits for the all-to-all, which is equally large in both passes.
+        return transfer, transfer
+
+    # The ring overlaps with the attention core, softmax(Q K^T) V. It carries keys and values, and
+    # in the backward pass also their gradients.
+    forward = groups.exposed(transfer, kernels.core, setting.fit.context_exposed)
+    return forward, 2 * forward
+
+
+def _expert_wait(setting: Setting, widths: Widths, forward_compute: Values) -> Values:
+    """Return the wait for the expert group's all-to-all, which is the same in both passes."""
+    exchange = 0.0
+    if widths.experts:
+        token_width = widths.experts.token
+        exchange = groups.expert_seconds(setting, widths.experts, token_width)
+
+    # The all-to-all can overlap with either pass of another micro-batch.
+    cover = MEAN_PASS_IN_FORWARDS * forward_compute
+    wait_at_full_overlap = groups.exposed(exchange, cover, setting.fit.experts_exposed)
+    max_saving = exchange - wait_at_full_overlap
+    return exchange - _overlapped_share(setting.layout) * max_saving
+
+
+def _overlapped_share(layout: Layout) -> Values:
+    """Return how much of the full overlap of expert exchanges a layout reaches, from 0 to 1."""
+    if not layout.recipe.paired_passes:  # Without this option, every pass counts as paired.
+        return only_if(layout.overlaps_experts, 1)
+
+    # A single stage runs each backward pass beside the next forward pass, so the first and the last
+    # pass have no partner. With 2 micro-batches, half of the passes are paired, which gives
+    # 0.5 / 0.8 of the full overlap. From 5 micro-batches on, or in a pipeline, all of it counts.
+    paired_share = 1 - 1 / layout.micro_batches
+    single_stage_share = np.minimum(paired_share / FITTED_PAIRED_SHARE, 1)
+    share = np.where(layout.pipeline == 1, single_stage_share, 1)
+    return only_if(layout.overlaps_experts, share)
 
 
 def sent_in_passes(setting: Setting, widths: Widths, context: Values, experts: Values) -> Values:
@@ -148,7 +183,8 @@ def sent_in_passes(setting: Setting, widths: Widths, context: Values, experts: V
     if setting.layout.recompute == "full":
         return 2 * forward + backward
 
-    # The repeated communication is linear in the waits, so bytes can stand in for seconds.
+    # Selective recomputation repeats a fixed share of each group's communication, so the function
+    # for seconds also works for bytes.
     sent = _Waits(tensor=0.0, context=context, experts=experts)
     _, repeated = _selective_recomputation(setting, widths, layer_kernels(setting, widths), sent)
     return forward + backward + repeated
@@ -161,23 +197,34 @@ def _selective_recomputation(
 
     `kernels` and `waits` are those of the forward pass. Both results are 0 without recomputation.
     """
+    # TorchTitan selects operations to repeat, and the other frameworks select modules.
     layout = setting.layout
+    if not layout.recomputes_operations:
+        return _repeated_modules(setting, widths, kernels, waits)
+    if layout.follows_torchtitan:  # This means version 0.4.
+        return _repeated_operations(widths, kernels), 0.0
 
-    # TorchTitan selects operations to repeat. Those of version 0.4 (`follows_torchtitan`) are
-    # counted one by one, and need no communication.
-    if layout.recomputes_operations and layout.follows_torchtitan:
-        # They are the norms (half of `norms`, which includes the residuals), the rotary embedding
-        # and activation functions (`inner`, `expert_inner`), and the experts' first product. That
-        # product covers two of a gated expert's three matrices, or else one of two.
-        first_product = kernels.experts * (2 / 3 if widths.is_gated else 1 / 2)
-        return kernels.norms / 2 + kernels.inner + first_product + kernels.expert_inner, 0.0
-    if layout.recomputes_operations:
-        # Earlier versions are priced as a fixed share of the forward pass.
-        share = SELECTIVE_OPERATIONS_REDONE
-        return share * (kernels.total - kernels.core), share * (waits.tensor + waits.experts)
+    # Earlier versions are priced as a fixed share of the forward pass.
+    share = SELECTIVE_OPERATIONS_REDONE
+    return share * (kernels.total - kernels.core), share * (waits.tensor + waits.experts)
 
-    # Other frameworks select modules, which have the names of Megatron-LM.
-    modules = layout.recomputed_modules
+
+def _repeated_operations(widths: Widths, kernels: Kernels) -> Values:
+    """Return the compute time of the operations that TorchTitan 0.4 repeats; none communicates."""
+    norms = kernels.norms / 2  # The other half is residuals.
+    rotary_and_activation = kernels.inner
+    expert_activation = kernels.expert_inner
+
+    # An expert's first product covers two of its three matrices if it is gated, or else one of two.
+    first_expert_product = kernels.experts * (2 / 3 if widths.is_gated else 1 / 2)
+    return norms + rotary_and_activation + first_expert_product + expert_activation
+
+
+def _repeated_modules(
+    setting: Setting, widths: Widths, kernels: Kernels, waits: _Waits
+) -> tuple[Values, Values]:
+    """Return the compute time and the wait of the recomputed modules, named as in Megatron-LM."""
+    modules = setting.layout.recomputed_modules
     attention = widths.attention
     compute = wait = 0.0
     if "core_attn" in modules:
@@ -202,18 +249,3 @@ def _selective_recomputation(
     elif "moe_act" in modules:
         compute = compute + kernels.expert_inner
     return compute, wait
-
-
-def _overlapped_share(layout: Layout) -> Values:
-    """Return how much of the fitted overlap of expert exchanges a layout reaches, from 0 to 1."""
-    # Stored results that lack the correction `paired_passes` assume the full overlap.
-    if not layout.recipe.paired_passes:
-        return only_if(layout.overlaps_experts, 1)
-
-    # A single stage runs each backward pass beside the next forward pass, so the first and the last
-    # pass have no partner. With 2 micro-batches, half of the passes are paired, which gives
-    # 0.5 / 0.8 of the fitted overlap. From 5 micro-batches on, or in a pipeline, all of it counts.
-    paired_share = 1 - 1 / layout.micro_batches
-    single_stage_share = np.minimum(paired_share / FITTED_PAIRED_SHARE, 1)
-    share = np.where(layout.pipeline == 1, single_stage_share, 1)
-    return only_if(layout.overlaps_experts, share)

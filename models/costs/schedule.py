@@ -3,14 +3,11 @@
 `scheduled` takes the cost of one all-gather and one reduce-scatter of a unit of parameters. It
 returns how much of that falls in every pass, and how much only once per iteration. This depends on
 the framework and on `layout.sharding`: `none`, `optimizer`, `gradients` and `parameters` are ZeRO
-stages 0 to 3. Under hybrid sharding (HSDP), a shard group divides the state, and "outer"
-collectives run among the GPUs that hold the same shard in different groups. Costs may be arrays;
-`only_if(condition, value)` is `value` if the condition holds, and otherwise 0.
+stages 0 to 3. Costs may be arrays; `only_if(condition, value)` is `value` or else 0.
 
 With `recipe.as_exported`, the schedule is the one that the exported launch files run in
 Megatron-FSDP 0.21 or TorchTitan 0.4.0; `layout.follows_torchtitan` says that it is the latter.
-`tests/peers` counts the collectives of both. For Hugging Face's Trainer, the schedule is that of
-the `trl` export.
+`tests/peers` counts the collectives of both.
 """
 
 from typing import Literal, NamedTuple
@@ -87,6 +84,9 @@ def scheduled(
 ) -> Transfers:
     """Return a unit's collectives by the pass in which they run.
 
+    A *shard group* divides one copy of the state. Under hybrid sharding (HSDP) there are several
+    such groups, and "outer" collectives run among the GPUs that hold the same shard in each.
+
     Parameters
     ----------
     layout
@@ -96,83 +96,120 @@ def scheduled(
     gather, reduction
         Seconds or bytes of one all-gather and of one reduce-scatter in the shard group.
     outer_gather, outer_reduction
-        The same among the GPUs that hold the same shard.
+        The same for the outer collectives.
     """
-    # An all-reduce costs two reduce-scatters. HSDP all-reduces gradients among the copies of a
-    # shard. With "outer sharding", these copies divide the optimizer state further, so they only
-    # reduce-scatter the gradients, and all-gather the updated weights.
-    among_copies = outer_reduction if layout.has_outer_sharding else 2 * outer_reduction
+    # `outer_sync` combines the gradients of the shard groups. An all-reduce is two reduce-scatters.
     if layout.sharding == "none":
-        # Without sharding, all replicas are copies.
-        among_copies = 2 * reduction
+        # Each GPU is a shard group of its own, and all GPUs all-reduce.
+        outer_sync = 2 * reduction
         gather = reduction = 0.0
+    elif layout.has_outer_sharding:
+        # The groups divide the optimizer state among them, so a reduce-scatter is enough.
+        outer_sync = outer_reduction
+    else:
+        outer_sync = 2 * outer_reduction
 
     if is_in_chunked_loss(layout, unit):
-        return _in_chunked_loss(layout, unit, gather, reduction + among_copies)
-
+        return _in_chunked_loss(layout, unit, gather, reduction + outer_sync)
     if layout.zero_stage <= 1:
-        # ZeRO-0 and ZeRO-1 communicate once per iteration. TorchTitan pays for one more gather:
-        # after the deferred reductions, FSDP2 prefetches the output layer for a pass that never
-        # comes.
-        prefetches = layout.follows_torchtitan and layout.pipeline == 1 and unit == "output"
-        at_end = reduction + among_copies + only_if(prefetches, gather)
-        return Transfers(forward=0.0, backward=0.0, first_forward=gather, last_backward=at_end)
-
-    # ZeRO-2 and ZeRO-3 remain.
-    is_freed = not stays_gathered(layout, unit)
+        return _once_per_iteration(layout, unit, gather, reduction + outer_sync)
     if layout.uses_trainer_fsdp:
-        # Trainer gathers and reduces for every micro-batch. The output layer stays gathered for its
-        # backward pass, which follows at once.
-        gathers_backward = is_freed and unit in ("layer", "embedding")
-        backward = only_if(gathers_backward, gather) + reduction + among_copies
-        return Transfers(forward=gather, backward=backward, first_forward=0.0, last_backward=0.0)
+        return _in_trainer_fsdp(layout, unit, gather, reduction, outer_sync)
+    return _in_zero_2_or_3(layout, unit, gather, reduction, outer_gather, outer_sync)
 
-    # A unit that is freed after its use is gathered again in both passes.
-    gathers_forward = gathers_backward = is_freed
-    if layout.follows_torchtitan:
-        # FSDP2 frees parameters after every backward pass, unless a pipeline tells it not to.
-        gathers_forward = layout.pipeline == 1
 
-    # Whole gradients are reduced only in the last backward pass. Otherwise the shard group reduces
-    # in every pass, but the exported jobs still defer the reduction among the copies.
-    deferred = 0.0
+def _once_per_iteration(layout: Layout, unit: Unit, gather: Values, reduction: Values) -> Transfers:
+    """Return the collectives of ZeRO-0 and ZeRO-1, which run only in the first and last pass."""
+    last_backward = reduction + only_if(_has_unused_prefetch(layout, unit), gather)
+    return Transfers(forward=0.0, backward=0.0, first_forward=gather, last_backward=last_backward)
+
+
+def _has_unused_prefetch(layout: Layout, unit: Unit) -> bool:
+    """Return whether, under ZeRO-1, the unit is gathered once more per iteration than it is needed.
+
+    After the last reductions, TorchTitan prefetches the output layer for a pass that never comes.
+    """
+    return layout.follows_torchtitan and layout.pipeline == 1 and unit == "output"
+
+
+def _in_trainer_fsdp(
+    layout: Layout, unit: Unit, gather: Values, reduction: Values, outer_sync: Values
+) -> Transfers:
+    """Return the collectives of Hugging Face's Trainer, which all run for every micro-batch."""
+    # The output layer stays gathered for its backward pass, which follows at once.
+    gathers_backward = not stays_gathered(layout, unit) and unit in ("layer", "embedding")
+    backward = only_if(gathers_backward, gather) + reduction + outer_sync
+    return Transfers(forward=gather, backward=backward, first_forward=0.0, last_backward=0.0)
+
+
+def _in_zero_2_or_3(
+    layout: Layout,
+    unit: Unit,
+    gather: Values,
+    reduction: Values,
+    outer_gather: Values,
+    outer_sync: Values,
+) -> Transfers:
+    """Return the collectives of ZeRO-2 and ZeRO-3 in the other frameworks."""
+    gathers_forward = _gathers_in_every_forward(layout, unit)
+    gathers_backward = not stays_gathered(layout, unit)
+
+    # The backward passes gather and reduce. Some reductions are deferred to the last of them.
+    backward_gather = only_if(gathers_backward, gather)
     if accumulates_whole(layout):
-        deferred = reduction + among_copies
-        reduction = among_copies = 0.0
+        reduction_per_pass, outer_sync_per_pass = 0.0, 0.0
+        deferred = reduction + outer_sync
     elif layout.recipe.as_exported:
-        deferred = among_copies
-        among_copies = 0.0
+        reduction_per_pass, outer_sync_per_pass = reduction, 0.0
+        deferred = outer_sync
+    else:
+        reduction_per_pass, outer_sync_per_pass = reduction, outer_sync
+        deferred = 0.0
 
-    # Under outer sharding, the copies gather the updated weights in the first forward pass. If the
-    # unit is gathered backwards too, Megatron-LM repeats that in its first backward pass. This also
-    # happens once per iteration, so it is counted with the deferred reductions.
-    outer_gather = only_if(layout.has_outer_sharding, outer_gather)
-    deferred = deferred + only_if(gathers_backward, outer_gather)
+    # Groups that divide the optimizer state among them must gather the updated weights, which they
+    # do in the first forward pass.
+    updated_weights = only_if(layout.has_outer_sharding, outer_gather)
+
+    # Megatron-LM repeats that gather in its first backward pass, if that pass gathers the unit.
+    # `Transfers` has no field for this pass, so it is counted in the last one.
+    updated_weights_again = only_if(gathers_backward, updated_weights)
 
     return Transfers(
         forward=only_if(gathers_forward, gather),
-        backward=only_if(gathers_backward, gather) + reduction + among_copies,
-        first_forward=only_if(not gathers_forward, gather) + outer_gather,
-        last_backward=deferred,
+        backward=backward_gather + reduction_per_pass + outer_sync_per_pass,
+        first_forward=only_if(not gathers_forward, gather) + updated_weights,
+        last_backward=deferred + updated_weights_again,
     )
+
+
+def _gathers_in_every_forward(layout: Layout, unit: Unit) -> bool:
+    """Return whether every forward pass of ZeRO-2 or ZeRO-3 gathers a unit, not only the first."""
+    if layout.follows_torchtitan:
+        # TorchTitan frees parameters after every backward pass, except in a pipeline.
+        return layout.pipeline == 1
+    return not stays_gathered(layout, unit)
 
 
 def _in_chunked_loss(layout: Layout, unit: Unit, gather: Values, reduction: Values) -> Transfers:
     """Return the collectives of the output layer in TorchTitan's chunked loss, which defers none.
 
-    The final norm is in the same unit, so the unit is gathered three times per micro-batch: for
-    the norm's forward pass, for the chunks of the loss, and for the norm's backward pass. A
-    pipeline keeps it after the third, so that only the first micro-batch needs the first gather.
-    """
-    is_tied = unit == "tied"
-    forward_gathers = 2 if layout.pipeline == 1 else 1
-    reductions = 2 if is_tied else 1  # A tied matrix is also reduced as the embedding.
+    The final norm is in the same unit, so a micro-batch needs the unit three times:
 
-    # In a pipeline, `first_forward` is the first micro-batch's gather for the norm. Without one,
-    # ZeRO-1 also gathers an untied output layer once more per iteration, as it does in `scheduled`.
-    return Transfers(
-        forward=forward_gathers * gather,
-        backward=gather + reductions * reduction,
-        first_forward=only_if(accumulates_whole(layout) and not is_tied, gather),
-        last_backward=0.0,
-    )
+    1. for the norm's forward pass;
+    2. for the chunks of the loss, which also count as the forward pass;
+    3. for the norm's backward pass.
+    """
+    reductions = 2 if unit == "tied" else 1  # A tied matrix is also reduced as the embedding.
+    backward = gather + reductions * reduction
+
+    if layout.pipeline == 1:
+        # Each use needs a gather.
+        forward = 2 * gather
+        has_extra_gather = layout.zero_stage == 1 and _has_unused_prefetch(layout, unit)
+    else:
+        # A pipeline keeps the unit after use 3, so only the first micro-batch gathers for use 1.
+        forward = gather
+        has_extra_gather = unit == "output"
+
+    first_forward = only_if(has_extra_gather, gather)
+    return Transfers(forward, backward, first_forward, last_backward=0.0)

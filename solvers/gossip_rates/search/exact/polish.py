@@ -1,19 +1,15 @@
 """Tightens a dual bound by multiplicative updates of the certificate's reference rates.
 
-A certificate for an objective with effective resistances linearises the objective at reference
-rates. This gives each edge a coefficient, which says how much a unit of its rate improves the
-objective. The duals of the budgets give each edge a dual cost, which says what that unit costs.
+A certificate linearises the effective resistances at reference rates, which gives each edge e a
+coefficient a_e. Its bound is tighter the smaller sum_e w_e a_e is proved to be for the rates w of
+every plan. That proof needs a_e <= d_e, where the dual cost d_e is the price of a unit of rate.
+Verification raises the prices until this holds, so a single large ratio a_e / d_e weakens the whole
+bound. The interior-point method leaves such ratios on edges that barely affect the optimum.
 
-At the optimum, no coefficient exceeds its dual cost, unless the edge is at its maximum rate. Near
-the optimum some do, and verification must raise the duals until they cover the coefficients. A
-single edge with a large ratio of coefficient to dual cost thus weakens the whole bound. The
-interior-point method leaves this ratio inaccurate on edges that barely affect the optimum, such as
-very cheap ones.
-
-Reference rates need not be feasible, so they can be changed to correct the ratios. On a tree, an
-edge has the resistance 1 / rate, whose slope is proportional to 1 / rate^2, so doubling the rate
-divides the slope by 4. Accordingly, each step multiplies every rate by the square root of its ratio
-(Silvey, Titterington and Torsney 1978). That is exact only in such simple cases, so it is repeated.
+Any positive reference rates give a valid bound, so they can be changed to bring the ratios to 1. On
+a tree, an edge has the resistance 1 / rate, whose slope is proportional to 1 / rate^2. Each step
+therefore multiplies every reference rate by the square root of its ratio (Silvey, Titterington and
+Torsney 1978). That is exact only in simple cases, so the step is repeated.
 """
 
 from collections.abc import Callable
@@ -21,12 +17,12 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.gossip_rates.laplacian.matrices import pseudo_inverse
 from planner.models.gossip_rates.proofs.bounds import minimax_scale, squared_lengths, unscaled_terms
 from planner.models.gossip_rates.proofs.certificate import MessagesCertificate, ReferenceCertificate
 from planner.models.gossip_rates.proofs.check import bound_of, duals_of
-from planner.models.gossip_rates.proofs.duals import dual_terms
+from planner.models.gossip_rates.proofs.duals import BudgetDuals, dual_terms
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
 
 MAX_STEPS = 60
@@ -42,7 +38,7 @@ Referenced = MessagesCertificate | ReferenceCertificate
 
 @dataclass(frozen=True, slots=True)
 class _Linearisation:
-    """A certificate, and the gradient coefficient of each edge at its reference rates."""
+    """A certificate, and the coefficient a_e of each edge at its reference rates."""
 
     proof: Referenced
     coefficient: FloatArray
@@ -57,15 +53,7 @@ def polished(view: NetworkView, proof: Referenced, stop: Callable[[], bool]) -> 
     if duals is None:
         return proof
 
-    if view.objective == "fewest_messages":
-        # This objective does not depend on the scale of the rates, so no limit applies.
-        dual_cost = view.cost
-        is_fixed = ~view.usable
-    else:
-        dual_cost, _ = dual_terms(view, duals)
-        # An edge with a maximum rate may rightly have a ratio above 1, because `dual_cost` omits
-        # the dual of that limit. Such edges are left alone.
-        is_fixed = ~view.usable | (view.max_rate < NO_LIMIT)
+    dual_cost, is_fixed = _dual_costs(view, duals)
     is_adjustable = (proof.reference > 0) & (dual_cost > 0) & ~is_fixed
 
     # `gradient_rate` is maximised, so its bound is tighter if it is lower.
@@ -99,37 +87,90 @@ def polished(view: NetworkView, proof: Referenced, stop: Callable[[], bool]) -> 
     return best
 
 
+def _dual_costs(view: NetworkView, duals: BudgetDuals) -> tuple[FloatArray, BoolArray]:
+    """Return each edge's dual cost d_e, and whether its reference rate must stay fixed."""
+    if view.objective == "fewest_messages":
+        # This bound compares the coefficients with the plain costs; see `_linearise_messages`.
+        return view.cost, ~view.usable
+
+    # An edge with a maximum rate may rightly have a ratio above 1, because `dual_cost` omits the
+    # dual of that limit.
+    dual_cost, _ = dual_terms(view, duals)
+    has_max_rate = view.max_rate < NO_LIMIT
+    return dual_cost, ~view.usable | has_max_rate
+
+
 def _linearise(view: NetworkView, proof: Referenced, rate: FloatArray) -> _Linearisation | None:
     """Return the certificate at the reference rates `rate`; `None` if they prove nothing."""
-    usable = view.usable
     if isinstance(proof, ReferenceCertificate):
-        # Total resistance: with L^+ the inverse Laplacian and b_e an edge's incidence vector, the
-        # coefficient is |L^+ b_e|^2 / tr L^+.
-        ends = view.ends[usable]
-        inverse = pseudo_inverse(view.nodes, ends, rate[usable])
-        coefficient = 0 * rate
-        coefficient[usable] = squared_lengths(inverse, ends) / float(np.trace(inverse))
-        return _Linearisation(proof.model_copy(update={"reference": rate}), coefficient)
+        return _linearise_total_resistance(view, proof, rate)
+    if view.objective == "gradient_rate":
+        return _linearise_gradient_rate(view, proof, rate)
+    return _linearise_messages(view, proof, rate)
 
-    # The other objectives combine the algebraic connectivity with the edge resistances, whose mean
-    # is taken with the weights `proof.theta`. An edge's stretch is the effect of its rate on the
-    # connectivity, and its sensitivity is the effect on that mean. Its coefficient is
-    # stretch + beta^2 sensitivity, and any factor beta > 0 gives a valid bound.
+
+def _linearise_total_resistance(
+    view: NetworkView, proof: ReferenceCertificate, rate: FloatArray
+) -> _Linearisation:
+    """Linearise the total resistance, n tr L^+, where L^+ is the Laplacian's pseudo-inverse.
+
+    Let T be its value at the reference rates, and b_e the incidence vector of edge e. Any rates w
+    have a total resistance of at least T / sum_e w_e a_e, with a_e = |L^+ b_e|^2 / tr L^+.
+    """
+    usable = view.usable
+    ends = view.ends[usable]
+    inverse = pseudo_inverse(view.nodes, ends, rate[usable])
+
+    coefficient = 0 * rate
+    coefficient[usable] = squared_lengths(inverse, ends) / float(np.trace(inverse))
+    return _Linearisation(proof.model_copy(update={"reference": rate}), coefficient)
+
+
+def _linearise_gradient_rate(
+    view: NetworkView, proof: MessagesCertificate, rate: FloatArray
+) -> _Linearisation | None:
+    """Linearise the gradient rate, sqrt(algebraic connectivity / largest edge resistance).
+
+    The bound has three ingredients:
+
+    1. The certificate places the nodes at `points`. An edge's `stretch` is its squared length
+       there, relative to the spread of all points.
+    2. Let rho be the mean edge resistance at the reference rates, with the certificate's weights
+       `theta`. An edge's `sensitivity` is the fall of rho per unit of its rate.
+    3. Any number `beta` > 0 balances the two, in a_e = stretch_e + beta^2 sensitivity_e.
+
+    Any rates w then have a gradient rate of at most sum_e w_e a_e / (2 beta rho).
+    """
     terms = unscaled_terms(view, proof.points, proof.theta, rate)
     if terms is None:
         return None
-    stretch, sensitivity = terms.stretch, terms.sensitivity
-    if view.objective == "gradient_rate":
-        moved = proof.model_copy(update={"reference": rate})
-        return _Linearisation(moved, stretch + proof.beta**2 * sensitivity)
 
-    # The bound of `fewest_messages` is proportional to beta / max_e (coefficient_e / cost_e), and
-    # `minimax_scale` finds the beta that maximises it.
-    beta = minimax_scale((stretch / view.cost)[usable], (sensitivity / view.cost)[usable])
-    coefficient = stretch + beta * beta * sensitivity
+    moved = proof.model_copy(update={"reference": rate})
+    return _Linearisation(moved, terms.stretch + proof.beta**2 * terms.sensitivity)
 
-    # Without budgets, the optimal coefficients equal the costs only up to a common factor. It is
-    # removed here, so that the ratios have a mean of 1 when weighted by cost times rate.
+
+def _linearise_messages(
+    view: NetworkView, proof: MessagesCertificate, rate: FloatArray
+) -> _Linearisation | None:
+    """Linearise the messages, total cost / gradient rate, and choose the best `beta`.
+
+    The total cost is sum_e w_e cost_e. So by the bound of `_linearise_gradient_rate`,
+
+        messages >= 2 beta rho sum_e w_e cost_e / sum_e w_e a_e
+                 >= 2 rho / max_e ((stretch_e / beta + beta sensitivity_e) / cost_e).
+    """
+    terms = unscaled_terms(view, proof.points, proof.theta, rate)
+    if terms is None:
+        return None
+
+    # `minimax_scale` returns the beta that minimises the maximum above.
+    stretch_per_cost = (terms.stretch / view.cost)[view.usable]
+    sensitivity_per_cost = (terms.sensitivity / view.cost)[view.usable]
+    beta = minimax_scale(stretch_per_cost, sensitivity_per_cost)
+    coefficient = terms.stretch + beta * beta * terms.sensitivity
+
+    # The ratios a_e / cost_e should be equal, but need not be 1. Scale them to a weighted mean of
+    # 1, so that a step raises the rates of the edges above the mean, and lowers the others.
     scale = float(view.cost @ rate) / float(coefficient @ rate)
     moved = proof.model_copy(update={"reference": rate, "beta": beta})
     return _Linearisation(moved, coefficient * scale)
