@@ -2,27 +2,18 @@
 
 `step_load` is the load of the busiest GPU, summed over T steps and L layers. A layer has E experts
 and S spare slots for extra replicas. Each step would like to replicate its own hot experts, but one
-choice of S replicas must serve all steps. The bound is derived as follows:
+choice of S replicas must serve all steps. The bound of a layer is derived in four parts:
 
-1. For each step, run S rounds of greedy replication: give one more replica to the expert whose
-   replicas are heaviest. We say that the step *wants* these replicas. Several steps may want the
-   same one, such as the second extra replica of expert 7.
-2. The heaviest replica gives a lower bound on the step's peak load. The amount by which a round
-   lowers this bound is the round's *saving*. If a placement lacks the replica of round k, that
-   expert's replicas stay as heavy as before the round, so the savings from round k on are all lost.
-3. Divide the saving of each round k among the replicas of rounds 1 to k, in proportion to arbitrary
-   positive *multipliers*. A replica's *credit* is the sum of its portions over all rounds and
-   steps. A placement then loses at least the credits of all the wanted replicas that it lacks.
-4. A placement has at most S of the wanted replicas. So it costs at least the peaks after all
-   savings, plus the sum of all credits except the S largest.
+1. `_replicate_greedily` finds the S replicas that each step *wants*.
+2. `peaks` bounds a step's peak load, as the step gets these replicas one by one.
+3. `credits` says how much a placement loses at least for each wanted replica that it lacks.
+4. `bounds` adds up the losses, since a placement has at most S of all the wanted replicas.
 
-For example, let a step want replicas a and b, whose rounds save 6 and 4. With equal multipliers,
-a has the credit 6 + 2 and b the credit 2. A placement without a loses 10, and one without b loses
-4; both losses are at least the credit.
-
-This is the dual of the LP relaxation of a maximum-weight closure problem with a budget. The solver
-tunes the multipliers, and the certificate stores them.
+This is the dual of the LP relaxation of a maximum-weight closure problem with a budget.
 """
+
+from collections.abc import Iterator
+from typing import NamedTuple
 
 import numpy as np
 
@@ -43,8 +34,52 @@ def check_seconds(view: View) -> float:
     return min(2e-7 * view.profile.step_count * view.layers * view.width, 0.7)
 
 
+class _Rounds(NamedTuple):
+    """The record of S rounds of greedy replication, in every step and layer."""
+
+    expert: IntArray
+    """[S, T, L] the expert that each round replicates."""
+    extra_before: IntArray
+    """[S, T, L] the extra replicas that this expert had before the round."""
+    heaviest: FloatArray
+    """[S + 1, T, L] the load of the heaviest replica after 0 to S rounds."""
+    final_extra: IntArray
+    """[T, L, E] the extra replicas of each expert after the last round."""
+
+
+def _replicate_greedily(tokens: FloatArray, spare: int, heavy_divisors: FloatArray) -> _Rounds:
+    """Give one more replica to the expert with the heaviest replica, `spare` times.
+
+    `tokens` is [T, L, E]. With x extra replicas, an expert's heaviest replica carries its tokens
+    divided by `heavy_divisors[x]`, which is x + 1 if the engine divides them equally.
+    """
+    replica_loads = tokens.copy()
+    extra = np.zeros(tokens.shape, dtype=np.int64)
+    step, layer = np.indices(replica_loads.shape[:2])
+
+    chosen_experts = []
+    extra_before = []
+    heaviest = []
+    for _ in range(spare):
+        expert = replica_loads.argmax(axis=2)
+        hottest = step, layer, expert
+        chosen_experts.append(expert)
+        extra_before.append(extra[hottest])
+        heaviest.append(replica_loads[hottest])
+
+        extra[hottest] += 1
+        divisors = heavy_divisors.take(extra[hottest], mode="clip")
+        replica_loads[hottest] = tokens[hottest] / divisors
+
+    heaviest.append(replica_loads.max(axis=2))
+    return _Rounds(np.array(chosen_experts), np.array(extra_before), np.array(heaviest), extra)
+
+
 class ReplicaDemand:
     """The extra replicas that the steps want, and the lower bounds that follow from them.
+
+    Several steps may want the same replica, such as the second extra replica of expert 7. A replica
+    that no step wants is *unwanted*.
 
     Attributes
     ----------
@@ -52,16 +87,14 @@ class ReplicaDemand:
         The number of spare slots of a layer, S.
     steps
         [T, L, E] tokens of each expert.
-    light_divisors
-        With at most r replicas, each carries at least the expert's tokens divided by entry r - 1.
     heaviest
         [S + 1, T, L] load of the heaviest replica after 0 to S greedy rounds.
     max_extra
         [L, E] the largest number of extra replicas that any step wants for an expert.
     shape
-        The shape of multipliers and credits: a row per layer, and a column per wanted replica.
+        The shape of a table with a row per layer, and a column per wanted replica.
     wanted
-        [S, T, L] the replica that each round adds, as a flat index into an array of that shape.
+        [S, T, L] the replica that each round adds, as a flat index into such a table.
     """
 
     def __init__(self, view: View) -> None:
@@ -70,96 +103,111 @@ class ReplicaDemand:
         entries_per_step = view.layers * (view.experts + ENTRIES_PER_SPARE_SLOT * self.spare)
         self.steps = step_weights(view, max(MAX_ENTRIES // entries_per_step, 1))
 
-        # An engine may divide an expert's tokens unequally. With at most r replicas, the heaviest
-        # carries at least the tokens divided by `heavy_divisors[r - 1]`; equal shares give r. Both
-        # tables end at the most replicas that an expert can have, so larger indices are clipped.
+        # An engine may divide an expert's tokens unequally, so the heaviest and the lightest
+        # replica each have a table of divisors. Both end at the most replicas that are possible.
         heavy_divisors, self.light_divisors = share_divisors(view, max_replicas(view))
-
-        # Replicate greedily in all steps and layers at once. Each list gets a [T, L] per round.
-        replica_loads = self.steps.copy()
-        extra = np.zeros(self.steps.shape, dtype=np.int64)  # Replicas beyond an expert's first.
-        step, layer = np.indices(replica_loads.shape[:2])
-        chosen_experts = []
-        extra_before = []
-        heaviest = []
-        for _ in range(self.spare):
-            expert = replica_loads.argmax(axis=2)
-            hottest = step, layer, expert
-            chosen_experts.append(expert)
-            extra_before.append(extra[hottest])
-            heaviest.append(replica_loads[hottest])
-
-            extra[hottest] += 1
-            divisors = heavy_divisors.take(extra[hottest], mode="clip")
-            replica_loads[hottest] = self.steps[hottest] / divisors
-        heaviest.append(replica_loads.max(axis=2))
-        self.heaviest = np.array(heaviest)
+        rounds = _replicate_greedily(self.steps, self.spare, heavy_divisors)
+        self.heaviest = rounds.heaviest
+        self.max_extra = rounds.final_extra.max(axis=0)
 
         # The wanted replicas of a layer are numbered expert by expert. If `max_extra` is [2, 0, 1],
-        # expert 0 has the columns 0 and 1, and expert 2 has column 2. A round adds the replica at
-        # its expert's first column plus the extra replicas that the expert had before.
-        self.max_extra = extra.max(axis=0)
+        # expert 0 has the columns 0 and 1, and expert 2 has column 2.
         columns = int(self.max_extra.sum(axis=1).max())
         self.shape = view.layers, columns
-        first_column = self.max_extra.cumsum(axis=1) - self.max_extra
-        expert_column = first_column[layer, np.array(chosen_experts)]  # [S, T, L]
-        column = expert_column + np.array(extra_before)
+        first_column = self.max_extra.cumsum(axis=1) - self.max_extra  # [L, E]
+
+        _, layer = np.indices(self.steps.shape[:2])
+        column = first_column[layer, rounds.expert] + rounds.extra_before  # [S, T, L]
         self.wanted: IntArray = layer * columns + column
 
     def peaks(self, unwanted: int) -> FloatArray:
         """Return lower bounds [S + 1, T, L] on a step's peak load after 0 to S greedy rounds.
 
-        The GPU with the heaviest replica has at least the lightest possible replica in each other
-        slot. An expert's replicas are lightest if it gets all the extra replicas that steps want,
-        and also the `unwanted` ones, which the placement may have although no step wants them.
+        They hold for placements with at most `unwanted` unwanted replicas.
         """
+        # A replica is lightest if its expert has all its wanted replicas, and all unwanted ones.
         divisors = self.light_divisors.take(self.max_extra + unwanted, mode="clip")
-        other_slots_load = (self.view.slots - 1) * (self.steps / divisors).min(axis=2)
+        lightest = (self.steps / divisors).min(axis=2)  # [T, L]
+
+        # The GPU with the heaviest replica has at least the lightest one in each other slot.
+        other_slots_load = (self.view.slots - 1) * lightest
         gpu_load = (self.heaviest + other_slots_load) / self.view.speed.max()
 
         mean_load = self.steps.sum(axis=2) / self.view.speed.sum()
         return np.asarray(np.maximum(gpu_load, mean_load))
 
     def credits(self, peaks: FloatArray, multipliers: FloatArray) -> FloatArray:
-        """Return the credit of each wanted replica, given the result of `peaks`.
+        """Return the *credit* of each wanted replica: what a placement loses at least without it.
 
-        With m[j] for the multiplier of round j's replica, that replica gets from each step
+        `multipliers` has any positive number for each wanted replica. Consider one step:
 
-            m[j] x (sum over the rounds k >= j of saving[k] / (m[1] + ... + m[k])).
+        1. The saving of a round is the amount by which it lowers the step's entry of `peaks`.
+        2. If the replica of a round is missing, its expert stays as heavy as before that round. The
+           saving of round k thus needs all the replicas of the rounds 1 to k.
+        3. Divide that saving among these k replicas, in proportion to their multipliers. If any of
+           them are missing, the whole saving is lost, which is at least the sum of their portions.
+
+        A replica's credit is the sum of its portions over all rounds and steps.
+
+        For example, let a step want the replicas a and b, whose rounds save 6 and 4. With equal
+        multipliers, a has the credit 6 + 2, and b the credit 2. A placement without a loses 10, and
+        one without b loses 4.
         """
-        round_multipliers = multipliers.take(self.wanted)  # [S, T, L]
+        # These arrays are [S, T, L], by round.
         savings = peaks[:-1] - peaks[1:]
-        saving_rates = savings / round_multipliers.cumsum(axis=0)
-        rates_from_round = saving_rates[::-1].cumsum(axis=0)[::-1]  # The sum over k >= j.
-        round_credits = round_multipliers * rates_from_round
+        round_multipliers = multipliers.take(self.wanted)
+        saving_per_multiplier = savings / round_multipliers.cumsum(axis=0)
 
-        # Add up the credits of each replica over the steps.
-        totals = np.bincount(self.wanted.ravel(), round_credits.ravel(), multipliers.size)
+        # A replica gets a portion from its own round, and from every later one.
+        portions = round_multipliers * _suffix_sums(saving_per_multiplier)
+
+        # Add up the portions of each replica over the steps.
+        totals = np.bincount(self.wanted.ravel(), portions.ravel(), multipliers.size)
         return np.asarray(totals, dtype=np.float64).reshape(self.shape)
 
     def bounds(self, multipliers: FloatArray) -> FloatArray:
-        """Return each layer's lower bound [L] for any positive `multipliers`, rounded down."""
-        _, wanted_count = self.shape
+        """Return each layer's lower bound [L] for any positive `multipliers`, rounded down.
+
+        A placement may have 0 to S unwanted replicas, so the bound is the least over these cases.
+        """
         bounds = np.full(self.view.layers, np.inf)
+        for min_unwanted, max_unwanted in self._unwanted_ranges():
+            bounds = np.minimum(bounds, self._range_bounds(multipliers, min_unwanted, max_unwanted))
 
-        # A placement may spend 0 to S spare slots on replicas that no step wants. More of them
-        # lower `peaks`, but leave fewer slots for wanted replicas. Take the minimum over the ranges
-        # 0, 1, 2-3, 4-6, ... of their number. A bound holds for a whole range if it takes the peaks
-        # at the range's upper end, and the slots for wanted replicas at its lower end. With one
-        # slot per GPU, `peaks` does not depend on the number, so one range is enough.
-        min_unwanted = 0
-        while min_unwanted <= self.spare:
-            max_unwanted = min_unwanted * 3 // 2 if self.view.slots > 1 else self.spare
-            peaks = self.peaks(max_unwanted)
-
-            # At most S - `min_unwanted` wanted replicas are present; the others lose their credits.
-            absent_count = wanted_count - self.spare + min_unwanted
-            ascending_credits = np.sort(self.credits(peaks, multipliers))  # [L, wanted replicas]
-            lost_credits = ascending_credits[:, :absent_count].sum(axis=1)
-            with_all_savings = peaks[-1].sum(axis=0)  # [L]
-            bounds = np.minimum(bounds, with_all_savings + lost_credits)
-            min_unwanted = max_unwanted + 1
-
-        # Allow one unit of rounding error for each operation in the sums above.
+        # Allow one unit of rounding error for each operation in the sums.
+        _, wanted_count = self.shape
         operations = len(self.steps) + 2 * self.spare + wanted_count + 8
         return np.asarray(bounds * (1 - operations * np.finfo(float).eps))
+
+    def _unwanted_ranges(self) -> Iterator[tuple[int, int]]:
+        """Yield ranges that cover the numbers 0 to S: (0, 0), (1, 1), (2, 3), (4, 6), and so on."""
+        # With one slot per GPU, `peaks` does not depend on the number, so one range is enough.
+        first = 0
+        while first <= self.spare:
+            last = first * 3 // 2 if self.view.slots > 1 else self.spare
+            yield first, last
+            first = last + 1
+
+    def _range_bounds(
+        self, multipliers: FloatArray, min_unwanted: int, max_unwanted: int
+    ) -> FloatArray:
+        """Return the bounds [L] for the placements whose number of unwanted replicas is in a range.
+
+        1. If such a placement had every wanted replica, it would cost at least the last `peaks`.
+        2. It has slots for at most S - `min_unwanted` wanted replicas, and lacks the others.
+        3. It loses their credits, which at best are the smallest ones.
+        """
+        peaks = self.peaks(max_unwanted)
+        with_all_wanted = peaks[-1].sum(axis=0)
+
+        _, wanted_count = self.shape
+        missing_count = wanted_count - self.spare + min_unwanted
+
+        ascending_credits = np.sort(self.credits(peaks, multipliers))  # [L, wanted replicas]
+        lost_credits = ascending_credits[:, :missing_count].sum(axis=1)
+        return np.asarray(with_all_wanted + lost_credits)
+
+
+def _suffix_sums(values: FloatArray) -> FloatArray:
+    """Return the sums from each entry to the end, along axis 0: [1, 2, 3] gives [6, 5, 3]."""
+    return np.asarray(values[::-1].cumsum(axis=0)[::-1])

@@ -6,25 +6,8 @@ and its product S = 8 is the shard count. Vectors are divided level by level, so
 the group of the 4 replicas of one shard.
 
 A plan has four vectors: s_p for the parameters, s_q for their secondary copy (hpZ), s_g for the
-gradients and s_o for the optimizer state. With Psi parameters of w_p bytes, gradients of w_g bytes
-and A micro-batches, an optimizer step runs
-
-    forward    A times all-gather      of w_p Psi         over s_p
-    backward   A times all-gather      of w_p Psi         over s_q     (not with `keep`)
-    gradients  A times reduce-scatter  of w_g Psi         over s_g
-    sync       once reduce-scatter     of w_g Psi / S_g   over s_o / s_g
-               and  all-reduce         of w_g Psi / S_o   over n / s_o
-    update     once all-gather         of w_p Psi / S_p   over s_o / s_p
-
-each scaled by its bit width. A collective thus depends on one shard count and one vector, so it is
-tabulated over those. `keep` means that gathered parameters stay until the backward pass. A
-`PlanBatch` holds the vectors as indices p, q, g and o, where 0 means replicated.
-
-Three settings of the view change these costs:
-
-- `hybrid_rings`: as in HSDP, collectives use separate rings inside and between shard groups.
-- `buckets`: the ZeRO stages below `bucket_stages` send gradient buckets instead of single layers.
-- `overlap` and `exposed`: compute hides some of the communication; see `objective_time`.
+gradients and s_o for the optimizer state. A `PlanBatch` holds them as indices into the list of all
+vectors. `keep` means that gathered parameters stay in memory until the backward pass.
 """
 
 import functools
@@ -36,10 +19,17 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.hierarchical_sharding.costs.collectives import collective_times
 from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
-from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, vectors_of
+from planner.models.hierarchical_sharding.hierarchy.divisors import (
+    DegreeVectors,
+    PlanBatch,
+    vectors_of,
+)
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.plan import Precisions
 from planner.models.hierarchical_sharding.view import View
+
+REPLICATED = 0
+"""The index of the vector whose degrees are all 1."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,42 +56,46 @@ class Durations:
 class CostTables:
     """Collective times summed over the layers of `view`, which must have the same fanouts.
 
+    With W bytes of parameters and G bytes of gradients, the collectives are
+
+                                     buffer     group        runs
+        forward    all-gather        W          s_p          per micro-batch
+        backward   all-gather        W          s_q          per micro-batch, but not with `keep`
+        gradients  reduce-scatter    G          s_g          per micro-batch
+        sync       reduce-scatter    G / S_g    s_o / s_g    once per step
+                   and all-reduce    G / S_o    n / s_o      once per step
+        update     all-gather        W / S_p    s_o / s_p    once per step
+
     Attributes
     ----------
     forward, backward, gradients
-        Seconds by [bit width, vector of the process group].
+        Seconds by [bit width, group].
     sync, update
-        Seconds of the reduce-scatter and the all-gather that run once per step, by
-        [bit width, shard row, vector of the process group]. The shard row stands for the sharding
-        of the buffer: s_g for `sync`, and s_p for `update`.
+        Seconds of the reduce-scatter and the all-gather, by [bit width, buffer, group].
     all_reduce
-        Seconds of the all-reduce between replicas, by [bit width, s_o].
+        Seconds by [bit width, s_o], since s_o fixes both the buffer and the group.
     """
 
     def __init__(self, view: View) -> None:
         self.view = view
         self.vectors = vectors = vectors_of(view.layers[0].fanout)
 
-        # The collectives of a micro-batch move whole layers, so they need a single shard row.
-        unsharded = vectors.table[:1]  # Vector 0, whose degrees are all 1.
+        # The collectives of a micro-batch have just one buffer, the unsharded one.
+        unsharded = vectors.table[REPLICATED, None]
         self.forward = self._tabulate("forward", "all_gather", unsharded)[:, 0]
         self.backward = self._tabulate("backward", "all_gather", unsharded)[:, 0]
         self.gradients = self._tabulate("gradients", "reduce_scatter", unsharded)[:, 0]
 
-        # `sync` and `update` move one shard, so their tables need a row for each size of shard.
-        # `_shard_row` gives the row of each vector. Vectors with the same shard count share a row,
-        # except below oversubscribed switches (`uplinks`), where the shards' positions matter too.
-        self._shard_row = np.arange(len(vectors)) if view.machine.uplinks else vectors.size_index
-        _, first_of_row = np.unique(self._shard_row, return_index=True)
-        sharded = vectors.table[first_of_row]
+        # For the others, the buffer is one shard. Each is tabulated for the first vector with it.
+        self._buffer_of = _buffer_numbers(view, vectors)
+        _, first_with_buffer = np.unique(self._buffer_of, return_index=True)
+        sharded = vectors.table[first_with_buffer]
         self.sync = self._tabulate("sync", "reduce_scatter", sharded)
         self.update = self._tabulate("update", "all_gather", sharded)
 
-        # The all-reduce depends on s_o alone, which fixes both the shard and the group n / s_o.
-        # So for each s_o, only that one pair of a row and a column is kept.
-        replicas = vectors.indices(np.array(vectors.fanout) // vectors.table)
+        replica_group = vectors.indices(np.array(vectors.fanout) // vectors.table)  # n / s_o
         all_reduce = self._tabulate("sync", "all_reduce", sharded)
-        self.all_reduce = all_reduce[:, self._shard_row, replicas]
+        self.all_reduce = all_reduce[:, self._buffer_of, replica_group]
 
         # The lowest ZeRO stages may send gradient buckets, which have another latency than layers.
         self._bucket_tables = CostTables(view.in_buckets()) if view.buckets else None
@@ -118,7 +112,6 @@ class CostTables:
             seconds["backward"] = np.zeros(len(plans))
         seconds["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
 
-        # These two corrections concern the plans that Megatron-FSDP runs; see `Durations`.
         overlaps_update, margin = megatron_terms(self.view, self.vectors, plans, keep)
         return Durations(
             **seconds,
@@ -130,26 +123,27 @@ class CostTables:
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
-        # `optimizer_gradients` is the index of s_o / s_g, and `optimizer_parameters` of s_o / s_p.
         p, q, g, o = plans.states
-        row = self._shard_row
+        sync_buffer, sync_group = self._buffer_of[g], plans.optimizer_gradients  # s_o / s_g
+        update_buffer, update_group = self._buffer_of[p], plans.optimizer_parameters  # s_o / s_p
         seconds = {
             "forward": [table[p] for table in self.forward],
             "backward": [table[q] for table in self.backward],
             "gradients": [table[g] for table in self.gradients],
             "sync": [
-                reduce_scatter[row[g], plans.optimizer_gradients] + all_reduce[o]
+                reduce_scatter[sync_buffer, sync_group] + all_reduce[o]
                 for reduce_scatter, all_reduce in zip(self.sync, self.all_reduce, strict=True)
             ],
-            "update": [table[row[p], plans.optimizer_parameters] for table in self.update],
+            "update": [table[update_buffer, update_group] for table in self.update],
         }
 
         if self.view.hybrid_rings:
-            # Replicated parameters are gathered in two steps: over s_o / s_g, and then over s_g.
-            between_groups = self.update[:, row[g], plans.optimizer_gradients]
-            inside_groups = self.update[:, 0, g]  # Shard row 0 is the unsharded buffer.
+            # As in HSDP, replicated parameters are updated by two separate all-gathers. These
+            # retrace the gradients' reduce-scatters: first over s_o / s_g, and then over s_g.
+            between_groups = self.update[:, sync_buffer, sync_group]
+            inside_groups = self.update[:, 0, g]  # Buffer 0 is the unsharded one.
             in_two_steps = between_groups + inside_groups
-            seconds["update"] = list(np.where(p == 0, in_two_steps, seconds["update"]))
+            seconds["update"] = list(np.where(p == REPLICATED, in_two_steps, seconds["update"]))
 
         if self._bucket_tables is not None:
             uses_buckets = plans.zero_stages < self.view.bucket_stages
@@ -175,9 +169,9 @@ class CostTables:
             for layer in view.layers:
                 payload = width * layer.parameters / shard_counts
                 volumes = view.wire_share(bits) * payload
-                # At the outermost level, the members of a group are not neighbours: between them
-                # lie the holders of the other shards and of other experts. That distance matters
-                # below oversubscribed switches.
+
+                # The stride is the distance between a group's members at the outermost level. The
+                # holders of other shards and of other experts lie between them.
                 strides = outermost_degrees * layer.experts[-1]
                 seconds = collective_times(
                     view.machine, vectors, volumes, layer.buckets, operation, strides
@@ -187,6 +181,14 @@ class CostTables:
                     seconds[:, vectors.product > 1] += quantisation_per_byte * payload[:, None]
                 table += layer.count * seconds
         return tables
+
+
+def _buffer_numbers(view: View, vectors: DegreeVectors) -> IntArray:
+    """Return a number for each vector, which is shared by vectors whose shards cost the same."""
+    if view.machine.uplinks:
+        # Below oversubscribed switches, the position of a shard matters as well as its size.
+        return np.arange(len(vectors))
+    return vectors.size_index  # This numbers the distinct shard counts.
 
 
 def state_bytes(view: View, shard_counts: Sequence[FloatArray], keep: bool) -> FloatArray:
@@ -218,12 +220,7 @@ def optimizer_seconds(view: View, shard_counts: FloatArray) -> FloatArray:
 
 
 def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArray:
-    """Return the objective of each plan: seconds of communication, or of the whole step.
-
-    The step time depends on `training.overlap`. With `none`, compute and collectives add up. With
-    `prefetch`, a pass overlaps with its own collectives. With `all`, the only mode that sets
-    `view.exposed`, the collectives that run once per step can overlap too.
-    """
+    """Return the objective of each plan: seconds of communication, or of the whole step."""
     microbatches = schedule.microbatches
     per_microbatch = times.forward + times.backward + times.gradients
     communication = microbatches * per_microbatch + times.sync + times.update
@@ -233,31 +230,44 @@ def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArr
     scale = 1 + times.margin
     compute = microbatches * (schedule.forward + schedule.backward)
     without_overlap = compute + communication + times.optimizer
-    if not view.overlap:
+
+    # `training.overlap` has three modes.
+    if not view.overlap:  # `none`
         return scale * without_overlap
+    if view.exposed is None:  # `prefetch`
+        return scale * _step_with_prefetch(schedule, times)
+    return np.asarray(scale * (without_overlap - _saved_by_full_overlap(view, schedule, times)))
 
-    during_backward = times.backward + times.gradients
-    if view.exposed is None:
-        # `overlap: prefetch`. Each pass takes as long as its compute or its collectives.
-        forward: FloatArray = np.maximum(schedule.forward, times.forward)
-        backward: FloatArray = np.maximum(schedule.backward, during_backward)
-        passes = microbatches * (forward + backward)
-        return scale * (passes + times.sync + times.update + times.optimizer)
 
-    # `overlap: all` also hides `sync` in the last backward pass, and the `update` of sharded
-    # parameters in the first forward pass. Only sharded parameters are gathered in that pass.
-    gathers_parameters = times.forward > 0
-    update = np.where(gathers_parameters | times.overlaps_update, times.update, 0.0)
+def _step_with_prefetch(schedule: Schedule, times: Durations) -> FloatArray:
+    """Return the step time if each pass takes the longer of its compute and its collectives."""
+    forward: FloatArray = np.maximum(schedule.forward, times.forward)
+    backward: FloatArray = np.maximum(schedule.backward, times.backward + times.gradients)
+    passes = schedule.microbatches * (forward + backward)
+    return passes + times.sync + times.update + times.optimizer
+
+
+def _saved_by_full_overlap(view: View, schedule: Schedule, times: Durations) -> FloatArray:
+    """Return the seconds that `overlap: all` saves, which also hides `sync` and `update`."""
+    microbatches = schedule.microbatches
+
+    # The forward passes hide their all-gathers. The first one also hides `update`, if the
+    # parameters are sharded or the framework overlaps it anyway.
+    has_sharded_parameters = times.forward > 0
+    hideable_update = np.where(has_sharded_parameters | times.overlaps_update, times.update, 0.0)
     hidden = view.hidden_seconds(
-        schedule.forward, microbatches, times.forward, update, times.rings_apart
+        schedule.forward, microbatches, times.forward, hideable_update, times.rings_apart
     )
+
+    # The backward passes hide their own collectives, and the last one also hides `sync`.
+    during_backward = times.backward + times.gradients
     hidden += view.hidden_seconds(
         schedule.backward, microbatches, during_backward, times.sync, times.rings_apart
     )
 
-    # The fraction `exposed` of the hidden time still lengthens the step. Each ZeRO stage that
-    # sends buckets has its own fraction, and all higher stages share the last one.
-    bucket_exposed = view.buckets.exposed if view.buckets else ()
-    exposed_by_stage = np.array([*bucket_exposed, view.exposed])
-    exposed = exposed_by_stage[np.minimum(times.stage, len(bucket_exposed))]
-    return np.asarray(scale * (without_overlap - (1 - exposed) * hidden))
+    # A fraction of the hidden time still lengthens the step. Each of the lowest ZeRO stages that
+    # send buckets has its own fraction, and all higher stages share `view.exposed`.
+    bucket_fractions = view.buckets.exposed if view.buckets else ()
+    fraction_by_stage = np.array([*bucket_fractions, view.exposed])
+    exposed_fraction = fraction_by_stage[np.minimum(times.stage, len(bucket_fractions))]
+    return np.asarray((1 - exposed_fraction) * hidden)

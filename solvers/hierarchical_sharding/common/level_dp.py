@@ -1,36 +1,15 @@
 """Dynamic program over the levels: the least communication time for every tuple of shard counts.
 
-At level l of the cluster, a plan shards the parameters s_p ways, their secondary copy s_q ways, the
-gradients s_g ways and the optimizer state s_o ways. These degrees form a *chain*: in the order s_q,
-s_p, s_g, s_o, each divides the next, and the last divides the level's fanout n_l. The shard count
-S_x of a state x is the product of its degrees over all levels. Memory and quantisation time depend
-only on the shard counts, and there are far fewer tuples of shard counts than plans.
+At each level of the cluster, a plan shards the parameters s_p ways, their secondary copy s_q ways,
+the gradients s_g ways and the optimizer state s_o ways. These degrees form a *chain*: in the order
+s_q, s_p, s_g, s_o, each divides the next, and the last divides the level's fanout.
 
-Each micro-batch all-gathers parameters (`forward`, `backward`) and reduce-scatters `gradients`.
-Once per step, `sync` reduces the gradients further and `update` all-gathers the new parameters.
+A *shard count*, such as S_p, is the product of a degree over all levels. For example, s_p = 8 in a
+node and s_p = 2 across nodes give S_p = 16. Memory and quantisation time depend only on the four
+shard counts, and there are far fewer tuples of shard counts than plans. It is therefore enough to
+know the fastest plan for each tuple, which `LevelDP` finds level by level.
 
-Let P_x and R_x be the products of the degrees below and above level l, so that S_x = P_x s_x R_x.
-Let m be the devices below l, and V the unsharded bytes. A reduce-scatter works from the innermost
-level outwards, and each level divides the buffer by the size of its ring; an all-gather is the same
-in reverse. In a ring of k members, a device receives the share 1 - 1 / k of the buffer.
-
-For example, the reduce-scatter of `sync` starts from a gradient shard of V / S_g bytes. The lower
-levels divide that by P_o / P_g, which leaves V / (P_o s_g R_g), and the ring at level l has
-s_o / s_g members. By the same argument, at level l a device receives
-
-    forward, backward, gradients   V / P_x (1 - 1 / s_x)               for x = p, q, g
-    sync                           V / (P_o s_g R_g) (1 - s_g / s_o)   reduce-scatter
-                                   2 V / (s_o R_o m) (1 - s_o / n_l)   all-reduce of replicas
-    update                         V / (P_o s_p R_p) (1 - s_p / s_o)
-
-bytes. The other levels enter only through the tuples P and R, which are therefore the state. Let
-T_l[P, R] be the least time of the first l levels, if their products are P and those of the
-remaining levels are R. With tuples multiplied entry by entry,
-
-    T_l[P s, R] = min over chains s of T_{l-1}[P, s R] + cost_l(P, s, R),   with T_0 = 0.
-
-After the last level R is 1, so the final table has one column, and one row per tuple S. `keep`
-means that gathered parameters stay in memory, so that the backward pass needs no all-gather.
+`keep` means that gathered parameters stay in memory, so that the backward pass needs no all-gather.
 """
 
 import itertools
@@ -51,6 +30,9 @@ MAX_TABLE_ENTRIES = 40_000_000
 """Limit on the size of one table."""
 MAX_CHAINS = 100_000
 """Limit on the divisor chains, summed over the levels."""
+
+UNQUANTISED = 16
+"""The bit width of a collective without quantisation."""
 
 Bits = dict[str, int]
 """The bit width of each collective."""
@@ -83,8 +65,8 @@ def _why_too_large(view: View) -> str | None:
     def chains_on(devices: int) -> int:
         return chain_count((devices,), secondary=secondary)
 
-    # Products of chains are chains again. So the table T_l has one row per chain of divisors of the
-    # product of the first l fanouts, and one column per chain for the product of the others.
+    # There is a table for each cut between the levels. Its rows are products of chains below the
+    # cut, and its columns products above it. Such a product is a chain for the combined fanout.
     cuts = range(len(fanout) + 1)
     rows = [chains_on(math.prod(fanout[:cut])) for cut in cuts]
     columns = [chains_on(math.prod(fanout[cut:])) for cut in cuts]
@@ -92,11 +74,14 @@ def _why_too_large(view: View) -> str | None:
 
     # The program runs once for each number of micro-batches.
     chains = [chains_on(children) for children in fanout]
-    steps = sum(rows[level] * chains[level] * columns[level + 1] for level in range(len(fanout)))
-    steps *= len({schedule.microbatches for schedule in view.schedules})
+    levels = range(len(fanout))
+    transitions = sum(rows[level] * chains[level] * columns[level + 1] for level in levels)
+    transitions *= len({schedule.microbatches for schedule in view.schedules})
 
-    if steps > MAX_TRANSITIONS or cells > MAX_TABLE_ENTRIES or sum(chains) > MAX_CHAINS:
-        return f"dynamic programming would take {steps:.2g} steps and {cells:.2g} table entries"
+    if transitions > MAX_TRANSITIONS or cells > MAX_TABLE_ENTRIES or sum(chains) > MAX_CHAINS:
+        return (
+            f"dynamic programming would take {transitions:.2g} steps and {cells:.2g} table entries"
+        )
     return None
 
 
@@ -105,10 +90,15 @@ class StepVolumes:
     """The unsharded bytes V of each collective per optimizer step, after quantisation."""
 
     forward: float
+    """The all-gathers of parameters in the forward passes."""
     backward: float
+    """The all-gathers of parameters, or of their secondary copy, in the backward passes."""
     gradients: float
+    """The reduce-scatters of gradients in the backward passes."""
     sync: float
+    """The further reduction of the gradients, once per step."""
     update: float
+    """The all-gather of the new parameters, once per step."""
     calls: float
     """Buckets of all layers; each pays the latency of every ring step."""
     microbatches: int
@@ -132,6 +122,17 @@ def step_volumes(view: View, microbatches: int, keep: bool, bits: Bits) -> StepV
 
 class LevelDP:
     """The dynamic program for one number of micro-batches and one `keep` setting.
+
+    The time spent at level l depends on its own chain s, and on two tuples: the product P of the
+    chains below it, and the product R of those above it. Tuples are multiplied entry by entry, so
+    the shard counts are S = P s R.
+
+    Let T_l[P, R] be the least time of the first l levels, if their chains have the product P, and
+    those of the remaining levels have the product R. Then
+
+        T_l[P s, R] = min over chains s of T_{l-1}[P, s R] + cost_l(P, s, R),   with T_0 = 0.
+
+    No level is above the last one, so the final table has one column, and one row per tuple S.
 
     Attributes
     ----------
@@ -186,45 +187,62 @@ class LevelDP:
         return rows, table[:, columns] + self._level_time(level, chain, volumes)
 
     def _level_time(self, level: int, chain: IntArray, volumes: StepVolumes) -> FloatArray:
-        """Return cost_l(P, s, R) in seconds for one chain s, indexed by [P, R]."""
+        """Return cost_l(P, s, R) in seconds for one chain s, indexed by [P, R].
+
+        A reduce-scatter works from the innermost level outwards, and each level divides the buffer
+        by the size of its ring. An all-gather is the same in reverse. In a ring of k members, a
+        device receives the share 1 - 1 / k of the buffer, in k - 1 steps. With n for this level's
+        fanout, and m for the devices below it, the collectives have
+
+                                   buffer at this level    ring members
+            forward                V / P_p                 s_p
+            backward               V / P_q                 s_q
+            gradients              V / P_g                 s_g
+            sync, reduce-scatter   V / (P_o s_g R_g)       s_o / s_g
+            update                 V / (P_o s_p R_p)       s_o / s_p
+            sync, all-reduce       V / (m s_o R_o)         n / s_o, twice round the ring
+
+        For example, `sync` starts from a gradient shard of V / (P_g s_g R_g) bytes. The rings of
+        the lower levels divide that by P_o / P_g, which leaves V / (P_o s_g R_g).
+        """
         machine = self.view.machine
         children = self.fanout[level]
         efficiency = machine.efficiency[level].constant
         assert efficiency is not None
         rate = float(machine.rate[level]) * efficiency
 
-        # The degrees s are numbers. P has one entry per row, and R one per column.
-        p, q, g, o = _by_state(chain[None, :])[0].tolist()
+        # P (`below_*`) has one entry per row of the result, and R (`above_*`) one per column.
+        s_p, s_q, s_g, s_o = _by_state(chain[None, :])[0].tolist()
         counts_below = _by_state(self.below[level].table)  # Shape (rows, 4).
         counts_above = _by_state(self.above[level + 1].table)  # Shape (columns, 4).
-        p_below, q_below, g_below, o_below = counts_below.T.astype(np.float64)
-        p_above, _, g_above, o_above = counts_above.T.astype(np.float64)
+        below_p, below_q, below_g, below_o = counts_below.T.astype(np.float64)
+        above_p, _, above_g, above_o = counts_above.T.astype(np.float64)
 
-        # The bytes that a device receives, by the table in the module docstring. `microbatch_bytes`
-        # has one entry per row. `scatter`, `update` and `all_reduce` have one per column, and the
-        # first two still lack their divisor P_o, which depends on the row.
+        # The bytes that a device receives, in the order of the table above.
         microbatch_bytes = (
-            volumes.forward * (1 - 1 / p) / p_below
-            + volumes.backward * (1 - 1 / q) / q_below
-            + volumes.gradients * (1 - 1 / g) / g_below
+            volumes.forward * (1 - 1 / s_p) / below_p
+            + volumes.backward * (1 - 1 / s_q) / below_q
+            + volumes.gradients * (1 - 1 / s_g) / below_g
         )
-        scatter = volumes.sync * (1 - g / o) / (g * g_above)
-        update = volumes.update * (1 - p / o) / (p * p_above)
+        scatter_and_update_bytes = (
+            volumes.sync * (1 - s_g / s_o) / (s_g * above_g)
+            + volumes.update * (1 - s_p / s_o) / (s_p * above_p)
+        ) / below_o[:, None]
 
-        buffer = volumes.sync / (o * math.prod(self.fanout[:level]) * o_above)
-        all_reduce = 2 * buffer * (1 - o / children)
-        all_reduce_steps = 2.0 * (children // o - 1)
-        if machine.in_network[level] and children > o:
+        all_reduce_buffer = volumes.sync / (s_o * math.prod(self.fanout[:level]) * above_o)
+        all_reduce_bytes = 2 * all_reduce_buffer * (1 - s_o / children)
+        all_reduce_steps = 2.0 * (children // s_o - 1)
+        if machine.in_network[level] and children > s_o:
             # The switches reduce, so the buffer goes up and comes down once, in two steps, however
             # many replicas there are.
-            all_reduce = np.minimum(all_reduce, buffer)
+            all_reduce_bytes = np.minimum(all_reduce_bytes, all_reduce_buffer)
             all_reduce_steps = 2.0
-        received = microbatch_bytes[:, None] + (scatter + update) / o_below[:, None] + all_reduce
+        received = microbatch_bytes[:, None] + scatter_and_update_bytes + all_reduce_bytes
 
-        # A ring of k members takes k - 1 steps, and each step pays the latency.
-        backward_steps = 0 if self.keep else q - 1
-        microbatch_steps = volumes.microbatches * ((p - 1) + backward_steps + (g - 1))
-        ring_steps = microbatch_steps + (o // g - 1) + (o // p - 1) + all_reduce_steps
+        # Each step of a ring pays the latency.
+        backward_steps = 0 if self.keep else s_q - 1
+        microbatch_steps = volumes.microbatches * ((s_p - 1) + backward_steps + (s_g - 1))
+        ring_steps = microbatch_steps + (s_o // s_g - 1) + (s_o // s_p - 1) + all_reduce_steps
         latency = volumes.calls * ring_steps * float(machine.latency[level])
 
         result: FloatArray = received / rate + latency
@@ -233,24 +251,26 @@ class LevelDP:
     def quantisation_time(self, bits: Bits) -> FloatArray:
         """Return the seconds of the quantisation kernels, by row of `shard_counts`."""
         view = self.view
-        p, q, g, o = self.shard_counts.T.astype(np.float64)
+        shards_p, shards_q, shards_g, shards_o = self.shard_counts.T.astype(np.float64)
         weight_bytes = view.parameter_bytes * view.parameters
         gradient_bytes = view.gradient_bytes * view.parameters
         kernel = {
-            name: getattr(view.precision.kernel, name) if bits[name] < 16 else 0.0
+            name: getattr(view.precision.kernel, name) if bits[name] < UNQUANTISED else 0.0
             for name in COLLECTIVES
         }
 
         # A collective quantises its whole buffer, but only if it involves more than one device.
-        forward = np.where(p > 1, kernel["forward"] * weight_bytes, 0.0)
-        backward = 0.0 if self.keep else np.where(q > 1, kernel["backward"] * weight_bytes, 0.0)
-        scatter = np.where(g > 1, kernel["gradients"] * gradient_bytes, 0.0)
+        forward = np.where(shards_p > 1, kernel["forward"] * weight_bytes, 0.0)
+        gathered_again = np.where(shards_q > 1, kernel["backward"] * weight_bytes, 0.0)
+        backward = 0.0 if self.keep else gathered_again
+        scatter = np.where(shards_g > 1, kernel["gradients"] * gradient_bytes, 0.0)
+        update = np.where(shards_o > shards_p, kernel["update"] * weight_bytes / shards_p, 0.0)
 
         # `sync` reduce-scatters one gradient shard, and sends one optimizer shard twice.
         devices = math.prod(self.fanout)
-        synced_fraction = np.where(o > g, 1 / g, 0.0) + np.where(o < devices, 2 / o, 0.0)
-        sync = kernel["sync"] * gradient_bytes * synced_fraction
-        update = np.where(o > p, kernel["update"] * weight_bytes / p, 0.0)
+        scattered_fraction = np.where(shards_o > shards_g, 1 / shards_g, 0.0)
+        all_reduced_fraction = np.where(shards_o < devices, 2 / shards_o, 0.0)
+        sync = kernel["sync"] * gradient_bytes * (scattered_fraction + all_reduced_fraction)
 
         result: FloatArray = self.microbatches * (forward + backward + scatter) + (sync + update)
         return result
@@ -293,16 +313,16 @@ class LevelDP:
 def bit_choices(view: View) -> Iterator[Bits]:
     """Yield the combinations of bit widths that may be fastest for some plan.
 
-    The kernel cost is the same for all widths below 16, so only the narrowest of them is tried.
+    The kernel cost is the same for all quantised widths, so only the narrowest of them is tried.
     """
     widths_by_collective = []
     for name in COLLECTIVES:
         allowed = view.bits(name)
-        quantised = [bits for bits in allowed if bits < 16]
+        quantised = [bits for bits in allowed if bits < UNQUANTISED]
         has_kernel_cost = getattr(view.precision.kernel, name) != 0
-        if has_kernel_cost and quantised and 16 in allowed:
+        if has_kernel_cost and quantised and UNQUANTISED in allowed:
             # Whether the saved bytes outweigh the kernel depends on the plan.
-            widths_by_collective.append([16, min(quantised)])
+            widths_by_collective.append([UNQUANTISED, min(quantised)])
         else:
             widths_by_collective.append([min(allowed, key=view.wire_share)])
 
@@ -354,7 +374,10 @@ class ShardCounts:
         return np.searchsorted(self._sorted_keys, self._keys(chains))
 
     def _keys(self, chains: IntArray) -> IntArray:
-        """Return one integer per chain, whose digits are the positions of its counts in `sizes`."""
+        """Return one integer per chain, whose digits are the positions of its counts in `sizes`.
+
+        With the sizes [1, 2, 4], the chain (1, 2, 4) has the key 012 in base 3.
+        """
         keys = np.zeros(len(chains), dtype=np.int64)
         for column in chains.T:
             keys = keys * len(self._sizes) + np.searchsorted(self._sizes, column)
