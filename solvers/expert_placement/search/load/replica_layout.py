@@ -31,6 +31,9 @@ from planner.models.expert_placement.view import BoolArray
 LOWEST = 0
 HIGHEST = 1
 
+FULL_GPU_SLOWDOWN = 2
+"""When nodes are compared, a full GPU counts as this many times slower than any other GPU."""
+
 
 def swap_ranges(rule: ReplicaRule, placed: IntArray, ids: IntArray | None = None) -> IntArray:
     """Return [n, G, c, 2]: the lowest and highest GPU that each replica can move to.
@@ -39,10 +42,8 @@ def swap_ranges(rule: ReplicaRule, placed: IntArray, ids: IntArray | None = None
     another of its expert on a GPU. `ids` [n, E] are the experts' numbers in the model, if they
     differ from those in `placed`.
     """
-    # `replicas` lists the slots of replicated experts in flat arrays, sorted by layer, expert and
-    # GPU. One expert's replicas are thus a run of consecutive entries, whose start `is_first`
-    # marks. `run_totals(replicas.is_first, mask)` tells each replica for how many replicas of its
-    # expert the mask is true.
+    # `replicas` lists the slots of all replicated experts, sorted by layer, expert and GPU. Its
+    # arrays, and the masks below, have one entry per replica.
     replicas = Replicas(placed, ids)
     last_gpu = placed.shape[1] - 1
     if isinstance(rule, Nearest):
@@ -53,35 +54,46 @@ def swap_ranges(rule: ReplicaRule, placed: IntArray, ids: IntArray | None = None
         limits = _ranges_keeping_order(replicas, last_gpu)
         # The order does not matter if every replica serves equally many ranks.
         has_unequal_share = rule.senders(replicas) * replicas.count != rule.ranks
-        is_unrestricted = run_totals(replicas.is_first, has_unequal_share) == 0
+        is_unrestricted = _count_per_expert(replicas, has_unequal_share) == 0
 
     ranges = np.tile([0, last_gpu], (placed.size, 1))
     ranges[replicas.slot[~is_unrestricted]] = limits[~is_unrestricted]
 
     # An expert with two replicas on one GPU does not move at all.
     is_duplicate = ~replicas.first_in(replicas.gpu)
-    is_fixed = run_totals(replicas.is_first, is_duplicate) > 0
+    is_fixed = _count_per_expert(replicas, is_duplicate) > 0
     ranges[replicas.slot[is_fixed]] = replicas.gpu[is_fixed, None]
     return ranges.reshape(*placed.shape, 2)
 
 
+def _count_per_expert(replicas: Replicas, mask: BoolArray) -> FloatArray:
+    """Return, for each replica, for how many replicas of its expert the mask is true.
+
+    For replicas of the experts [3, 3, 3, 7, 7], the mask [1, 0, 1, 0, 0] gives [2, 2, 2, 0, 0].
+    """
+    return run_totals(replicas.is_first, mask)
+
+
 def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
-    """Return the ranges [replicas, 2] that keep each replica in its node."""
+    """Return the ranges [replicas, 2] that keep each replica in its node.
+
+    An expert's first replica in a node is that node's *leader*. If the expert spans several nodes,
+    the leader also serves the node's ranks that have no replica, so it has to remain the first. For
+    example, with replicas on GPUs 2 and 5 of 8, the ranges are then 0 to 2 and 3 to 7.
+    """
     node = rule.node[replicas.gpu]
     lowest = np.searchsorted(rule.node, node)
     highest = lowest + rule.node_sizes[node] - 1
 
-    # A node's first replica of an expert also serves the node's ranks that have no replica. If the
-    # expert spans several nodes, that replica has to remain the first: it may only move down, and
-    # the node's other replicas must stay above it. The mask `is_first_in_node` divides the list
-    # into one run per expert and node, and `run_heads` gives the index of each run's first entry.
-    is_first_in_node = replicas.first_in(node)
-    spans_nodes = run_totals(replicas.is_first, is_first_in_node) > 1
-    has_several_in_node = run_totals(is_first_in_node, ~is_first_in_node) > 0
-    order_matters = spans_nodes & has_several_in_node
-    gpu_of_first = replicas.gpu[run_heads(is_first_in_node)]
-    lowest = np.where(order_matters & ~is_first_in_node, gpu_of_first + 1, lowest)
-    highest = np.where(order_matters & is_first_in_node, replicas.gpu, highest)
+    # In the list of replicas, each leader is followed by its expert's other replicas in that node.
+    is_leader = replicas.first_in(node)
+    leader_gpu = replicas.gpu[run_heads(is_leader)]
+    followers = run_totals(is_leader, ~is_leader)
+
+    spans_nodes = _count_per_expert(replicas, is_leader) > 1
+    order_matters = spans_nodes & (followers > 0)
+    lowest = np.where(order_matters & ~is_leader, leader_gpu + 1, lowest)
+    highest = np.where(order_matters & is_leader, replicas.gpu, highest)
     return np.column_stack([lowest, highest])
 
 
@@ -106,23 +118,21 @@ def out_of_range(ranges: IntArray, target: IntArray) -> BoolArray:
 def replications(rule: ReplicaRule, weights: FloatArray, width: int) -> Iterator[IntArray]:
     """Yield several choices [n, width] of each replica's expert, for the loads `weights` [n, E].
 
-    Under a rule, one more replica can raise an expert's largest share. With `Nearest` on two nodes
-    of 8 GPUs, 8 replicas in one node take 1/8 each. But 9 replicas must span both nodes, and one of
-    them then takes at least 5/16. Each choice therefore replicates greedily, but uses only some
+    More replicas can raise an expert's largest share. Under `Nearest` with two nodes of 8 GPUs, 8
+    replicas in one node take 1/8 each. Of 9 replicas, some node has at most 4, and its first one
+    serves at least 5 of the 16 ranks. Each choice therefore replicates greedily, but skips some
     replica counts.
     """
     # For each number of replicas from 1 to G, `largest_share` is a lower bound on the share of the
     # heaviest replica, whatever the layout.
     counts = np.arange(1, len(rule.node) + 1)
     largest_share, _ = np.array([rule.share_bounds(count) for count in counts.tolist()]).T
-
-    # Each mask over `counts` selects the replica counts of one choice: those with a lower largest
-    # share than any smaller count, or those that may get equal shares. Under `Nearest`, two more
-    # masks select the counts that fit one of the layouts of `_choose_gpus`.
     best_with_fewer = np.minimum.accumulate(np.append(np.inf, largest_share[:-1]))
-    lowers_largest_share = largest_share < best_with_fewer
-    has_equal_shares = np.isclose(largest_share * counts, 1)
-    masks = [lowers_largest_share, has_equal_shares]
+
+    # Each mask selects the usable counts of one choice.
+    beats_smaller_counts = largest_share < best_with_fewer
+    allows_equal_shares = np.isclose(largest_share * counts, 1)
+    masks = [beats_smaller_counts, allows_equal_shares]
     if isinstance(rule, Nearest):
         fits_in_one_node = counts <= rule.node_sizes.max()
         fits_one_per_node = counts <= len(rule.node_sizes)
@@ -174,60 +184,89 @@ def pack_by_node(
     `replica_experts` [n, G c] is each replica's expert, `weights` [n, E] the experts' loads, and
     `speed` [n, G] the GPUs' speeds.
     """
-    layers, gpus = speed.shape
-    slots_per_gpu = replica_experts.shape[1] // gpus
-    rows = np.arange(layers)
-    unplaced = by_expert(replica_experts, weights.shape[1]).copy()  # [n, E] replicas to place
-    replica_load = weights / unplaced
+    packing = _Packing(weights, replica_experts, speed)
+    packing.place_for_equal_shares(rule)
+    packing.place_the_rest(rule)
+    return packing.placed
 
-    placed = np.full((layers, gpus, slots_per_gpu), -1)
-    filled = np.zeros((layers, gpus), dtype=np.int64)
-    load = np.zeros((layers, gpus))
 
-    # First place the experts with three or more replicas, whose shares depend on the layout; two
-    # replicas get equal shares anywhere on equal nodes. Those with the most replicas go first, and
-    # among them the heaviest. In each pass, `expert` [n] is the next expert of every layer.
-    for expert in np.lexsort((-weights, -unplaced)).T:
-        wanted = np.where(unplaced[rows, expert] > 2, unplaced[rows, expert], 0)
-        if not wanted.any():
-            break
-        finish_time = (load + replica_load[rows, expert, None]) / speed
-        finish_time[filled >= slots_per_gpu] = np.inf
-        is_host = _choose_gpus(rule, finish_time, wanted)
+class _Packing:
+    """A partial placement, which grows in all n layers at once.
 
-        row, gpu = np.nonzero(is_host)
-        placed[row, gpu, filled[row, gpu]] = expert[row]
-        filled[row, gpu] += 1
-        load[row, gpu] += replica_load[row, expert[row]]
-        unplaced[rows, expert] -= is_host.sum(axis=1)
+    Attributes
+    ----------
+    placed
+        [n, G, c] the expert in each slot, or -1.
+    filled
+        [n, G] the number of slots in use.
+    unplaced
+        [n, E] the number of each expert's replicas that `place_for_equal_shares` has not placed.
+    replica_load
+        [n, E] the load of each of an expert's replicas, if their shares are equal.
+    """
 
-    # From here on, use the true shares. A full GPU has an infinite load, so it is not chosen.
-    load = slot_loads(weights, placed, rule.shares(placed)).sum(axis=2)
-    load[filled == slots_per_gpu] = np.inf
+    def __init__(self, weights: FloatArray, replica_experts: IntArray, speed: FloatArray) -> None:
+        layers, gpus = speed.shape
+        self.weights = weights
+        self.speed = speed
+        self.slots_per_gpu = replica_experts.shape[1] // gpus
+        self.unplaced = by_expert(replica_experts, weights.shape[1]).copy()
+        self.replica_load = weights / self.unplaced
+        self.placed = np.full((layers, gpus, self.slots_per_gpu), -1)
+        self.filled = np.zeros((layers, gpus), dtype=np.int64)
 
-    # Queue the other replicas, heaviest first. The queues of all layers are concatenated.
-    order = np.argsort(-replica_load, axis=1, kind="stable")
-    unplaced_in_order = np.take_along_axis(unplaced, order, axis=1)
-    queue = order.ravel().repeat(unplaced_in_order.ravel())
-    queue_length = unplaced.sum(axis=1)
-    queue_start = queue_length.cumsum() - queue_length
+    def place_for_equal_shares(self, rule: Nearest) -> None:
+        """Place the experts with three or more replicas, whose shares depend on the layout."""
+        unplaced, filled, replica_load = self.unplaced, self.filled, self.replica_load
+        rows = np.arange(len(filled))
+        load = np.zeros(filled.shape)
 
-    # Each goes to the GPU that would finish it first.
-    has_unequal_speeds = np.ptp(speed) > 0
-    for position in range(queue_length.max()):
-        row = rows[queue_length > position]
-        expert = queue[queue_start[row] + position]
-        added_load = replica_load[row, expert]
-        if has_unequal_speeds:
-            gpu = ((load[row] + added_load[:, None]) / speed[row]).argmin(axis=1)
-        else:
-            gpu = load[row].argmin(axis=1)
+        # The experts with the most replicas go first, and among them the heaviest.
+        order = np.lexsort((-self.weights, -unplaced))  # [n, E]
+        for expert in order.T:  # [n]: the next expert of every layer.
+            wanted = np.where(unplaced[rows, expert] > 2, unplaced[rows, expert], 0)
+            if not wanted.any():
+                break
+            finish_time = (load + replica_load[rows, expert, None]) / self.speed
+            finish_time[filled >= self.slots_per_gpu] = np.inf
+            is_host = _choose_gpus(rule, finish_time, wanted)
 
-        slot = filled[row, gpu]
-        placed[row, gpu, slot] = expert
-        filled[row, gpu] = slot + 1
-        load[row, gpu] += np.where(slot + 1 < slots_per_gpu, added_load, np.inf)
-    return placed
+            row, gpu = np.nonzero(is_host)
+            self.placed[row, gpu, filled[row, gpu]] = expert[row]
+            filled[row, gpu] += 1
+            load[row, gpu] += replica_load[row, expert[row]]
+            unplaced[rows, expert] -= is_host.sum(axis=1)
+
+    def place_the_rest(self, rule: Nearest) -> None:
+        """Give each remaining replica, heaviest first, to the GPU that would finish it first."""
+        placed, filled, speed = self.placed, self.filled, self.speed
+        rows = np.arange(len(filled))
+
+        # The loads follow from the true shares. A full GPU gets an infinite load, to exclude it.
+        load = slot_loads(self.weights, placed, rule.shares(placed)).sum(axis=2)
+        load[filled == self.slots_per_gpu] = np.inf
+
+        # Each layer has a queue of replicas, and these queues stand one after another in `queues`.
+        heaviest_first = np.argsort(-self.replica_load, axis=1, kind="stable")
+        copies = np.take_along_axis(self.unplaced, heaviest_first, axis=1)
+        queues = heaviest_first.ravel().repeat(copies.ravel())
+        queue_length = self.unplaced.sum(axis=1)
+        queue_start = queue_length.cumsum() - queue_length
+
+        has_unequal_speeds = np.ptp(speed) > 0
+        for position in range(queue_length.max()):
+            row = rows[queue_length > position]  # The layers that still have a replica to place.
+            expert = queues[queue_start[row] + position]
+            added_load = self.replica_load[row, expert]
+            if has_unequal_speeds:
+                gpu = ((load[row] + added_load[:, None]) / speed[row]).argmin(axis=1)
+            else:
+                gpu = load[row].argmin(axis=1)
+
+            slot = filled[row, gpu]
+            placed[row, gpu, slot] = expert
+            filled[row, gpu] = slot + 1
+            load[row, gpu] += np.where(slot + 1 < self.slots_per_gpu, added_load, np.inf)
 
 
 def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> BoolArray:
@@ -242,37 +281,17 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
     slot. Such a GPU is never chosen, so some replicas may remain unplaced.
     """
     nodes = len(rule.node_sizes)
-    node_size = rule.node_sizes.max()
+    node_size = int(rule.node_sizes.max())
 
     # Arrange the times as [n, nodes, GPUs of the largest node].
     position_in_node = np.arange(len(rule.node)) - np.searchsorted(rule.node, rule.node)
     times = np.full((len(finish_time), nodes, node_size), np.inf)
     times[:, rule.node, position_in_node] = finish_time
-    has_free_slot = np.isfinite(times)
-    # Sorting twice gives each GPU's place in its node's order of times, with 0 for the fastest.
-    place_in_node = times.argsort(axis=2, kind="stable").argsort(axis=2)
 
-    # `crowding` [n, nodes] is the summed time of a node's GPUs, in which a full GPU counts as very
-    # slow. It breaks ties in favour of the emptiest node, which keeps both layouts possible.
-    time_if_full = 2 * times[has_free_slot].max(initial=1.0)
-    crowding = np.where(has_free_slot, times, time_if_full).sum(axis=2)
-
-    def layout(nodes_used: IntArray) -> tuple[BoolArray, FloatArray]:
-        """Deal the replicas to the best `nodes_used` [n] nodes; return hosts and makespan [n]."""
-        # Rank the nodes by the slowest of the GPUs that they would use.
-        per_node = np.clip(-(-wanted // nodes_used), 1, node_size)
-        would_be_used = place_in_node < per_node[:, None, None]
-        slowest = np.where(would_be_used, times, 0.0).max(axis=2)  # [n, nodes]
-        best_nodes_first = np.lexsort((crowding, slowest))
-        place_of_node = best_nodes_first.argsort(axis=1)[:, :, None]  # [n, nodes, 1]
-
-        # Round-robin: first the fastest GPU of each node used, then the second fastest, and so on.
-        turn = place_in_node * nodes_used[:, None, None] + place_of_node
-        is_host = (place_of_node < nodes_used[:, None, None]) & (turn < wanted[:, None, None])
-        return is_host & has_free_slot, np.where(is_host, times, 0.0).max(axis=(1, 2))
-
-    spread, spread_makespan = layout(np.clip(wanted, 1, nodes))
-    compact, compact_makespan = layout(np.maximum(-(-wanted // node_size), 1))
+    by_node = _NodeTimes(times)
+    fewest_nodes = np.maximum(_ceil_divide(wanted, node_size), 1)
+    spread, spread_makespan = by_node.deal(wanted, nodes_used=np.clip(wanted, 1, nodes))
+    compact, compact_makespan = by_node.deal(wanted, nodes_used=fewest_nodes)
 
     # Spreading needs a node for each replica. It is preferred if it finishes no later, or if the
     # compact layout would need several nodes, which makes the shares unequal.
@@ -280,3 +299,49 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
     prefers_spread = (spread_makespan <= compact_makespan) | (wanted > node_size)
     hosts = np.where((can_spread & prefers_spread)[:, None, None], spread, compact)
     return hosts[:, rule.node, position_in_node]
+
+
+class _NodeTimes:
+    """The finish times [n, nodes, GPUs of a node], which are infinite for full GPUs."""
+
+    def __init__(self, times: FloatArray) -> None:
+        self.times = times
+        self.has_free_slot = np.isfinite(times)
+        self.gpu_place = _places(times.argsort(axis=2, kind="stable"))
+        """Each GPU's place in its node, with 0 for the earliest finish."""
+
+        time_if_full = FULL_GPU_SLOWDOWN * times[self.has_free_slot].max(initial=1.0)
+        self.crowding = np.where(self.has_free_slot, times, time_if_full).sum(axis=2)
+        """[n, nodes] the summed time of a node's GPUs."""
+
+    def deal(self, wanted: IntArray, nodes_used: IntArray) -> tuple[BoolArray, FloatArray]:
+        """Deal `wanted` [n] replicas round-robin to the best `nodes_used` [n] nodes.
+
+        Return whether each GPU gets one, in the shape of `times`, and their latest finish [n].
+        """
+        times = self.times
+        node_size = times.shape[2]
+
+        # Rank the nodes by the latest finish of the GPUs that they would use. Ties go to the least
+        # crowded node, which leaves free slots for both layouts in later choices.
+        per_node = np.clip(_ceil_divide(wanted, nodes_used), 1, node_size)
+        would_be_used = self.gpu_place < per_node[:, None, None]
+        latest_finish = np.where(would_be_used, times, 0.0).max(axis=2)  # [n, nodes]
+        node_place = _places(np.lexsort((self.crowding, latest_finish)))[:, :, None]
+        is_node_used = node_place < nodes_used[:, None, None]
+
+        # With 2 nodes, their best GPUs have the turns 0 and 1, their second best 2 and 3, etc.
+        turn = self.gpu_place * nodes_used[:, None, None] + node_place
+        is_host = is_node_used & (turn < wanted[:, None, None])
+        makespan = np.where(is_host, times, 0.0).max(axis=(1, 2))
+        return is_host & self.has_free_slot, makespan
+
+
+def _places(order: IntArray) -> IntArray:
+    """Return each item's place in an order, along the last axis: [2, 0, 1] gives [1, 2, 0]."""
+    return np.asarray(order.argsort(axis=-1))
+
+
+def _ceil_divide(dividend: IntArray, divisor: IntArray | int) -> IntArray:
+    """Return the quotient, rounded up."""
+    return np.asarray(-(-dividend // divisor))

@@ -1,19 +1,15 @@
 """Subgradient optimisation of the Lagrange multipliers of "one start in each window".
 
 An admitted demand starts one of its alternatives (candidate protocols) once in each of its windows,
-which last one period. There are A alternatives and W windows in all, and H slots. The pools of
-qubits are watched in groups, and each group has a multiplier y >= 0 for each window. The relaxation
-then separates into two kinds of subproblem, whose optima add up to an upper bound:
+which last one period. The pools of qubits are grouped, and each group has a multiplier y >= 0 for
+each window. The relaxation has two kinds of subproblem, whose optima add up to an upper bound:
 
-- A demand pays the multipliers of all its windows to each group that its alternative uses. The
-  value less these payments is the alternative's reduced value. The demand gains the best of them,
-  its surplus, or zero if it is rejected.
-- A group earns a window's multiplier for each start in that window. It earns at most the longest
-  path in its collision automaton, whose paths are the sequences of starts that do not collide.
+- A demand gains the value of one alternative, but pays the multipliers of all its windows to each
+  group that this alternative uses (`LagrangianRelaxation.surplus`).
+- A group earns a window's multiplier for each start that it makes in that window. Its starts must
+  not collide on its pools (`LongestPaths`).
 
-The bound is minimised in alternating steps. Lowering a multiplier reduces a group's earnings once
-for each start that its longest path makes in that window. Raising the multipliers of a demand
-reduces its surplus. `proofs.sequences` verifies the result.
+In the shapes of arrays, there are A alternatives, W windows and H slots in all.
 """
 
 import math
@@ -39,6 +35,8 @@ SOFTMAX_TEMPERATURE = 0.3
 """Temperature at which a start is shared among windows, as a fraction of the step size."""
 STEP_DECAY = 0.05
 """The last step of a descent, as a share of its first."""
+UNDAMPED_STARTS = 2
+"""Starts that may fit into a window before the steps of its multiplier are shortened."""
 AVERAGING = 0.05
 """Weight of the latest step in the moving average of the admitted fractions."""
 
@@ -46,8 +44,9 @@ AVERAGING = 0.05
 def pool_groups(windows: WindowModel, run: Run) -> dict[tuple[int, ...], Automaton]:
     """Return groups of pools whose automata are small enough, with these automata.
 
-    One group of all pools is preferred, then one of all communication qubits. Otherwise groups are
-    grown greedily around the busiest pools.
+    A group's collision automaton has a path for each sequence of starts that do not collide on its
+    pools. One group of all pools is preferred, then one of all communication qubits. Otherwise
+    groups are grown greedily around the busiest pools.
     """
     view, table = windows.view, windows.table
     used = np.unique(table.pools).tolist()
@@ -56,6 +55,14 @@ def pool_groups(windows: WindowModel, run: Run) -> dict[tuple[int, ...], Automat
     for pools in (used, communication):
         if automaton := build_automaton(windows.shapes, windows.collide, pools, windows.max_edges):
             return {tuple(pools): automaton}
+    return _grow_groups(windows, communication, run)
+
+
+def _grow_groups(
+    windows: WindowModel, pools: list[int], run: Run
+) -> dict[tuple[int, ...], Automaton]:
+    """Return groups of the given pools, each grown from the busiest pool that is in none yet."""
+    view, table = windows.view, windows.table
 
     # (A, pools): the mean number of qubits that each alternative holds.
     use = np.zeros((len(table.demand), len(view.pools)))
@@ -64,7 +71,7 @@ def pool_groups(windows: WindowModel, run: Run) -> dict[tuple[int, ...], Automat
     max_edges = windows.max_edges // MAX_GROUPS
 
     groups: dict[tuple[int, ...], Automaton] = {}
-    for seed in sorted(communication, key=lambda pool: -load[pool]):
+    for seed in sorted(pools, key=lambda pool: -load[pool]):
         if len(groups) == MAX_GROUPS or run.stopping() is not None:
             break
         if any(seed in group for group in groups):
@@ -73,11 +80,11 @@ def pool_groups(windows: WindowModel, run: Run) -> dict[tuple[int, ...], Automat
         # A pool is near the seed if much of the seed's load comes from alternatives that use both.
         # `shared_load` is that load, per pool. The seed itself sorts first.
         shared_load = use[:, seed] @ (use > 0)
-        nearest = sorted(communication, key=lambda pool: (pool != seed, -shared_load[pool]))
+        nearest = sorted(pools, key=lambda pool: (pool != seed, -shared_load[pool]))
 
         # Add the nearest pools for as long as the automaton stays small enough.
         largest = {}
-        for size in range(1, np.count_nonzero(shared_load[communication]) + 1):
+        for size in range(1, np.count_nonzero(shared_load[pools]) + 1):
             grown = build_automaton(windows.shapes, windows.collide, nearest[:size], max_edges)
             if grown is None or run.stopping() is not None:
                 break
@@ -87,10 +94,18 @@ def pool_groups(windows: WindowModel, run: Run) -> dict[tuple[int, ...], Automat
 
 
 class LongestPaths:
-    """The backward dynamic program over the states of one automaton and the slots.
+    """The subproblem of one group: the longest path in its automaton, by dynamic programming.
 
-    The automaton merges protocols that behave alike into K kinds. Each of its edges makes a move,
-    which starts a set of kinds, and then waits for some slots.
+    The automaton merges protocols that behave alike into K *kinds*. Each of its edges makes a
+    *move*, which starts a set of kinds, and then waits for some slots.
+
+    Attributes
+    ----------
+    kind
+        (A,): the kind of each alternative; -1 if the automaton ignores it.
+    to_go
+        At the index `slot * states + state`: the most that a path can still earn from there on,
+        under the multipliers of the last `solve`. Entry 0 is thus the group's optimum.
     """
 
     def __init__(self, windows: WindowModel, automaton: Automaton) -> None:
@@ -98,53 +113,50 @@ class LongestPaths:
         self.automaton = automaton
         self.states = len(automaton.states)
         self.kind = automaton.kind[windows.shape]
-        """(A,): the kind of each alternative; -1 if the automaton ignores it."""
         self._alternatives_of_kind = [
             np.flatnonzero(self.kind == kind) for kind in range(len(automaton.forbids))
         ]
 
-        # `to_go` is a table (slots, states), flattened. An edge lasts `automaton.slots`, so in the
-        # part of the table that begins at its slot of departure, it arrives at this index.
+        # The last edges may end after slot H, so `to_go` has zeros for one more protocol's length.
+        longest_protocol = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
+        self.to_go = np.zeros((windows.view.hyperperiod + longest_protocol + 1) * self.states)
+
+        # An edge that leaves in slot t arrives at the index `t * states + _arrival` of `to_go`.
         self._arrival = automaton.slots * self.states + automaton.target
         # The edges are sorted by source; those of state s begin at `_first_edge[s]`.
         self._first_edge = np.searchsorted(automaton.source, np.arange(self.states + 1)).tolist()
-
-        longest_shape = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
-        self.to_go = np.zeros((windows.view.hyperperiod + longest_shape + 1) * self.states)
-        """The most that a path can still earn from a slot and state on, under the multipliers of
-        the last `solve`. It is zero after the hyperperiod, where the last edges may arrive."""
 
     def solve(
         self, multipliers: FloatArray, allowed: Flags, temperature: float = 1.0
     ) -> FloatArray:
         """Fill `to_go`; return how often a longest path starts in each window, (W,).
 
-        `multipliers` (W,) are those of this group, and `allowed` (A, H) are the permitted starts. A
-        start is shared among the competing windows by a softmax of their multipliers. Giving it all
-        to the largest would make the multipliers of equivalent demands oscillate.
+        `multipliers` (W,) are those of this group, and `allowed` (A, H) are the permitted starts.
         """
         window = self.windows.window  # (A, H)
 
         # A start earns its window's multiplier. One that is not allowed gets a negative reward, so
-        # that no longest path makes it. A kind earns the best reward of its alternatives, and a
-        # move the sum over its kinds, which are the ones in its row of `automaton.moves`.
+        # that no longest path makes it.
         forbidden_reward = -1.0 - multipliers.max()
         reward = np.where(allowed, multipliers[window], forbidden_reward)  # (A, H)
+
+        # A kind earns the best reward of its alternatives, and a move the sum over its kinds.
+        kinds_of_move = self.automaton.moves  # (moves, K): 1 for the kinds that a move starts.
         kind_reward = np.stack(
             [reward[alternatives].max(axis=0) for alternatives in self._alternatives_of_kind]
         )  # (K, H)
-        move_reward = kind_reward.T @ self.automaton.moves.T  # (H, moves)
+        move_reward = kind_reward.T @ kinds_of_move.T  # (H, moves)
 
+        # Find a longest path, and list the slot and the kind of each of its starts.
         self._fill_to_go(move_reward)
-        is_started = self.automaton.moves[self._best_moves(move_reward)]  # (H, K)
-        slot, kind = np.nonzero(is_started)
+        slot, kind = np.nonzero(kinds_of_move[self._best_moves(move_reward)])
 
-        # (A, starts): the softmax of each start over the alternatives that could make it.
-        # The best of them has the weight 1, so `maximum` only guards against a start without any.
-        competes = (self.kind[:, None] == kind) & allowed[:, slot]
+        # Several alternatives of that kind may compete for a start. Share it by a softmax, since
+        # giving it all to the best would make the multipliers of equivalent demands oscillate.
+        competes = (self.kind[:, None] == kind) & allowed[:, slot]  # (A, starts)
         below_best = reward[:, slot] - kind_reward[kind, slot]
         weight = np.exp(np.where(competes, below_best, -np.inf) / temperature)
-        weight /= np.maximum(1.0, weight.sum(axis=0))
+        weight /= np.maximum(1.0, weight.sum(axis=0))  # The sum is below 1 only if none competes.
 
         by_window = np.bincount(window[:, slot].ravel(), weight.ravel(), len(multipliers))
         return by_window.astype(np.float64)
@@ -207,29 +219,22 @@ class LagrangianRelaxation:
         self._demand_of_window = np.repeat(np.arange(len(window_count)), window_count)
         self._mean_start_value = float(np.mean(table.value / window_count[table.demand]))
 
-        # A path can start about period / mean_length times in one window, and each start lowers
-        # the window's multiplier. Beyond two starts, the step falls as 1 / sqrt(starts).
+        # Steps are measured in the mean value of a start. Each start in a window lowers its
+        # multiplier by one step, so demands whose windows have room for many get shorter steps.
         mean_length = np.mean([shape.length for shape in windows.shapes])
-        damping = np.sqrt(np.minimum(1.0, 2 * mean_length / windows.view.period))
-        self._step_scale = self._mean_start_value * damping
+        undamped_length = UNDAMPED_STARTS * mean_length
+        damping = np.sqrt(np.minimum(1.0, undamped_length / windows.view.period))
+        self._step_unit = self._mean_start_value * damping
 
     def root(self, run: Run) -> DualNode:
-        """Return the root node, with the better of two initial guesses of the multipliers.
-
-        Each guess sets a total payment for each demand, and spreads it evenly over the demand's
-        windows and groups. In the first guess, a demand pays the mean value of a start for each of
-        its windows. In the second, it pays for the qubits of its cheapest alternative, at the duals
-        of the utilisation LP. In neither does it pay more than its own value.
-        """
+        """Return the root node, with the better of two guesses of what each demand should pay."""
         windows, table = self.windows, self.windows.table
-        demands = len(self.demand_value)
 
-        # Both are (groups, demands). `is_user` says whether any alternative of a demand uses a
-        # group, and `share` is the part of the demand's payment for one window in that group.
-        is_user = np.stack([np.bincount(table.demand, row, demands) > 0 for row in self.uses_group])
-        share = is_user / np.maximum(1, is_user.sum(axis=0)) / windows.count
-
+        # First guess: the mean value of a start for each window, but at most the demand's value.
         by_mean_value = np.minimum(self.demand_value, self._mean_start_value * windows.count)
+
+        # Second guess: the cost of the demand's cheapest alternative, with the same limit. Qubits
+        # are priced by the duals of the LP that limits their mean utilisation.
         utilisation, _ = solve_utilisation_lp(windows.view, table, (), run)
         by_lp_cost = self.demand_value.copy()
         np.minimum.at(by_lp_cost, table.demand, table.cost(utilisation.price))
@@ -237,13 +242,29 @@ class LagrangianRelaxation:
         # A descent of one step only evaluates the bound.
         nodes = []
         for payment in (by_mean_value, by_lp_cost):
-            multipliers = (share * payment)[:, self._demand_of_window]
-            guess = DualNode({}, multipliers, math.inf, np.ones(demands))
+            guess = DualNode({}, self._spread_evenly(payment), math.inf, np.ones(len(payment)))
             nodes.append(self.descend(guess, steps=1, size=1.0, goal=math.inf, run=run))
         return min(nodes, key=lambda node: node.bound)
 
+    def _spread_evenly(self, payment: FloatArray) -> FloatArray:
+        """Return multipliers (groups, W) that spread each demand's payment over its windows.
+
+        Only the groups that the demand may use take part. For example, a payment of 12 with 2 such
+        groups and 3 windows gives six multipliers of 2.
+        """
+        demand = self.windows.table.demand
+        may_use = np.stack(
+            [np.bincount(demand, uses, len(payment)) > 0 for uses in self.uses_group]
+        )  # (groups, demands)
+        group_count = np.maximum(1, may_use.sum(axis=0))
+        fraction = may_use / group_count / self.windows.count
+        return np.asarray((fraction * payment)[:, self._demand_of_window])
+
     def surplus(self, multipliers: FloatArray, allowed: Flags) -> tuple[FloatArray, FloatArray]:
-        """Return each alternative's reduced value, and each demand's best; -inf without starts."""
+        """Return each alternative's reduced value, and each demand's *surplus*, the best of these.
+
+        The reduced value is the value less the payments, or -inf if no start is allowed.
+        """
         table = self.windows.table
         # Sum over the windows of each demand, which are consecutive: (groups, demands).
         by_demand = np.add.reduceat(multipliers, self.windows.first, axis=1)
@@ -254,25 +275,25 @@ class LagrangianRelaxation:
         np.maximum.at(best, table.demand, reduced_value)
         return reduced_value, best
 
-    def descend(self, start: DualNode, steps: int, size: float, goal: float, run: Run) -> DualNode:
+    def descend(self, node: DualNode, steps: int, size: float, goal: float, run: Run) -> DualNode:
         """Return the node after `steps` subgradient steps, or once its bound is below `goal`.
 
         `size` is the first step size, as a fraction of the mean value of a start.
         """
-        allowed = self.windows.allowed(start.fixings)
-        required = self.windows.required(start.fixings)
+        allowed = self.windows.allowed(node.fixings)
+        required = self.windows.required(node.fixings)
         min_surplus = np.where(required, -np.inf, 0.0)  # Rejecting an optional demand gains zero.
 
-        multipliers = best_multipliers = start.multipliers
-        best_bound = start.bound
-        mean_admitted = start.admitted_fraction
+        multipliers = best_multipliers = node.multipliers
+        best_bound = node.bound
+        mean_admitted = node.admitted_fraction
         for step in range(steps):
             if run.stopping() is not None:
                 break
             step_size = size * STEP_DECAY ** (step / steps)
             temperature = SOFTMAX_TEMPERATURE * step_size * self._mean_start_value
 
-            # Solve the subproblems. `starts` is (groups, W), and `to_go[0]` a whole longest path.
+            # Solve the subproblems. `starts` (groups, W) counts the starts in each window.
             groups = zip(self.paths, multipliers, strict=True)
             starts = np.stack([paths.solve(row, allowed, temperature) for paths, row in groups])
             _, surplus = self.surplus(multipliers, allowed)
@@ -284,14 +305,15 @@ class LagrangianRelaxation:
             if best_bound < goal:
                 break
 
-            # `starts` is a subgradient of the groups' earnings, so step against it. The proximal
-            # step then raises the multipliers of the demands that are left with a surplus.
-            demand_step = step_size * self._step_scale
+            # Lowering a multiplier reduces a group's earnings once per start in that window, so
+            # `starts` is a subgradient. After a step against it, the proximal step raises the
+            # multipliers of the demands that are left with a surplus.
+            demand_step = step_size * self._step_unit
             lowered = multipliers - demand_step[self._demand_of_window] * starts
             multipliers, admitted = self._proximal_step(lowered, demand_step, allowed, required)
             mean_admitted = mean_admitted + AVERAGING * (admitted - mean_admitted)
 
-        return DualNode(start.fixings, best_multipliers, best_bound, mean_admitted)
+        return DualNode(node.fixings, best_multipliers, best_bound, mean_admitted)
 
     def _proximal_step(
         self, multipliers: FloatArray, demand_step: FloatArray, allowed: Flags, required: Flags
@@ -312,6 +334,7 @@ class LagrangianRelaxation:
         # A full step raises the multiplier of each window in each paid group by `demand_step`, and
         # lowers the surplus by the sum of these rises.
         full_step_cost = demand_step * self.windows.count * np.maximum(1, pays.sum(axis=0))
-        fraction = np.clip(surplus / full_step_cost, np.where(required, 1.0, 0.0), 1.0)
+        min_fraction = np.where(required, 1.0, 0.0)
+        fraction = np.clip(surplus / full_step_cost, min_fraction, 1.0)
         increase = (pays * demand_step * fraction)[:, self._demand_of_window]
         return np.maximum(0.0, multipliers + increase), fraction
