@@ -7,15 +7,6 @@ units, and says for which plans the model's optimum is a bound (its scope).
 The model counts rates in multiples of `program.unit`, and has variables only for the edges
 `program.used`. If workers have clocks, it also has "calls": how often each end of an edge starts an
 exchange, listed for all first ends and then for all second ends.
-
-The objectives `gradient_rate` and `fewest_messages` need special care:
-
-- Both depend on the largest effective resistance of any edge that a plan keeps, even at a rate of
-  zero. The model's optimum is thus a bound only for plans that keep the same edges.
-- Dropping slow links can raise `gradient_rate`, so its model leaves out the links that the default
-  search drops.
-- `fewest_messages` does not change if all rates are multiplied by one factor. Its model therefore
-  has no budgets, and its variables are relative rates, which the decoder scales to the limits.
 """
 
 from collections.abc import Callable
@@ -24,11 +15,13 @@ from typing import Any, cast
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import PlanWarning
 from planner.models.gossip_rates.evaluation.slow_links import edge_scope, slow_sets, subgraph
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import NO_EDGES, RatesPlan
+from planner.models.gossip_rates.view import NetworkView
 from planner.models.topologies.labels import EdgeMapping
 from planner.models.topologies.naming import Naming
 from planner.solvers.contract import Answer, Run
@@ -72,60 +65,78 @@ def _refuses(instance: GossipRates) -> str | None:
 
 def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -> Formulation:
     """Return the model of an instance; with `every_edge`, it keeps the slow links too."""
-    dropped = NO_EDGES
-    if not every_edge and slow_sets(instance.view):
-        # Some links are slow enough to be worth dropping. The choice of edges is not convex, so
-        # the model takes it from the search.
-        dropped = cast("RatesPlan", search(instance, Run()).plan).dropped
+    dropped = NO_EDGES if every_edge else _links_to_drop(search, instance)
     view = subgraph(instance.view, dropped)
     program = sdp.build(view)
 
     names = instance.topology.names()
     edges = [(names[first], names[second]) for first, second in view.ends[program.used].tolist()]
     dropped_edges = [(names[first], names[second]) for first, second in view.ends[dropped].tolist()]
-    is_relative = view.objective == "fewest_messages"
-    has_resistances = is_relative or view.objective == "gradient_rate"
     quantity = "weight" if view.objective in SYNCHRONOUS else "rate"
     variables = _variables(program, quantity, edges, dropped_edges)
-    constraints, limits = _budgets(program, names, edges)
+    constraints = _limit_constraints(program, names, edges)
 
     kept_edges = edge_scope(instance, view.usable)  # A text such as "every edge but a - b".
     scope = f"every choice of {quantity}s within the limits"
     if len(dropped):
         scope += f", on {kept_edges}; the option `every_edge` keeps slow links"
+    if _has_relative_rates(view):
+        constraints = {}
+        scope = _RELATIVE
 
-    def decode(_: object) -> RatesPlan:
-        # Only the solver's noise is set to zero. The method `sdp` goes further and removes rates
-        # that hardly matter, but here a constraint that the user added might require them.
-        _remove_noise(program.rate)
-        if view.clock is not None:
-            _remove_noise(program.calls)
-        plan = decoding.plan(program) if is_relative else _plan(program)
-        return plan.model_copy(update={"dropped": dropped})
-
-    # These factors convert the program's objective to that of the instance. The first two
-    # objectives are proportional to the rates. The total resistance is inversely proportional, and
-    # the program omits its factor n. For the messages, the program divides the costs by their mean.
-    objective_scales = {
-        "fastest_mixing": program.unit,
-        "gradient_rate": program.unit,
-        "total_resistance": view.nodes / program.unit,
-        "fewest_messages": float(view.cost.mean()),
-    }
+    depends_on_kept_edges = _depends_on_kept_edges(view)
     return Formulation(
         library="cvxpy",
         model=program.problem,
         variables={name: EdgeMapping(by_edge) for name, by_edge in variables.items()},
-        constraints={} if is_relative else constraints,
-        limits=limits,
+        constraints=constraints,
+        limits=_limit_units(program, names),
         objective=view.objective,
         unit=view.unit if view.objective in ("fastest_mixing", "gradient_rate") else "1",
-        scale=objective_scales.get(view.objective, 1.0),
-        scope=_RELATIVE if is_relative else scope,
-        bound_scope=kept_edges if has_resistances else None,
-        decode=decode,
-        _fixed_choices=lambda _: _FIXED_EDGES if has_resistances else None,
+        scale=_objective_scale(view, program.unit),
+        scope=scope,
+        bound_scope=kept_edges if depends_on_kept_edges else None,
+        decode=lambda _: _decode(program, dropped),
+        _fixed_choices=lambda _: _FIXED_EDGES if depends_on_kept_edges else None,
     )
+
+
+def _links_to_drop(search: Search, instance: GossipRates) -> IntArray:
+    """Return the slow links whose removal improves the objective, according to `search`.
+
+    This choice is not convex, so the model cannot make it.
+    """
+    if not slow_sets(instance.view):  # No link is a candidate.
+        return NO_EDGES
+    return cast("RatesPlan", search(instance, Run()).plan).dropped
+
+
+def _has_relative_rates(view: NetworkView) -> bool:
+    """Return whether the objective stays the same if all rates are multiplied by one factor.
+
+    The model then has no budgets. Its rates are relative, and the decoder scales them to fit.
+    """
+    return view.objective == "fewest_messages"
+
+
+def _depends_on_kept_edges(view: NetworkView) -> bool:
+    """Return whether the model's optimum is a bound only for plans that keep the same edges.
+
+    These objectives involve the effective resistance of every kept edge, even at a rate of zero.
+    """
+    return view.objective in ("fewest_messages", "gradient_rate")
+
+
+def _objective_scale(view: NetworkView, rate_unit: float) -> float:
+    """Return the factor that converts the program's objective to that of the instance."""
+    if view.objective in ("fastest_mixing", "gradient_rate"):
+        return rate_unit  # These are proportional to the rates.
+    if view.objective == "total_resistance":
+        # This is inversely proportional to the rates, and the program omits its factor n.
+        return view.nodes / rate_unit
+    if view.objective == "fewest_messages":
+        return float(view.cost.mean())  # The program divides the costs by their mean.
+    return 1.0
 
 
 def _variables(
@@ -139,7 +150,7 @@ def _variables(
     `quantity` is "rate" or "weight". `edges` names the ends of the program's edges, in its order.
     """
     view, unit = program.view, program.unit
-    is_relative = view.objective == "fewest_messages"
+    is_relative = _has_relative_rates(view)
     rates = {edge: unit * program.rate[index] for index, edge in enumerate(edges)}
     variables: dict[str, Any] = {"relative_rate" if is_relative else quantity: rates}
 
@@ -159,17 +170,10 @@ def _variables(
     return variables
 
 
-def _remove_noise(variable: Any) -> None:
-    """Set the negligible entries of a solved CVXPY variable to zero."""
-    magnitude = abs(variable.value)
-    variable.value = np.where(magnitude > _NOISE * magnitude.max(), variable.value, 0)
-
-
-def _budgets(
+def _limit_constraints(
     program: sdp.GossipSdp, names: Naming, edges: list[tuple[str, str]]
-) -> tuple[dict[str, Any], dict[str, Limit]]:
-    """Return the limit constraints by name and by worker or edge, and the units of their duals."""
-    view: Any = program.view
+) -> dict[str, Any]:
+    """Return the constraints of the budgets and maximum rates, by name and by worker or edge."""
     constraints: dict[str, Any] = {}
     for budget in sdp.BUDGETS:
         for node, row in program.named(budget).items():
@@ -177,29 +181,49 @@ def _budgets(
             constraints.setdefault(budget, {})[key] = row.set_label(f"{budget}({key})")
     if max_rates := program.named("max_rate"):
         constraints["max_rate"] = EdgeMapping({edges[edge]: row for edge, row in max_rates.items()})
+    return constraints
 
-    # The function of a `Limit` returns the slack that a row gains if the user raises its limit by
-    # one unit. A budget's row is divided by its limit, so it gains 1 / limit. A NIC's limit is a
-    # utilisation of 1, and a maximum rate is counted in multiples of `program.unit`.
+
+def _limit_units(program: sdp.GossipSdp, names: Naming) -> dict[str, Limit]:
+    """Return what is needed to convert each constraint's dual into a price in the user's units.
+
+    A `Limit` names a unit, and gives the slack that the constraint gains from one more such unit.
+    The program writes a budget as use / limit <= 1, so it gains 1 / limit.
+    """
+    view: Any = program.view
     rate_unit = "exchange/s" if view.unit == "1/s" else "unit of rate"
-    limits = {
+    return {
         "total": Limit("unit of `budget.total`", lambda _: 1 / view.total),
         "node": Limit("concurrent exchange", lambda name: 1 / view.concurrency[names.find(name)]),
         "clock": Limit(rate_unit, lambda name: 1 / view.clock[names.find(name)]),
+        # A NIC's limit is a utilisation of 1.
         "nic": Limit("unit of the NIC's utilisation", lambda _: 1.0),
+        # A maximum rate is not divided by its limit, but counted in multiples of `program.unit`.
         "max_rate": Limit(rate_unit, lambda _: 1 / program.unit),
     }
-    return constraints, limits
 
 
-def _plan(program: sdp.GossipSdp) -> RatesPlan:
-    """Return the solver's rates as a plan, scaled down if rounding exceeds a limit.
+def _decode(program: sdp.GossipSdp, dropped: IntArray) -> RatesPlan:
+    """Return the plan of the solved program, which drops the given links."""
+    # Small rates above the noise are kept, since a constraint of the user may require them.
+    _remove_noise(program.rate)
+    if program.view.clock is not None:
+        _remove_noise(program.calls)
+    return _feasible_plan(program).model_copy(update={"dropped": dropped})
 
-    `decoding.plan` scales the rates up or down until a limit is tight. Scaling up could violate a
-    constraint that the user added, so in that case the solver's own rates are returned.
-    """
+
+def _remove_noise(variable: Any) -> None:
+    """Set the negligible entries of a solved CVXPY variable to zero."""
+    magnitude = abs(variable.value)
+    variable.value = np.where(magnitude > _NOISE * magnitude.max(), variable.value, 0)
+
+
+def _feasible_plan(program: sdp.GossipSdp) -> RatesPlan:
+    """Return the solver's rates as a plan within the limits, which it meets only to a tolerance."""
     view = program.view
-    scaled_plan = decoding.plan(program)
+    scaled_plan = decoding.plan(program)  # Its rates are scaled up or down until a limit is tight.
+    if _has_relative_rates(view):
+        return scaled_plan
     if view.objective in SYNCHRONOUS:  # The weights of a mixing matrix are never scaled up.
         return scaled_plan
 
@@ -208,6 +232,7 @@ def _plan(program: sdp.GossipSdp) -> RatesPlan:
     if is_scaled_down:
         return scaled_plan
 
+    # Scaling up could violate a constraint that the user added, so keep the solver's own rates.
     if view.clock is None:
         return RatesPlan(rate=rate)
 

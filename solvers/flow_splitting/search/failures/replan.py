@@ -9,10 +9,7 @@ reconfigured; it counts as one change. Each step of the workload is treated sepa
 3. A MILP improves the best solution.
 
 A counting argument bounds the number of changes from below, and the search ends where it is met.
-
-A path has one link in each tier, which is a layer of links in one direction, such as all uplinks of
-the leaves. `routes.routed` lists the flows that need a path. The width of a path is the rate of its
-slowest link, and is zero if a link is down.
+`routes.routed` lists the flows that need a path, and `Routed` holds subflows as columns.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,7 +17,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import CONTINUOUS
@@ -60,6 +57,8 @@ GAP_SHARE = 0.999
 """Share of a requested gap that is used, so that the result stays inside it."""
 CHANGED_PRIORITY = 10
 """Priority of a changed flow for the MILP. A flow gains 1 per node shared with a changed flow."""
+BOUND_TOLERANCE = 1e-6
+"""Error of the MILP's bound that is allowed for before it is rounded up."""
 
 
 def solve(
@@ -67,16 +66,16 @@ def solve(
 ) -> Answer:
     """Return the plan closest to `run.previous` among those as fast as one from scratch.
 
-    If the run's gap allows a slower plan, that slack is used to change fewer subflows. Without a
+    If the run's gap allows a slower plan, that freedom is used to change fewer subflows. Without a
     usable previous plan, the answer is that from scratch, with a note.
     """
     view = instance.view
-    slack = 1 + run.budget.gap * GAP_SHARE if run.budget.gap > CONTINUOUS else 1.0
+    allowed_slowdown = 1 + run.budget.gap * GAP_SHARE if run.budget.gap > CONTINUOUS else 1.0
 
-    # A run keeps the fastest plan reported to it. With slack, the answer may be slower than the
-    # plan from scratch, which would then displace it. So that plan is reported only without slack.
+    # A run keeps the fastest plan that is reported to it. If the repaired plan may be slower, the
+    # plan from scratch must not be reported, or it would win.
     scratch_run = run.part(SCRATCH_TIME_SHARE)
-    scratch_run.listener = run.relay if slack == 1 else None
+    scratch_run.listener = run.relay if allowed_slowdown == 1 else None
     fresh = solve_from_scratch(instance, scratch_run)
 
     # Repairs need a plan for a fabric, and a bound for each step.
@@ -100,7 +99,7 @@ def solve(
     for old, new, proof in zip(old_steps, new_steps, proofs, strict=True):
         routes = Routes(view.fabric, new.flows, keeps_pins=True)
         new_subflows = new.routed(routes)
-        target_time = max(routes.time(new_subflows), proof.value * slack)
+        target_time = max(routes.time(new_subflows), proof.value * allowed_slowdown)
         repairs.append(_StepRepair(view, routes, old.routed(routes), new_subflows, target_time))
 
     _run_stages(repairs, run)
@@ -147,56 +146,79 @@ def least_changes(routes: Routes, old: Routed, time: float) -> int:
     if not len(routes.routed):
         return 0
 
-    size = routes.flows.size
+    # The width of a path is the rate of its slowest link, and so is zero if a link is down.
     surviving = old.take(np.flatnonzero(routes.width(old.flow, old.route)))
+    return max(
+        _bound_by_lost_traffic(routes, surviving, time),
+        _bound_by_growing_links(routes, surviving, time),
+    )
 
-    # Traffic without a path needs new subflows, none larger than its widest path can carry.
+
+def _bound_by_lost_traffic(routes: Routes, surviving: Routed, time: float) -> int:
+    """Return the fewest new subflows that can carry the traffic that has no surviving subflow.
+
+    For example, a flow that has lost 10 bytes needs 3 if its best path carries 4 within `time`.
+    """
+    size = routes.flows.size
     lost = size - sum_by(surviving.flow, surviving.size, len(size))
     has_lost_traffic = lost > SIZE_TOLERANCE * size
     affected = routes.routed[has_lost_traffic[routes.routed]]
-    # Each block of flows has link[tier, flow, route]: take the slowest link of the best route.
-    widest_rate = [routes.rate[links].min(axis=0).max(axis=1) for links in routes.blocks(affected)]
-    lower_bound = np.ceil(lost[affected] / (np.concatenate(widest_rate) * time)).sum()
 
-    # Every link whose load must grow carries a new subflow. `growing_links` counts these links by
-    # node (a leaf, pod or host), for an upward and a downward tier in turn. That gives two bounds:
-    # - the sum over the nodes of one tier, since a subflow uses only one link of a tier;
-    # - up + down at one node, since no flow both leaves and enters it.
-    growing_links = _count_growing_links(routes, surviving, time)
-    for up, down in zip(growing_links[::2], growing_links[1::2], strict=True):
-        lower_bound = max(lower_bound, up.sum(), down.sum(), (up + down).max())
-    return int(lower_bound)
+    widest = []
+    for links in routes.blocks(affected):  # By [link of the path, flow, route], for some flows.
+        width = routes.rate[links].min(axis=0)
+        widest.append(width.max(axis=1))
+
+    max_subflow_size = np.concatenate(widest) * time
+    return int(np.ceil(lost[affected] / max_subflow_size).sum())
 
 
-def _count_growing_links(routes: Routes, surviving: Routed, time: float) -> list[IntArray]:
-    """Return, for each tier of links, how many links of each node must take additional traffic.
+def _bound_by_growing_links(routes: Routes, surviving: Routed, time: float) -> int:
+    """Return a lower bound on the new subflows, from the links whose load must grow.
 
-    A node is a leaf, a pod or a host. Surviving subflows stay on their links as far as they fit in
-    `time`. The node's other traffic is unplaced, and needs the fewest links if it fills the
-    emptiest ones first.
+    A *tier* is a layer of links in one direction, such as all uplinks of the leaves. Each link
+    belongs to the *node* at its lower end, which is a leaf, a pod or a host.
+
+    1. Every link whose load grows carries a new subflow.
+    2. A subflow uses only one link of a tier, so the growing links of a tier need one each.
+    3. No flow both leaves and enters a node, so a node's growing links, up and down, need one each.
     """
+    # Surviving subflows stay on their links as far as they fit within `time`.
     staying_load = np.minimum(routes.loads(surviving), routes.rate * time)
 
-    # For each tier: the number of its first link, the node at which each flow uses it, and
-    # rate[node, ...] of its links. `routes.first` has one more entry than there are tiers.
-    counts = []
-    for first_link, node_of_flow, rate in zip(
-        routes.first, routes.ends, routes.tiers, strict=False
-    ):
-        node_count = len(rate)
-        staying = staying_load[first_link : first_link + rate.size].reshape(node_count, -1)
+    bound = 0
+    for up_tier in range(0, len(routes.tiers), 2):  # Each is followed by its downward tier.
+        up = _count_growing_links(routes, up_tier, staying_load, time)
+        down = _count_growing_links(routes, up_tier + 1, staying_load, time)
+        bound = max(bound, int(up.sum()), int(down.sum()), int((up + down).max()))
+    return bound
 
-        # Flows that skip this tier have the node -1; the shift by one drops them.
-        traffic = sum_by(node_of_flow + 1, routes.flows.size, node_count + 1)[1:]
-        unplaced = traffic / TARGET_FACTOR - staying.sum(axis=1)
 
-        # With the emptiest links first, a link is needed if those before it do not suffice. For
-        # example, 6 unplaced bytes need two links if the free capacities are 5, 3 and 1.
-        capacity = rate.reshape(staying.shape) * time  # By [node, link of the node].
-        free_capacity = -np.sort(staying - capacity)  # In descending order for each node.
-        capacity_before = free_capacity.cumsum(axis=1) - free_capacity
-        counts.append((capacity_before < unplaced[:, None]).sum(axis=1))
-    return counts
+def _count_growing_links(
+    routes: Routes, tier: int, staying_load: FloatArray, time: float
+) -> IntArray:
+    """Return for each node how many of its links in a tier must take more than `staying_load`.
+
+    The rest of the node's traffic needs the fewest links if it fills the emptiest ones first. For
+    example, 6 bytes need two links if the free capacities are 5, 3 and 1.
+    """
+    rate = routes.tiers[tier]
+    node_count = len(rate)
+    tier_links = slice(routes.first[tier], routes.first[tier + 1])
+
+    # Both arrays are indexed by [node, link of the node].
+    staying = staying_load[tier_links].reshape(node_count, -1)
+    capacity = rate.reshape(staying.shape) * time
+
+    # Flows that skip this tier have the node -1; the shift by one drops them.
+    node_of_flow = routes.ends[tier]
+    traffic = sum_by(node_of_flow + 1, routes.flows.size, node_count + 1)[1:]
+    unplaced = traffic / TARGET_FACTOR - staying.sum(axis=1)  # The factor allows for rounding.
+
+    # A link is needed if the emptier ones before it do not suffice.
+    free_capacity = -np.sort(staying - capacity)  # In descending order for each node.
+    capacity_before = free_capacity.cumsum(axis=1) - free_capacity
+    return np.asarray((capacity_before < unplaced[:, None]).sum(axis=1))
 
 
 class _StepRepair:
@@ -252,9 +274,11 @@ class _StepRepair:
         )
         yield moved
 
-        # 2. Split flows greedily, and 3. move any subflow.
+        # 2. Split flows greedily.
         if self.view.splitting == "free":
             yield repair_overloads(routes, start, self.time, run)
+
+        # 3. Move any subflow.
         yield tabu_search(routes, moved, self.time, run, distinct_paths=is_equal)
 
         # 4. Split the affected flows as finely as possible, or solve the flow LP.
@@ -297,21 +321,26 @@ class _StepRepair:
 
         # The solver's bound holds for the step only if no flow was fixed.
         if not len(fixed.flow) and outcome.bound is not None:
-            milp_bound = int(np.ceil(outcome.bound - 1e-6))  # Allows for the solver's tolerance.
+            milp_bound = int(np.ceil(outcome.bound - BOUND_TOLERANCE))
             self.solver_bound = min(self.changes, max(self.counting_bound, milp_bound))
 
     def _changed_flows(self, subflows: Routed) -> IntArray:
         """Return the flow of each subflow whose path or size is new."""
-        old_key = self.old.flow * self.routes.count + self.old.route  # Sorted, as it was merged.
-        new_key = subflows.flow * self.routes.count + subflows.route
-
-        # Look up each subflow's old size; the appended entries serve keys beyond the last old one.
-        index = np.searchsorted(old_key, new_key)
-        has_old_path = np.append(old_key, -1)[index] == new_key
-        old_size = np.where(has_old_path, np.append(self.old.size, 0.0)[index], 0.0)
-
+        old_size = self._old_sizes(subflows)
         is_unchanged = np.isclose(old_size, subflows.size, rtol=SIZE_TOLERANCE, atol=0.0)
         return np.asarray(subflows.flow[~is_unchanged])
+
+    def _old_sizes(self, subflows: Routed) -> FloatArray:
+        """Return for each subflow the size that its flow had on the same path; 0 if it had none."""
+        # Encode each pair (flow, route) as one key. `merge_subflows` has sorted the old ones.
+        old_key = self.old.flow * self.routes.count + self.old.route
+        new_key = subflows.flow * self.routes.count + subflows.route
+        index = np.searchsorted(old_key, new_key)
+
+        # An index may point just past the end, so append an entry that matches no key.
+        padded_key = np.append(old_key, -1)
+        padded_size = np.append(self.old.size, 0.0)
+        return np.where(padded_key[index] == new_key, padded_size[index], 0.0)
 
     def _submit(self, subflows: Routed | None) -> None:
         """Keep a candidate if it meets the target time, is feasible, and has fewer changes."""
