@@ -86,7 +86,8 @@ class CostTables:
         self.backward = self._tabulate("backward", "all_gather", unsharded)[:, 0]
         self.gradients = self._tabulate("gradients", "reduce_scatter", unsharded)[:, 0]
 
-        # For the others, the buffer is one shard. Each is tabulated for the first vector with it.
+        # The buffer of `sync` and `update` is one shard. `_buffer_of` numbers the distinct buffers,
+        # so that just one vector of each needs to be tabulated.
         self._buffer_of = _buffer_numbers(view, vectors)
         _, first_with_buffer = np.unique(self._buffer_of, return_index=True)
         sharded = vectors.table[first_with_buffer]

@@ -86,6 +86,7 @@ def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
     highest = lowest + rule.node_sizes[node] - 1
 
     # In the list of replicas, each leader is followed by its expert's other replicas in that node.
+    # For every replica in such a run, find the leader's GPU and the number of its followers.
     is_leader = replicas.first_in(node)
     leader_gpu = replicas.gpu[run_heads(is_leader)]
     followers = run_totals(is_leader, ~is_leader)

@@ -1,10 +1,10 @@
 """Tightens a dual bound by multiplicative updates of the certificate's reference rates.
 
 A certificate linearises the effective resistances at reference rates, which gives each edge e a
-coefficient a_e. Its bound is tighter the smaller sum_e w_e a_e is proved to be for the rates w of
-every plan. That proof needs a_e <= d_e, where the dual cost d_e is the price of a unit of rate.
+coefficient a_e. Its bound rests on an upper limit on sum_e w_e a_e over all feasible rates w. That
+limit needs a_e <= d_e, where the dual cost d_e is the price of a unit of rate under the budgets.
 Verification raises the prices until this holds, so a single large ratio a_e / d_e weakens the whole
-bound. The interior-point method leaves such ratios on edges that barely affect the optimum.
+bound. The interior-point method can leave such ratios on edges that barely affect the optimum.
 
 Any positive reference rates give a valid bound, so they can be changed to bring the ratios to 1. On
 a tree, an edge has the resistance 1 / rate, whose slope is proportional to 1 / rate^2. Each step
