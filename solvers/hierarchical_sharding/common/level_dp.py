@@ -191,8 +191,8 @@ class LevelDP:
 
         A reduce-scatter works from the innermost level outwards, and each level divides the buffer
         by the size of its ring. An all-gather is the same in reverse. In a ring of k members, a
-        device receives the share 1 - 1 / k of the buffer, in k - 1 steps. With n for this level's
-        fanout, and m for the devices below it, the collectives have
+        device receives the share 1 - 1 / k of the buffer, in k - 1 steps. Let V be a collective's
+        entry of `volumes`, n this level's fanout, and m the number of devices below it:
 
                                    buffer at this level    ring members
             forward                V / P_p                 s_p

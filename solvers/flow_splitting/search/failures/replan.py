@@ -155,7 +155,7 @@ def least_changes(routes: Routes, old: Routed, time: float) -> int:
 
 
 def _bound_by_lost_traffic(routes: Routes, surviving: Routed, time: float) -> int:
-    """Return the fewest new subflows that can carry the traffic that has no surviving subflow.
+    """Return a lower bound on the new subflows, from the traffic that has lost its path.
 
     For example, a flow that has lost 10 bytes needs 3 if its best path carries 4 within `time`.
     """

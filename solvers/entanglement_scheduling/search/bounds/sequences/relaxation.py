@@ -5,7 +5,7 @@ which last one period. The pools of qubits are grouped, and each group has a mul
 each window. The relaxation has two kinds of subproblem, whose optima add up to an upper bound:
 
 - A demand gains the value of one alternative, but pays the multipliers of all its windows to each
-  group that this alternative uses (`LagrangianRelaxation.surplus`).
+  group that this alternative uses (`LagrangianRelaxation.surplus`). A rejected one gains zero.
 - A group earns a window's multiplier for each start that it makes in that window. Its starts must
   not collide on its pools (`LongestPaths`).
 
