@@ -1,31 +1,20 @@
 """Swap and replacement neighbourhoods of an expert placement, scored by batched matrix products.
 
 Each of L layers has G GPUs with c slots, and each slot holds a replica of one of E experts. The
-objective of a layer is a smooth bound on its expected peak load, which is a sum of one *term* per
-GPU. The term is exp(b m + b^2 v / 2), where m and v are the mean and the variance of the GPU's
-load over its speed, and b > 0 is a parameter of the layer. `ChernoffBound` keeps two vectors for
-each slot: `replica` describes the replica in it, and `rest` the remainder of its GPU. If any
-replica is put into any slot, the GPU's new term is exp(`rest` of the slot . `replica` of the
-newcomer), so one matrix product scores all such pairs.
-
-To relieve a busy GPU, the *source*, there are two kinds of change:
+objective of a layer is a smooth bound on its peak load: a sum of one *term* per GPU, which grows
+exponentially with the GPU's load. Two kinds of change can relieve a busy GPU, the *source*:
 
 - A *swap* exchanges one of its replicas with a replica on another GPU.
 - A *replacement* gives one slot to another expert, and so changes two replica counts.
 
-The *growth* of a change is the increase in the sum of the terms, so an improvement has a negative
-growth. Its cost is counted in *moves*: the replicas that GPUs have to fetch. Its score is the
-growth per move, and the lowest score wins. For example, a replacement with growth -0.3 and one move
-beats a swap with growth -0.4 and two moves. A forbidden change is given infinitely many moves, so
-its score is zero, and any improvement beats it.
-
-Scores are estimates if a change alters the replicas' shares of their experts' tokens. `apply`
-therefore checks the true gain of such a change, and undoes the change if that is too small.
+The *growth* of a change is the increase in the objective, and its *moves* are the replicas that
+GPUs have to fetch. The lowest growth per move wins: a growth of -0.3 with one move beats -0.4 with
+two. A forbidden change is given infinitely many moves, so that any improvement beats it.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -35,11 +24,7 @@ from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.replicas import even_shares, tally
 
 FREE_MOVE = 0.3
-"""Moves charged to a change that needs none, so that it is made early. A tuning value.
-
-It applies only to loads that do not vary. Otherwise such a change is charged one move, which takes
-fewer rounds and balances future steps equally well.
-"""
+"""Moves charged to a change that needs none, if the loads do not vary. A tuning value."""
 MAX_MOVES_OF_CHANGE = 2
 """A swap makes two GPUs fetch a replica."""
 LAST_REPLICA_GROWTH = 1e30
@@ -47,14 +32,14 @@ LAST_REPLICA_GROWTH = 1e30
 
 It is finite, because it may be divided by infinitely many moves.
 """
-BARRED = np.uint8(2)
 MOVES_BY_ACCESS = np.array([0, 1, np.inf], np.float32)
 """Moves for a GPU to receive an expert, by *access code*: 0 is free, 1 a move, and 2 `BARRED`."""
+BARRED = np.uint8(2)
 CHANGE = np.dtype([("gain", float), ("moves", int), ("slots", int, 2), ("experts", int, 2)])
 """A change puts two `experts` into two `slots` of a layer, where slot s of GPU g is g c + s.
 
-A replacement names its slot and its expert twice. `gain` is minus the growth per move. `moves` is
-negative if the change takes back earlier moves.
+A replacement names its slot and its expert twice. `gain` is the decrease of the objective per move.
+`moves` is negative if the change takes back earlier moves.
 """
 
 
@@ -80,11 +65,21 @@ class Constraints:
     """Returns each slot's share of its expert's tokens in placements [n, G, c]."""
 
 
+class _SideEffects(NamedTuple):
+    """The growth on the GPUs of an expert's other replicas, if its replica count changes."""
+
+    if_added: Float32Array
+    """[n, E] for adding a replica of an expert."""
+    if_dropped: Float32Array
+    """[n, G, c] for dropping the replica in a slot."""
+
+
 class Neighbourhood:
     """The state of a local search, with methods that find and make the best changes.
 
-    The methods work on n `layers` at once, with one `source` GPU or one `CHANGE` for each. The
-    layers must be distinct, except for `swaps` and `swap`.
+    `swaps` and `replacements` find changes, and `swap` and `apply` make them. They work on n
+    `layers` at once, with one `source` GPU or one `CHANGE` for each. Only `swaps` and `swap` accept
+    the same layer twice.
 
     Attributes
     ----------
@@ -102,9 +97,7 @@ class Neighbourhood:
         self.bound = ChernoffBound(forecast, self.slots, rules.shares(start), rules.speed)
         self.moves_left = np.inf
         self._experts = forecast.mean.shape[1]
-        # The forecast has independent variance unless it predicts that the loads recur exactly.
-        loads_vary = forecast.independent.any()
-        self._min_charged_moves = 1.0 if loads_vary else FREE_MOVE
+        self._min_charged_moves = _min_charged_moves(forecast)
 
         # Access codes [L, G, E]. `_access` also bars the experts that a GPU has at present.
         self._base_access = rules.is_move.astype(np.uint8)
@@ -118,6 +111,8 @@ class Neighbourhood:
     def swaps(self, layers: IntArray, source: IntArray, partners: IntArray) -> np.ndarray:
         """Return the best swap [n] between each source and its m `partners` [n, m]."""
         slots_per_gpu = self.slots.shape[2]
+
+        # A replica's vector describes its load, in the form that the scoring methods need.
         source_experts = self.slots[layers, source]
         source_vectors = self.bound.replica[layers, source]
         partner_experts = _flat(self.slots[layers[:, None], partners])
@@ -135,11 +130,12 @@ class Neighbourhood:
 
         changes, source_slot, column = self._best_entries(growth, moves)
         index = np.arange(len(layers))
-        # A column is slot `column % c` of partner number `column // c`. Each of the two slots gets
-        # the expert of the other.
-        partner = partners[index, column // slots_per_gpu]
+        partner_number, partner_slot = np.divmod(column, slots_per_gpu)
+        partner = partners[index, partner_number]
+
+        # Each of the two slots gets the expert of the other.
         changes["slots"] = np.transpose(
-            [source * slots_per_gpu + source_slot, partner * slots_per_gpu + column % slots_per_gpu]
+            [source * slots_per_gpu + source_slot, partner * slots_per_gpu + partner_slot]
         )
         changes["experts"] = np.transpose(
             [partner_experts[index, column], source_experts[index, source_slot]]
@@ -147,44 +143,73 @@ class Neighbourhood:
         return changes
 
     def replacements(self, layers: IntArray, source: IntArray) -> np.ndarray:
-        """Return the best change [n] that drops or adds a replica of one of a source's experts."""
-        _, gpus, slots_per_gpu = self.slots.shape
-        index = np.arange(len(layers))
-        placed = self.slots[layers]
-        counts = tally(_flat(placed), self._experts)
+        """Return the best change [n] that drops or adds a replica of one of a source's experts.
 
-        # The growth of a replacement has three parts: that of the GPU whose slot changes, that of
-        # the remaining replicas of the dropped expert, which take more tokens, and that of the
-        # existing replicas of the added expert, which take fewer. A new replica beside r existing
-        # ones takes the share 1 / (r + 1).
-        growth_if_added, growth_if_dropped = self._effects_on_other_replicas(layers, counts)
+        The growth of a replacement is estimated as the sum of three parts:
+
+        1. The GPU whose slot changes exchanges one replica for another.
+        2. The remaining replicas of the dropped expert take more tokens.
+        3. The existing replicas of the added expert take fewer tokens.
+        """
+        counts = tally(_flat(self.slots[layers]), self._experts)
+        side_effects = self._side_effects(layers, counts)  # Parts 2 and 3.
+
+        # A new replica beside r existing ones takes the share 1 / (r + 1) of its expert's tokens.
         all_experts = np.broadcast_to(np.arange(self._experts), counts.shape)
         new_vectors = self.bound.vectors(layers[:, None], all_experts, 1 / (counts + 1))
 
-        # Drop a replica from the source, and give its slot to any expert: tables [n, c, E].
-        growth, moves = self._score_into_source(layers, source, all_experts, new_vectors)
-        dropped_by_row = growth_if_dropped[index, source, :, None]  # [n, c, 1]
-        added_by_column = growth_if_added[:, None]  # [n, 1, E]
-        growth += dropped_by_row + added_by_column
-        drops, source_slot, new_expert = self._best_entries(growth, moves)
-        drops["slots"] = (source * slots_per_gpu + source_slot)[:, None]
-        drops["experts"] = new_expert[:, None]
+        drops = self._best_drops(layers, source, all_experts, new_vectors, side_effects)
+        additions = self._best_additions(layers, source, new_vectors, side_effects)
+        return better(additions, drops)
 
-        # Add a replica of one of the source's experts in any slot: tables [n, c, G c].
-        source_experts = placed[index, source]
+    def _best_drops(
+        self,
+        layers: IntArray,
+        source: IntArray,
+        all_experts: IntArray,
+        new_vectors: Float32Array,
+        side_effects: _SideEffects,
+    ) -> np.ndarray:
+        """Return the best change [n] that gives a slot of the source to any expert."""
+        slots_per_gpu = self.slots.shape[2]
+        index = np.arange(len(layers))
+
+        # The tables are [n, c, E], by slot of the source and new expert.
+        growth, moves = self._score_into_source(layers, source, all_experts, new_vectors)
+        of_dropped = side_effects.if_dropped[index, source, :, None]  # [n, c, 1]
+        of_added = side_effects.if_added[:, None]  # [n, 1, E]
+        growth += of_dropped + of_added
+
+        changes, source_slot, new_expert = self._best_entries(growth, moves)
+        changes["slots"] = (source * slots_per_gpu + source_slot)[:, None]
+        changes["experts"] = new_expert[:, None]
+        return changes
+
+    def _best_additions(
+        self,
+        layers: IntArray,
+        source: IntArray,
+        new_vectors: Float32Array,
+        side_effects: _SideEffects,
+    ) -> np.ndarray:
+        """Return the best change [n] that gives any slot to one of the source's experts."""
+        index = np.arange(len(layers))
+        source_experts = self.slots[layers, source]
         of_source = (index[:, None], source_experts)
-        all_gpus = np.arange(gpus)[None]
+        all_gpus = np.arange(self.slots.shape[1])[None]
+
+        # The tables are [n, c, G c], by expert of the source and slot that receives it.
         growth, moves = self._score_into_partners(
             layers, all_gpus, source_experts, new_vectors[of_source]
         )
-        dropped_by_column = _flat(growth_if_dropped)[:, None]  # [n, 1, G c]
-        added_by_row = growth_if_added[of_source][..., None]  # [n, c, 1]
-        growth += dropped_by_column + added_by_row
-        additions, source_slot, target_slot = self._best_entries(growth, moves)
-        additions["slots"] = target_slot[:, None]
-        additions["experts"] = source_experts[index, source_slot][:, None]
+        of_dropped = _flat(side_effects.if_dropped)[:, None]  # [n, 1, G c]
+        of_added = side_effects.if_added[of_source][..., None]  # [n, c, 1]
+        growth += of_dropped + of_added
 
-        return better(additions, drops)
+        changes, source_slot, target_slot = self._best_entries(growth, moves)
+        changes["slots"] = target_slot[:, None]
+        changes["experts"] = source_experts[index, source_slot][:, None]
+        return changes
 
     def swap(self, layers: IntArray, changes: np.ndarray) -> None:
         """Make swaps [n] that have no GPU in common, assuming that replicas keep their shares."""
@@ -195,8 +220,12 @@ class Neighbourhood:
         self._refresh(layers.repeat(2), gpus.ravel())
 
     def apply(self, layers: IntArray, changes: np.ndarray) -> BoolArray:
-        """Make the `changes` [n] that achieve over half of their estimated gain; return which."""
-        # If replicas share tokens evenly, a swap alters no share, so its score needs no check.
+        """Make the `changes` [n] that achieve over half of their estimated gain; return which.
+
+        A gain is only an estimate if the change alters the replicas' shares of their experts'
+        tokens. So the change is made, measured, and undone if it falls short.
+        """
+        # If replicas share tokens evenly, a swap alters no share, so its gain needs no check.
         has_even_shares = self.rules.shares is even_shares
         if has_even_shares and _are_all_swaps(changes):
             self.swap(layers, changes)
@@ -211,8 +240,8 @@ class Neighbourhood:
         np.put_along_axis(_flat(new), changes["slots"], changes["experts"], axis=1)
         self._set_layers(layers, new)
 
-        # `gain` is per move, so multiply it by the moves by which `_best_entries` divided.
-        estimated_gain = changes["gain"] * changes["moves"].clip(self._min_charged_moves)
+        charged_moves = changes["moves"].clip(self._min_charged_moves)
+        estimated_gain = changes["gain"] * charged_moves  # `gain` is per move.
         true_gain = (old_terms - self.bound.terms[layers]).sum(axis=1)
         is_accepted = true_gain > estimated_gain / 2
         if self.rules.max_time is not None:
@@ -245,8 +274,9 @@ class Neighbourhood:
         self.slots[layers] = new
         self.bound.shares[layers] = shares
 
-        flat_gpus = np.flatnonzero(is_changed) // new.shape[2]  # Positions in [n, G], flattened.
-        index, gpus = np.divmod(flat_gpus, new.shape[1])
+        _, gpu_count, slots_per_gpu = new.shape
+        flat_gpus = np.flatnonzero(is_changed) // slots_per_gpu  # Positions in [n, G], flattened.
+        index, gpus = np.divmod(flat_gpus, gpu_count)
         self.bound.update_replicas(layers[index], gpus)
         self._refresh(layers[index], gpus)
 
@@ -283,39 +313,38 @@ class Neighbourhood:
         shifted_load = self.bound.load[layers, source, :, None] - partner_load[:, None]
         return np.asarray((shifted_load > partner_headroom) | (-shifted_load > source_headroom))
 
-    def _effects_on_other_replicas(
-        self, layers: IntArray, counts: IntArray
-    ) -> tuple[Float32Array, Float32Array]:
-        """Return the growth on the GPUs of an expert's other replicas if its count changes.
+    def _side_effects(self, layers: IntArray, counts: IntArray) -> _SideEffects:
+        """Return the side effects of all replacements, given the replica `counts` [n, E].
 
-        `counts` [n, E] are the present replica counts. The first result [n, E] is for adding a
-        replica of an expert, and the second [n, G, c] for dropping the replica in a slot.
+        For example, a fourth replica multiplies the shares of the three existing ones by 3 / 4.
+        Dropping one of the three multiplies the shares of the other two by 3 / 2.
         """
         placed = self.slots[layers]
         expert_of_slot = (np.arange(len(layers))[:, None, None], placed)
         count = counts[expert_of_slot]
 
-        # With one more replica, the share of each of r replicas is multiplied by r / (r + 1), and
-        # with one fewer by r / (r - 1). Both results [n, G, c] are the growth on the slot's GPU.
-        ratios = count / np.array([count + 1, np.maximum(count - 1, 1)])
-        if_shrunk, if_enlarged = self.bound.growth_if_scaled(layers, ratios)
+        # The growth [n, G, c] on each slot's GPU if that slot's share shrinks or is enlarged.
+        new_counts = np.array([count + 1, np.maximum(count - 1, 1)])
+        if_shrunk, if_enlarged = self.bound.growth_if_scaled(layers, count / new_counts)
 
-        # Sum these over the slots of each expert. A dropped replica is not itself enlarged, so its
-        # own part is subtracted again.
+        # `tally` sums these over the slots of each expert.
         if_added = tally(_flat(placed), self._experts, if_shrunk).astype(np.float32)
         if_all_enlarged = tally(_flat(placed), self._experts, if_enlarged).astype(np.float32)
+
+        # A dropped replica is not itself enlarged, so its own part is subtracted again.
         if_dropped = if_all_enlarged[expert_of_slot] - if_enlarged
         if_dropped[count == 1] = LAST_REPLICA_GROWTH
-        return if_added, if_dropped
+        return _SideEffects(if_added, if_dropped)
 
     def _score_into_source(
         self, layers: IntArray, source: IntArray, experts: IntArray, vectors: Float32Array
     ) -> tuple[Float32Array, Float32Array]:
         """Return the source's growth and moves [n, c, k] if a slot gets one of `experts` [n, k].
 
-        `vectors` [n, k, components] are the `replica` vectors of these experts.
+        `vectors` [n, k, components] describe the incoming replicas, and `bound.rest` describes a
+        GPU without the replica in one slot. The GPU's new term is exp(rest . vector), so one matrix
+        product scores every replica in every slot.
         """
-        # The growth is the source's new term minus its present one.
         rest = self.bound.rest[layers, source]  # [n, c, components]
         growth = fast_exp(rest @ vectors.swapaxes(1, 2))
         growth -= self.bound.terms[layers, source, None, None]
@@ -334,8 +363,8 @@ class Neighbourhood:
     ) -> tuple[Float32Array, Float32Array]:
         """Return a partner's growth and moves [n, c, m c] if one of `experts` [n, c] gets a slot.
 
-        `partners` [n, m] are GPUs. `vectors` [n, c, components] are the `replica` vectors of the
-        experts. This is `_score_into_source` with experts in the rows, and slots in the columns.
+        This is `_score_into_source` for the GPUs `partners` [n, m], with the experts in the rows
+        and the slots in the columns. `vectors` [n, c, components] describe the incoming replicas.
         """
         slots_per_gpu = experts.shape[1]
         of_partners = (layers[:, None], partners)
@@ -374,7 +403,6 @@ class Neighbourhood:
         """
         if self.moves_left < MAX_MOVES_OF_CHANGE:
             moves[moves > self.moves_left] = np.inf
-        # A change that needs no move, or takes moves back, is still charged a positive amount.
         growth /= moves.clip(self._min_charged_moves, np.inf)
 
         row, column = np.divmod(_flat(growth).argmin(axis=1), growth.shape[2])
@@ -383,6 +411,17 @@ class Neighbourhood:
         changes["gain"] = -growth[best]
         changes["moves"] = np.minimum(moves[best], MAX_MOVES_OF_CHANGE)  # Infinity is no integer.
         return changes, row, column
+
+
+def _min_charged_moves(forecast: Forecast) -> float:
+    """Return the moves that are charged to a change that needs none, or takes moves back.
+
+    The charge must be positive, since growth is divided by it. A low one makes such changes early.
+    """
+    loads_vary = forecast.independent.any()
+    if loads_vary:
+        return 1.0  # This takes fewer rounds, and balances future steps equally well.
+    return FREE_MOVE
 
 
 def better(first: np.ndarray, second: np.ndarray) -> np.ndarray:

@@ -349,7 +349,7 @@ class PlacedPipeline:
         The model's last chunk computes the loss, for groups of as many micro-batches as there are
         stages. A stage k places upstream can overlap only 2 k runs of its earlier chunks with
         each group but one. The rest of these chunks adds to the time of all losses. This is
-        inequality 3 of `proofs.layouts.period`.
+        `_layer_limit_by_loss` in `proofs.layouts.period`.
         """
         batches = self.batches
         later_stages = np.arange(self.stages - 1, 0, -1)[:, None]
