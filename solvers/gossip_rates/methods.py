@@ -17,6 +17,7 @@ from collections.abc import Callable
 from planner.models.gossip_rates.evaluation.slow_links import slow_sets
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Choice, Method, first_fit
 from planner.solvers.gossip_rates.baselines import d_optimal, matcha, rules, tree
 from planner.solvers.gossip_rates.common import time_estimates
@@ -44,28 +45,31 @@ def _fits(why: str) -> Callable[[GossipRates], str | None]:
 
 
 def _fits_orbits(instance: GossipRates) -> str | None:
-    """Accept large graphs, unless they have slow links: symmetry reduction cannot drop those.
-
-    Dropping a link that is much slower than the others may improve `gradient_rate`.
-    """
-    if instance.view.edges <= newton.QUICK_EDGES or slow_sets(instance.view):
+    """Accept large graphs that have no unusually slow links."""
+    if instance.view.edges <= newton.QUICK_EDGES:
+        return None
+    # Dropping much slower links may improve `gradient_rate`, but symmetry reduction cannot do so.
+    if slow_sets(instance.view):
         return None
     return "symmetry leaves few rates to choose"
 
 
 def _fits_unfolding(instance: GossipRates) -> str | None:
-    """Accept large graphs; the threshold is higher where reweighting leaves a wide gap."""
+    """Accept the graphs that are too large for `newton`."""
     view = instance.view
-
-    # `refuses_limits` detects any limit besides the total budget.
-    if view.objective in ("total_resistance", *SYNCHRONOUS) or refuses_limits(view) is not None:
-        max_newton_edges = newton.MAX_EDGES
-    else:
-        max_newton_edges = newton.SLOW_EDGES
+    max_newton_edges = newton.MAX_EDGES if _unfolding_leaves_wide_gap(view) else newton.SLOW_EDGES
     if view.clock is not None:
-        max_newton_edges //= 2  # Newton's method has two variables for each edge.
+        max_newton_edges //= 2  # With clocks, `newton` has two variables for each edge.
 
     return f"a large network of {view.edges:,} edges" if view.edges > max_newton_edges else None
+
+
+def _unfolding_leaves_wide_gap(view: NetworkView) -> bool:
+    """Return whether reweighting does so poorly that even a slow run of `newton` is better."""
+    if view.objective in ("total_resistance", *SYNCHRONOUS):
+        return True
+    has_limits_besides_budget = refuses_limits(view) is not None
+    return has_limits_besides_budget
 
 
 def _follows_unfolding(instance: GossipRates) -> bool:
@@ -73,13 +77,18 @@ def _follows_unfolding(instance: GossipRates) -> bool:
     view = instance.view
     if view.edges <= newton.QUICK_EDGES:
         return False
-    if view.edges <= newton.SLOW_EDGES and view.objective not in SYNCHRONOUS:
-        return True
 
-    # What remains are the largest graphs, and synchronous mixing weights. If `newton` came first,
-    # `unfolding` cannot help: on the largest graphs `newton` has already run it, and on mixing
-    # weights it leaves too small a gap for reweighting to close. So `unfolding` follows only if the
-    # first method may have been `orbits`.
+    # On the largest graphs, `newton` has already run `unfolding` for its incumbent.
+    if view.edges > newton.SLOW_EDGES:
+        return _may_have_run_orbits(instance)
+    # On mixing weights, `newton` leaves too small a gap for reweighting to close.
+    if view.objective in SYNCHRONOUS:
+        return _may_have_run_orbits(instance)
+    return True
+
+
+def _may_have_run_orbits(instance: GossipRates) -> bool:
+    """Return whether the first method may have been `orbits` rather than `newton`."""
     return orbits.refuses(instance) is None
 
 

@@ -12,9 +12,6 @@ A commodity that is never rerouted thus needs neither a row nor a column. `PathM
 and `PathGeneration` alternates between solving it and pricing. Pricing finds shortest paths with
 the duals of the arcs as lengths. Those lengths also prove the lower bound
 u >= sum(amount * distance) / sum(length * rate).
-
-A Clos network is a graph of tiers of switches, whose minimum-hop paths are listed in advance in
-`commodities.clos`. Its commodities run between switches, without the links of the hosts.
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,7 +22,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.solvers.contract import Run, StopReason
-from planner.solvers.flow_splitting.common.trees import Paths, concatenate_paths, spans
+from planner.solvers.flow_splitting.common.trees import Paths, Trees, concatenate_paths, spans
+from planner.solvers.flow_splitting.search.graph.clos import Clos
 from planner.solvers.flow_splitting.search.graph.demand import Commodities
 
 CLOSED_GAP = 1e-10
@@ -39,7 +37,7 @@ SIMPLEX_COLUMNS = 8_000
 VERTEX_GAP = 1e-5
 """Relative gap below which the master is solved to a vertex."""
 MIN_BATCH = 1_000
-"""Most paths added in a round, or twice the number of arcs if that is more."""
+"""The limit on the paths added in a round is twice the number of arcs, but at least this."""
 MAX_CLOS_BATCH = 50_000
 """Most minimum-hop paths of a Clos network added in a round."""
 _SHARPNESS = 10.0
@@ -64,8 +62,8 @@ class PathGeneration:
         self._commodities = commodities
         self._max_new_paths = max(MIN_BATCH, 2 * len(length))
 
-        # Known paths are recognised by a hash: the sum of a random integer per arc. It is computed
-        # like a path length, and is exact in floating point.
+        # Known paths are recognised by a hash: their length if every arc has a random integer
+        # length. These sums are exact in floating point.
         self._arc_hash = np.random.default_rng(0).integers(1, 2**40, len(length)).astype(float)
         all_commodities = np.arange(len(commodities.amount))
         self._known_keys = _path_keys(
@@ -105,33 +103,44 @@ class PathGeneration:
 
     def _price(self) -> bool:
         """Add the paths with the most negative reduced cost; return whether any is new."""
-        master = self.master
-        commodities = self._commodities
-        length = master.length
+        length = self.master.length
         if not length.any():  # All duals are zero only if u rests on its own lower limit.
             return False
 
-        # `demand.trees` finds a shortest-path tree for each source. To avoid needless detours, it
-        # raises lengths of zero slightly. Its distances would thus overstate the bound, so they are
-        # summed again along the trees with the true lengths.
-        raised_distance, trees = commodities.demand.trees(length)
-        distance = trees.lengths(length)
-        bound = commodities.demand.bound(distance.reshape(raised_distance.shape), length)
-        self.update_bound(bound, length)
+        distance, trees = self._shortest_paths(length)
+        self.update_bound(self._commodities.demand.bound(distance, length), length)
 
-        # The column of a path improves the LP if its reduced cost is negative, that is, if
-        #     length of the first path - length of this path > dual of the commodity's row.
-        # `gain` is the negated reduced cost of each commodity's shortest path. `distance` is a
-        # flattened [source, target] table, in which `cell` is the entry of each commodity.
-        saving = commodities.first_paths.lengths(length) - distance[commodities.cell]
-        gain = commodities.amount * (saving - master.commodity_dual)
-        improvable = np.flatnonzero(gain > _MIN_GAIN * master.value)
-        if self._add_clos_paths(improvable):
-            return True
+        gain = self._gains(distance)
+        improvable = np.flatnonzero(gain > _MIN_GAIN * self.master.value)
+        return self._add_clos_paths(improvable) or self._add_shortest_paths(improvable, gain, trees)
 
-        # Of the shortest paths that the master lacks, add those with the highest gain.
+    def _shortest_paths(self, length: FloatArray) -> tuple[FloatArray, Trees]:
+        """Return distance[source, target] under length[arc], and the tree of each source."""
+        # To avoid needless detours, `trees` raises lengths of zero slightly. Its distances would
+        # overstate the bound, so they are summed again with the true lengths.
+        raised_distance, trees = self._commodities.demand.trees(length)
+        return trees.lengths(length).reshape(raised_distance.shape), trees
+
+    def _gains(self, distance: FloatArray) -> FloatArray:
+        """Return the negated reduced cost of each commodity's shortest path.
+
+        A path improves the LP if it saves more length over the first path than the dual of the
+        commodity's row, which is the saving that its paths so far achieve.
+        """
+        master = self.master
+        commodities = self._commodities
+
+        # A commodity's `cell` is its index in a flattened [source, target] table.
+        shortest_length = distance.ravel()[commodities.cell]
+        saving = commodities.first_paths.lengths(master.length) - shortest_length
+        gain: FloatArray = commodities.amount * (saving - master.commodity_dual)
+        return gain
+
+    def _add_shortest_paths(self, improvable: IntArray, gain: FloatArray, trees: Trees) -> bool:
+        """Add the shortest paths of the commodities that gain most; return whether any is new."""
+        cell = self._commodities.cell
         hash_by_cell = trees.lengths(self._arc_hash)
-        keys = _path_keys(improvable, hash_by_cell[commodities.cell[improvable]])
+        keys = _path_keys(improvable, hash_by_cell[cell[improvable]])
         is_new = ~np.isin(keys, self._known_keys)
         entering, keys = improvable[is_new], keys[is_new]
         if not len(entering):
@@ -141,39 +150,23 @@ class PathGeneration:
             best = np.argpartition(-gain[entering], self._max_new_paths)[: self._max_new_paths]
             entering, keys = entering[best], keys[best]
         self._known_keys = np.concatenate([self._known_keys, keys])
-        master.add(entering, trees.paths(commodities.cell[entering]))
+        self.master.add(entering, trees.paths(cell[entering]))
         return True
 
     def _add_clos_paths(self, improvable: IntArray) -> bool:
         """On a Clos network, add all minimum-hop paths of commodities; return whether any is new.
 
-        Detours are thus tried last.
+        A Clos network consists of tiers of switches, and its minimum-hop paths are listed in
+        advance. Adding them first leaves detours for last.
         """
-        master = self.master
-        commodities = self._commodities
-        clos = commodities.clos
+        clos = self._commodities.clos
         if clos is None:
             return False
 
-        has_added_paths = len(master.commodity) > 0
-        if not has_added_paths:
-            # The lengths are still a guess, so `improvable` means little. Take instead the
-            # commodities whose first path has an arc with a utilisation above the bound. With the
-            # length 1 on these arcs and 0 elsewhere, the length of a path counts them.
-            is_overloaded = master.first_load > self.bound * (1 + CLOSED_GAP) * clos.network.rate
-            overloaded_arc_count = commodities.first_paths.lengths(is_overloaded.astype(float))
-            improvable = np.flatnonzero(overloaded_arc_count)
-
-        # `clos` lists its paths by pair of switches. Find the pair of each commodity via its flows.
-        pair_of_commodity = np.zeros(len(commodities.amount), np.int64)
-        pair_of_commodity[commodities.of_flow] = clos.pair
-        pair = pair_of_commodity[improvable]
-
-        # A pair's paths are consecutive, from its `start` on. `spans` enumerates these ranges, and
-        # gives for each path the position of its commodity in `improvable`.
-        paths_per_pair = np.diff(clos.start)
-        position, path = spans(clos.start[pair], paths_per_pair[pair])
-        commodity = improvable[position]
+        # Until some path has been added, the duals are a guess, so `improvable` means little.
+        has_added_paths = len(self.master.commodity) > 0
+        chosen = improvable if has_added_paths else self._on_overloaded_arcs(clos.network.rate)
+        commodity, path = _minimum_hop_paths(clos, self._commodities, chosen)
 
         keys = _path_keys(commodity, clos.paths(path).lengths(self._arc_hash))
         new = np.flatnonzero(~np.isin(keys, self._known_keys))[:MAX_CLOS_BATCH]
@@ -181,8 +174,31 @@ class PathGeneration:
             return False
 
         self._known_keys = np.concatenate([self._known_keys, keys[new]])
-        master.add(commodity[new], clos.paths(path[new]))
+        self.master.add(commodity[new], clos.paths(path[new]))
         return True
+
+    def _on_overloaded_arcs(self, rate: FloatArray) -> IntArray:
+        """Return the commodities whose first path has an arc with a utilisation above the bound."""
+        is_overloaded = self.master.first_load > self.bound * (1 + CLOSED_GAP) * rate
+        # With the length 1 on these arcs and 0 elsewhere, the length of a path counts them.
+        overloaded_arc_count = self._commodities.first_paths.lengths(is_overloaded.astype(float))
+        return np.flatnonzero(overloaded_arc_count)
+
+
+def _minimum_hop_paths(
+    clos: Clos, commodities: Commodities, chosen: IntArray
+) -> tuple[IntArray, IntArray]:
+    """Return the commodity and the number in `clos` of each minimum-hop path of the `chosen`."""
+    # `clos` lists its paths by pair of switches. A commodity has the pair of any of its flows.
+    pair_of_commodity = np.zeros(len(commodities.amount), np.int64)
+    pair_of_commodity[commodities.of_flow] = clos.pair
+    pair = pair_of_commodity[chosen]
+
+    # A pair's paths are consecutive. For the starts [4, 9] and the counts [2, 1], `spans` gives the
+    # positions [0, 0, 1] and the paths [4, 5, 9].
+    paths_per_pair = np.diff(clos.start)
+    position, path = spans(clos.start[pair], paths_per_pair[pair])
+    return chosen[position], path
 
 
 def _path_keys(commodity: IntArray, path_hash: FloatArray) -> IntArray:
@@ -206,9 +222,9 @@ class PathMaster:
 
         self.first_load = sum_by(first_paths.arcs, commodities.amount[first_paths.owner], len(rate))
         """Load[arc] if every commodity stays on its first path."""
-        self._reference = float((self.first_load / rate).max())
+        self._utilisation_unit = float((self.first_load / rate).max())
         """The unit of utilisation in the LP, which keeps its coefficients near one."""
-        self.value = self._reference
+        self.value = self._utilisation_unit
         """The highest utilisation of an arc under the current shares."""
 
         self.paths = Paths(np.zeros(1, np.int64), np.zeros(0, np.int64))
@@ -223,11 +239,8 @@ class PathMaster:
         """The position of each commodity's row after those of the arcs; -1 if it has none."""
         self._commodity_row_count = 0
 
-        # The guess grows exponentially with utilisation, so that pricing avoids the busiest arcs.
-        # It is scaled to sum(length * rate) = 1, which is the dual constraint of the variable u.
-        self.length = np.exp(_SHARPNESS * (self._first_utilisation() - 1)) / rate
+        self.length = self._guessed_lengths()
         """Dual length[arc] per unit of traffic: a guess until the LP is solved."""
-        self.length /= self.length @ rate
         self.commodity_dual = np.zeros(len(commodities.amount))
         """Dual of each commodity's row: its saving over the first path, per unit of traffic."""
 
@@ -236,6 +249,16 @@ class PathMaster:
         self.stopped_by: StopReason | None = None
         self.backends: Mapping[str, str] = {}
         self._basis: Any = None
+
+    def _guessed_lengths(self) -> FloatArray:
+        """Return lengths that grow exponentially with utilisation, so that paths avoid busy arcs.
+
+        Like the duals of the LP, they are scaled to sum(length * rate) = 1.
+        """
+        rate = self.demand.network.rate
+        length: FloatArray = np.exp(_SHARPNESS * (self._first_utilisation() - 1)) / rate
+        length /= length @ rate
+        return length
 
     @property
     def is_vertex(self) -> bool:
@@ -288,9 +311,9 @@ class PathMaster:
         cost[0] = 1.0
         column_lower = np.zeros(column_count)
         if self.commodities.clos is not None:
-            # `lower_bound` may come from the links of hosts, which are not in the LP. A smaller u
-            # would then split more flows without making the plan faster.
-            column_lower[0] = lower_bound / self._reference
+            # The LP of a Clos network omits the links of the hosts, which may be the bottleneck. A
+            # u below the bound would then split more flows without making the plan faster.
+            column_lower[0] = lower_bound / self._utilisation_unit
 
         # With the constants on the right, the row of an arc reads
         #     change of utilisation by all x - u <= -utilisation by the first paths.
@@ -333,6 +356,8 @@ class PathMaster:
             }
         if suits_simplex:
             return {"method": "simplex", "basis": None, "options": _OPTIONS}
+
+        # A large LP without a basis reaches its vertex by crossover, which is on by default.
         return {"method": "ipm", "options": _OPTIONS}
 
     def sizes(self) -> tuple[FloatArray, FloatArray]:
@@ -342,7 +367,7 @@ class PathMaster:
 
     def _first_utilisation(self) -> FloatArray:
         """Return the utilisation of each arc by the first paths, in the unit of the LP."""
-        return self.first_load / self.demand.network.rate / self._reference
+        return self.first_load / self.demand.network.rate / self._utilisation_unit
 
     def _matrix(self, lower_bound: float) -> Any:
         """Return the constraint matrix, in compressed sparse column form."""
@@ -363,7 +388,7 @@ class PathMaster:
         for sign, paths in ((1.0, self.paths), (-1.0, self._replaced_paths)):
             rows.append(paths.arcs)
             columns.append(paths.owner + 1)
-            values.append(sign * amount[paths.owner] / rate[paths.arcs] / self._reference)
+            values.append(sign * amount[paths.owner] / rate[paths.arcs] / self._utilisation_unit)
 
         # Each x is in the row of its commodity.
         rows.append(arc_count + self._commodity_row[self.commodity])
@@ -372,19 +397,27 @@ class PathMaster:
 
         entries = np.concatenate(values), (np.concatenate(rows), np.concatenate(columns))
         matrix = csc_array(entries, shape=(row_count, path_count + 1))
-
-        # If rates differ widely, the rows of fast arcs have entries too small for the tolerances of
-        # a solver. An arc cannot be the bottleneck if it stays below the lower bound even when all
-        # paths through it have x = 1. The entries of x are removed from the rows of such arcs.
-        # `matrix.indices` is the row of each stored entry. The rows of commodities always stay.
-        max_utilisation = sum_by(matrix.indices, np.maximum(matrix.data, 0.0), row_count)
-        max_utilisation[:arc_count] += self._first_utilisation()
-        max_utilisation[arc_count:] = np.inf
-        is_redundant = max_utilisation[matrix.indices] * self._reference < lower_bound
-        is_redundant[: matrix.indptr[1]] = False  # The entries of u.
-        matrix.data[is_redundant] = 0.0
-        matrix.eliminate_zeros()
+        self._clear_slack_arcs(matrix, lower_bound)
         return matrix
+
+    def _clear_slack_arcs(self, matrix: Any, lower_bound: float) -> None:
+        """Remove the entries of x from the rows of arcs that cannot be the bottleneck.
+
+        Such an arc stays below `lower_bound` even if all paths through it have x = 1. If rates
+        differ widely, the entries of these fast arcs are too small for a solver's tolerances.
+        """
+        arc_count = len(self.demand.network.rate)
+        row_of_entry = matrix.indices
+        entries_of_u = slice(matrix.indptr[1])  # The first column.
+
+        max_utilisation = sum_by(row_of_entry, np.maximum(matrix.data, 0.0), matrix.shape[0])
+        max_utilisation[:arc_count] += self._first_utilisation()
+        max_utilisation[arc_count:] = np.inf  # The rows of commodities always stay.
+
+        is_removed = max_utilisation[row_of_entry] * self._utilisation_unit < lower_bound
+        is_removed[entries_of_u] = False
+        matrix.data[is_removed] = 0.0
+        matrix.eliminate_zeros()
 
     def _read_shares(self, share: FloatArray) -> None:
         """Take the solver's shares, made exactly feasible, unless they are worse than the old."""
@@ -417,9 +450,7 @@ class PathMaster:
         rate = self.demand.network.rate
         self.length = duals[: len(rate)] / rate
 
-        # With y the dual of a commodity's row, the reduced cost of one of its paths is
-        #     y - amount * (length of the first path - length of this path) / `_reference`.
-        # So y * `_reference` / amount is the saving in length that a path must exceed to enter.
+        # A commodity's row counts shares, so its dual is for the whole amount, in the LP's unit.
         with_row = np.flatnonzero(self._commodity_row >= 0)
-        row_dual = duals[len(rate) :][self._commodity_row[with_row]] * self._reference
+        row_dual = duals[len(rate) :][self._commodity_row[with_row]] * self._utilisation_unit
         self.commodity_dual[with_row] = row_dual / self.commodities.amount[with_row]

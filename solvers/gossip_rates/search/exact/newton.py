@@ -8,9 +8,6 @@ The same method finds the weights of a synchronous mixing matrix. `solve` has fo
    best plan and the best certificate are kept.
 3. If rounding leaves a gap between the two, a small graph is solved again from a random start.
 4. The tiny rates that an interior point leaves on unused edges are removed.
-
-If workers have clocks, each may initiate only so many exchanges ("calls") per unit of time. An
-edge's rate is then the sum of the calls of its two ends, and a plan stores those of the first end.
 """
 
 import math
@@ -18,7 +15,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.rounding import CONTINUOUS, agrees
 from planner.models.gossip_rates.evaluation.objectives import spectral_values, total_resistance
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
@@ -66,6 +63,7 @@ ACCURACY = 1e-8
 EXTRACTION_GAP = 1e-2
 """Duality gap above which the iterates of a quiet run or a large graph are not evaluated."""
 STALL_GAP = 1e-6
+"""Duality gap below which a run may be stopped for lack of progress."""
 PATIENCE = 4
 """Steps without a better bound after which the run stops, once below `STALL_GAP`."""
 
@@ -90,7 +88,8 @@ def refuses(instance: GossipRates) -> str | None:
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
 
-    # With clocks, each edge has two variables: the call rates of its ends.
+    # Clocks limit how often each worker may initiate an exchange (a "call"). Each edge then has two
+    # variables: the call rates of its ends.
     threshold = MAX_EDGES if view.clock is None else MAX_EDGES // 2
     if view.edges > threshold:
         return f"there are {view.edges:,} edges, more than {threshold:,}"
@@ -136,53 +135,57 @@ def solve(instance: GossipRates, run: Run) -> Answer:
 def without_negligible(view: NetworkView, plan: RatesPlan, run: Run | None = None) -> RatesPlan:
     """Remove the tiny rates that an interior point leaves on edges which the optimum avoids.
 
-    The plan stays as it is if that would change its objective. Given a `run`, the remaining weights
-    of a small mixing matrix are optimised again.
+    Ever lower thresholds are tried, until the removal leaves the objective unchanged. If none does,
+    the plan stays as it is.
     """
     for share in NEGLIGIBLE_SHARES:
         is_kept = (abs(plan.rate) >= share * plan.rate.max()) | (view.min_rate > 0)
         if not plan.rate[~is_kept].any():
             break
 
-        rate = plan.rate * is_kept
-        if view.clock is None:
-            rate = scale_to_boundary(view, rate)
-        if run is not None and view.objective in SYNCHRONOUS and view.edges <= MAX_RESTART_EDGES:
-            # At the optimum, the lowest and the highest eigenvalue both attain the spectral
-            # radius. Scaling cannot improve both, so the kept weights are optimised again.
-            # A maximum rate of zero forbids an edge.
-            support = replace(view, max_rate=view.max_rate * is_kept)
-            rate = optimise(support, weights_model(support), run, quiet=True).rate
-
+        rate = _rates_on_kept_edges(view, plan.rate, is_kept, run)
         before, after = objective_of(view, plan.rate), objective_of(view, rate)
         if before and after and agrees(after, before, CONTINUOUS / 2):
-            # Without clocks, `calls` is empty.
+            # `calls` has an entry per edge with clocks, and otherwise none.
             return RatesPlan(rate=rate, calls=plan.calls * is_kept[: len(plan.calls)])
     return plan
 
 
+def _rates_on_kept_edges(
+    view: NetworkView, rate: FloatArray, is_kept: BoolArray, run: Run | None
+) -> FloatArray:
+    """Return rates that are zero outside `is_kept`, and make up for that loss where possible."""
+    kept_rate: FloatArray = rate * is_kept
+    if view.clock is None:
+        kept_rate = scale_to_boundary(view, kept_rate)  # Use the budget that has become free.
+
+    # The best mixing matrix has its spectral radius at both ends of the spectrum. Scaling cannot
+    # improve both, so a small one is optimised again, with the other edges limited to zero.
+    if run is not None and view.objective in SYNCHRONOUS and view.edges <= MAX_RESTART_EDGES:
+        kept_view = replace(view, max_rate=view.max_rate * is_kept)
+        return optimise(kept_view, weights_model(kept_view), run, quiet=True).rate
+    return kept_rate
+
+
 def _incumbent_by_reweighting(instance: GossipRates, run: Run) -> "BestRates | None":
-    """Return an incumbent for a large graph, in case the interior-point method runs out of time.
-
-    How long reweighting runs depends on the number of edges:
-
-        edges               with a time limit                     without one
-        up to QUICK_EDGES   not at all                            not at all
-        up to SLOW_EDGES    a share of it, to REWEIGHTING_GAP     not at all
-        more ("slow")       all of it, to the run's own gap       to REWEIGHTING_GAP
-    """
+    """Return an incumbent for a large graph, in case the interior-point method runs out of time."""
     view = instance.view
     has_time_limit = run.remaining() is not None
     min_edges = QUICK_EDGES if has_time_limit else SLOW_EDGES
     if view.edges <= min_edges or unfolding.refuses(instance) is not None:
         return None
 
-    is_slow = view.edges > SLOW_EDGES
-    reweighting_run = run if is_slow else run.part(REWEIGHTING_SHARE)
-    # On a slow graph, the interior-point method may not finish within a time limit. A gap of zero
-    # lets reweighting go on until the run's own gap, its step limit or the deadline.
-    handover_gap = 0.0 if is_slow and has_time_limit else REWEIGHTING_GAP
-    answer = unfolding.solve(instance, reweighting_run, handover_gap)
+    if view.edges <= SLOW_EDGES:
+        # Reweighting gets only a share of the time, so its timeout does not end the run.
+        answer = unfolding.solve(instance, run.part(REWEIGHTING_SHARE), REWEIGHTING_GAP)
+        stopped_by = None
+    elif has_time_limit:
+        # The interior-point method may not finish, so reweighting aims for the run's own gap.
+        answer = unfolding.solve(instance, run)
+        stopped_by = answer.stopped_by
+    else:
+        answer = unfolding.solve(instance, run, REWEIGHTING_GAP)
+        stopped_by = answer.stopped_by
     assert isinstance(answer.plan, RatesPlan), "the instance is feasible"
 
     objective = objective_of(view, answer.plan.rate)
@@ -190,9 +193,6 @@ def _incumbent_by_reweighting(instance: GossipRates, run: Run) -> "BestRates | N
     if objective is None or not isinstance(proof, Proof):
         return None
     run.report("unfolding", answer=answer, objective=objective, bound=proof.value)
-
-    # If reweighting had only a share of the time, the rest is left for the interior-point method.
-    stopped_by = answer.stopped_by if is_slow else None
     return BestRates(answer.plan.rate, objective, proof, answer.plan.calls, stopped_by)
 
 
@@ -228,7 +228,7 @@ class BestRates:
     objective: float
     proof: Proof | None
     calls: FloatArray = field(default_factory=lambda: np.zeros(0))
-    """Calls of the first end of each edge, where workers have clocks."""
+    """The part of each edge's rate that its first end initiates; empty without clocks."""
     stopped_by: StopReason | None = None
 
     def submit(
@@ -283,7 +283,7 @@ def optimise(
     run
         Gives the target gap and the time limit, and receives progress reports.
     sets
-        The node sets of odd size whose constraints the model has, for rounds of matchings.
+        The node sets of the model's odd-set constraints; only rounds of matchings have them.
     quiet
         Whether to omit the progress reports.
     prove
@@ -309,10 +309,7 @@ def optimise(
         if is_late:
             best.stopped_by = deadline.ended_by
 
-        # The barrier parameter mu is the mean product of a slack and its multiplier, and there are
-        # `barrier_degree` such products. Their sum is taken relative to the program's objective,
-        # which is its last variable (see `programs`).
-        duality_gap = mu * barrier_degree / abs(float(z[-1]))
+        duality_gap = _relative_duality_gap(z, mu, barrier_degree)
         if skips_early_iterates and duality_gap > EXTRACTION_GAP and not is_late:
             return False
 
@@ -344,6 +341,15 @@ def optimise(
     return best
 
 
+def _relative_duality_gap(z: FloatArray, mu: float, barrier_degree: float) -> float:
+    """Return the duality gap at the iterate z, as a share of the program's objective.
+
+    The gap is the sum of `barrier_degree` products of a slack and its multiplier, with the mean mu.
+    """
+    objective = float(z[-1])  # The program minimises its last variable.
+    return mu * barrier_degree / abs(objective)
+
+
 def _report(run: Run, best: BestRates) -> None:
     answer = Answer(plan=RatesPlan(rate=best.rate, calls=best.calls), certificate=best.proof)
     objective = None if math.isnan(best.objective) else best.objective
@@ -354,7 +360,12 @@ def _report(run: Run, best: BestRates) -> None:
 def _saves_too_few_rounds(view: NetworkView, best: BestRates, run: Run) -> bool:
     """Return whether closing the gap of a large mixing matrix would save too few averaging rounds.
 
-    This ends only the default search, in which the user has asked for no gap or time limit.
+    1. The objective r < 1 is the factor by which a round shrinks the error.
+    2. The rounds that a given accuracy needs are thus proportional to 1 / -log r.
+    3. If r^(1 + e) <= bound, the plan needs at most 1 + e times the rounds of the optimum.
+
+    For example, r = 0.9 is within 1 % if the bound is at least 0.9^1.01, about 0.899. This test
+    ends only the default search, in which the user has asked for no gap or time limit.
     """
     is_default = run.budget.is_default_effort and run.budget.gap >= Budget().gap
     if not is_default or view.objective not in SYNCHRONOUS:
@@ -362,9 +373,6 @@ def _saves_too_few_rounds(view: NetworkView, best: BestRates, run: Run) -> bool:
     if view.edges <= QUICK_EDGES or best.proof is None or best.proof.value <= 0:
         return False
 
-    # The objective is the factor r < 1 by which a round shrinks the error, so the rounds needed are
-    # proportional to 1 / -log r. The plan thus needs at most log(bound) / log(r) times as many
-    # rounds as the optimum. That is at most 1 + e if r^(1 + e) <= bound.
     return math.pow(best.objective, 1 + NEGLIGIBLE_ROUNDS) <= best.proof.value
 
 
@@ -416,6 +424,8 @@ def rates_at(
     rate = rates(view, model, z)
     if view.clock is None:
         return scale_to_boundary(view, rate, sets), np.zeros(0)
-    # The variables are the call rates multiplied by the last variable, tau (see `programs`).
-    calls = first_end_calls(view, model.used, z / z[-1])
+
+    # The program's variables are the call rates times a common scale, which is its last variable.
+    scale = z[-1]
+    calls = first_end_calls(view, model.used, z / scale)
     return scale_with_calls(view, rate, calls)
