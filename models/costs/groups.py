@@ -4,10 +4,8 @@ The main functions are `tensor_seconds`, `context_seconds` and `expert_seconds`,
 pass of one micro-batch on one GPU. Each computes the time over the links inside an NVLink domain,
 and over the NICs if the group spans several domains. Both run at once, so the slower one counts.
 
-A group's `span` is the number of consecutive GPUs over which its members lie. `links.inside` is a
-GPU's bandwidth in its domain, and `links.outside` that of all NICs of a domain. `setting.fit` holds
-the calibration constants. `links.uplinks(pattern, group size, rank stride)` returns the seconds
-that the busiest switch uplinks need per byte that a GPU sends.
+A group's `span` is the number of consecutive GPUs over which its members lie. `setting.links`
+describes the network, and `setting.fit` holds the calibration constants.
 
 Degrees may be arrays, so a decision on them is written as `only_if(condition, value)`, which is
 `value` where the condition holds, and otherwise 0.
@@ -23,6 +21,11 @@ from planner.models.costs.parts import Links
 from planner.models.costs.setting import Setting
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.costs.widths import Experts, Widths
+
+_MIN_RATE = 1.0
+"""A lower limit on the bytes per second of a domain's NICs, which keeps the costs finite."""
+_CONSECUTIVE = 1
+"""The rank stride of a group of consecutive GPUs."""
 
 
 def exposed(seconds: Values, cover: Values, share: Values) -> Values:
@@ -53,7 +56,7 @@ def smallest_piece(span: int, domain: int, gpus: int) -> int:
 
 
 def link_share(links: Links, members: Values, span: Values) -> Values:
-    """Return the bandwidth of a group inside a domain, as a multiple of `links.inside`."""
+    """Return the bandwidth of a group inside a domain, relative to a GPU's full bandwidth."""
     # On a mesh, a GPU uses only its direct links to the other members.
     share: Values = 1.0
     if links.is_mesh and links.domain > 1:
@@ -61,7 +64,7 @@ def link_share(links: Links, members: Values, span: Values) -> Values:
     if links.package is None:
         return share
 
-    # A group on the dies of one package can use the link between them instead.
+    # A package holds several GPU dies. A group within one can use the link between them instead.
     is_in_package = links.package.dies % span == 0
     return np.maximum(share, only_if(is_in_package, links.package.bandwidth / links.inside))
 
@@ -77,23 +80,26 @@ def _inside_rate(setting: Setting, members: Values, span: Values) -> Values:
 def _outside_rate(setting: Setting, senders: Values, uplink_time: Values) -> Values:
     """Return the bytes per second of each of the `senders` that share the NICs of a domain.
 
-    The switch uplinks limit it too: they need `uplink_time` seconds per byte of one sender.
+    The slower of the NICs and the switch uplinks sets the rate. `uplink_time` is the seconds that
+    the busiest uplinks need per byte of one sender, at their nominal rate.
     """
     efficiency = setting.fit.network_efficiency
-    # At least 1 B/s keeps the costs finite.
-    nic_rate = np.maximum(setting.links.outside * efficiency, 1.0) / senders
+    domain_rate = np.maximum(setting.links.outside * efficiency, _MIN_RATE)
+    nic_rate = domain_rate / senders
 
-    # The ratio of the uplinks' time per byte to that of the NIC; the slower of the two counts.
-    uplink_slowdown = np.maximum(nic_rate * uplink_time / efficiency, 1.0)
-    return nic_rate / uplink_slowdown
+    # The uplinks carry efficiency / uplink_time bytes per second of each sender.
+    nic_over_uplink_rate = nic_rate * uplink_time / efficiency
+    return nic_rate / np.maximum(nic_over_uplink_rate, 1.0)
 
 
 def _all_to_all_uplink_time(links: Links, gpus: Values, places: Values) -> Values:
-    """Return the uplinks' seconds per byte that is sent between `places` of a group of `gpus`.
+    """Return the uplinks' seconds per byte that is sent away, in an all-to-all of `gpus` GPUs.
 
-    `links.uplinks` counts all bytes of the all-to-all, of which 1 / `places` stay where they are.
+    The data is divided among `places` destinations, of which one is the sender's own. With 4
+    places, 3 / 4 of the data is sent away, so a sent byte stands for 4 / 3 bytes of data.
     """
-    return links.uplinks("all_to_all", gpus, 1) * places / np.maximum(places - 1, 1)
+    time_per_data_byte = links.uplinks("all_to_all", gpus, _CONSECUTIVE)
+    return time_per_data_byte * places / np.maximum(places - 1, 1)
 
 
 def _ring_seconds(setting: Setting, size: Values, members: Values) -> Values:
@@ -103,8 +109,9 @@ def _ring_seconds(setting: Setting, size: Values, members: Values) -> Values:
     inside = ring_seconds(size, members, inside_rate, setting.fit.hop_time)
 
     # A group that fills only part of a domain shares that domain's NICs with a neighbour.
-    senders = 1 + only_if(members % links.domain != 0, 1)
-    outside_rate = _outside_rate(setting, senders, links.uplinks("ring", members, 1))
+    has_neighbour = members % links.domain != 0
+    senders = 1 + only_if(has_neighbour, 1)
+    outside_rate = _outside_rate(setting, senders, links.uplinks("ring", members, _CONSECUTIVE))
     outside = ring_seconds(size, members, outside_rate, links.latency)
 
     uses_nics = _leaves_domain(links, members)
@@ -122,7 +129,7 @@ def tensor_seconds(setting: Setting, hidden: int) -> Values:
 def exchanges_heads(setting: Setting, widths: Widths) -> bool:
     """Return whether context ranks use all-to-alls (DeepSpeed-Ulysses) instead of a ring.
 
-    Transformer Engine's ring has no attention sinks.
+    Megatron needs them for a model with attention sinks, which its ring does not support.
     """
     has_sinks = widths.attention is not None and widths.attention.has_sinks
     return has_sinks and setting.layout.framework == "megatron"
@@ -133,13 +140,14 @@ def context_bytes(setting: Setting, widths: Widths) -> Values:
     layout = setting.layout
     attention = widths.attention
     if attention is None:
-        return 0.0
+        return 0.0  # DeltaNet and Mamba layers hand on only a small state.
 
     # Elements per token that reach each other rank. A ring passes on all keys and values.
     width = attention.keys_and_values / setting.key_value_split(widths)
     if exchanges_heads(setting, widths):
-        # Each other rank gets its share of the heads, of the queries and the output too.
-        width = (width + (attention.queries + attention.output) / layout.tensor) / layout.context
+        # The all-to-alls also carry queries and outputs, but a rank gets only its share of heads.
+        query_and_output_width = (attention.queries + attention.output) / layout.tensor
+        width = (width + query_and_output_width) / layout.context
     return ACTIVATION_BYTES * setting.group_tokens * width * (layout.context - 1)
 
 
@@ -159,7 +167,6 @@ def context_seconds(setting: Setting, widths: Widths) -> Values:
     over_nics = size / _outside_rate(setting, links.domain, uplink_time) + steps * links.latency
     outside = only_if(_leaves_domain(links, span), over_nics)
 
-    # DeltaNet and Mamba hand on a small state, so only the steps count for them.
     return np.maximum(inside, outside) + steps * setting.fit.context_time
 
 
@@ -204,22 +211,14 @@ def _dispatch_seconds(setting: Setting, experts: Experts, hidden: int) -> Values
     """Return the seconds of the all-to-all that takes tokens to their experts, without start-up."""
     layout = setting.layout
     links = setting.links
-
-    # A group that leaves its domain spans at least two, and at most one per expert rank.
-    spanned = np.maximum(np.ceil(layout.expert_gpus / links.domain), 2)
-    other_domains = only_if(_leaves_domain(links, layout.expert_gpus), spanned - 1)
-    domains = np.minimum(1 + other_domains, layout.expert)
+    domains = _expert_domains(setting)
     ranks_per_domain = np.ceil(layout.expert / domains)
 
     inside_bytes = expert_bytes(setting, experts, hidden, places=layout.expert)
     inside_rate = _inside_rate(setting, ranks_per_domain, layout.expert_gpus)
     inside = only_if(links.domain > 1, inside_bytes / inside_rate)
 
-    # Domain boundaries may split a group into unequal pieces. The smallest piece has the busiest
-    # NICs: it receives as if all pieces were that small. For example, a group of 12 GPUs that is
-    # split into 8 + 4 counts as 12 / 4 = 3 places.
-    piece = _smallest_pieces(links, layout.expert_gpus)
-    places = np.clip(layout.expert_gpus / piece, domains, layout.expert)
+    places = _places_over_nics(setting, domains)
     outside_bytes = expert_bytes(setting, experts, hidden, places)
     uplink_time = _all_to_all_uplink_time(links, layout.expert_gpus, places)
     nic_rate = _outside_rate(setting, links.domain, uplink_time)
@@ -231,6 +230,32 @@ def _dispatch_seconds(setting: Setting, experts: Experts, hidden: int) -> Values
         messages = messages * ranks_per_domain
     outside = outside_bytes / outside_rate + messages * links.latency
     return np.maximum(inside, outside)
+
+
+def _expert_domains(setting: Setting) -> Values:
+    """Return the number of NVLink domains over which the ranks of an expert group lie.
+
+    The group has `layout.expert` ranks, and spans `layout.expert_gpus` consecutive GPUs.
+    """
+    layout = setting.layout
+    links = setting.links
+
+    # Even a small group lies in two domains if it straddles a boundary.
+    domains_if_leaving = np.maximum(np.ceil(layout.expert_gpus / links.domain), 2)
+    other_domains = only_if(_leaves_domain(links, layout.expert_gpus), domains_if_leaving - 1)
+    return np.minimum(1 + other_domains, layout.expert)
+
+
+def _places_over_nics(setting: Setting, domains: Values) -> Values:
+    """Return the number of equal domains that would load the NICs as the real `domains` do.
+
+    Domain boundaries may split an expert group into unequal pieces. The smallest piece has the
+    busiest NICs: it receives as if all pieces were that small. For example, a group of 12 GPUs that
+    is split into 8 + 4 counts as 12 / 4 = 3 places.
+    """
+    layout = setting.layout
+    smallest_gpus = _smallest_pieces(setting.links, layout.expert_gpus)
+    return np.clip(layout.expert_gpus / smallest_gpus, domains, layout.expert)
 
 
 def _smallest_pieces(links: Links, spans: Values) -> Values:

@@ -6,12 +6,10 @@ gradient and no optimizer state. "Dense" parameters are all but those of routed 
 
 Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao et al. 2023, arXiv
 2304.11277). ZeRO stage 1 divides the optimizer state among a group of `shards` GPUs, stage 2 also
-the gradients, and stage 3 also the weights. Hybrid sharding has several such groups, each with the
-whole state. The GPUs that hold the same shard in different groups are its "copies", and the
-collectives among them are called "outer".
+the gradients, and stage 3 also the weights.
 
-An adapter is a LoRA adapter. Values may be arrays, with one entry per layout;
-`only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
+Values may be arrays, with one entry per layout. `only_if(condition, value)` is `value` where the
+condition holds, and otherwise 0.
 """
 
 from types import SimpleNamespace
@@ -38,8 +36,10 @@ NF4_BYTES = 0.516
 """Bytes of a 4-bit weight with its quantised scales (Dettmers et al. 2023, arXiv 2305.14314)."""
 FROZEN_BYTES = {"bf16": COMPUTED_BYTES, "nf4": NF4_BYTES, "int8": 1.0}
 """Bytes of a frozen weight, by its precision."""
+FULL_OPTIMIZER_BYTES = 12
+"""Bytes of a 32-bit optimizer state: a master weight and two moments."""
 ADAMW_BYTES = 16.0
-"""Bytes of weight, gradient and optimizer state for which `update_bytes` was fitted."""
+"""Bytes per parameter of weight, gradient and optimizer state in standard training with AdamW."""
 HOST_LINK_BANDWIDTH = 5e9
 """Bytes per second of DeepSpeed's copies between a GPU and its host; runs imply 4 to 6 GB/s."""
 HOST_UPDATE_RATE = 1e9
@@ -109,12 +109,16 @@ class Weights(NamedTuple):
 
 
 def _outer_shards(layout: Layout) -> Values:
-    """Return among how many of its copies the optimizer state of a shard is divided."""
+    """Return among how many shard groups the optimizer state of a shard is divided further.
+
+    Hybrid sharding has several shard groups, and the GPUs with the same shard are its *copies*.
+    Whatever happens among the copies is called *outer*.
+    """
     return layout.replicas // layout.shards if layout.has_outer_sharding else 1
 
 
 def _optimizer_bytes(layout: Layout, unit: Unit) -> float:
-    """Return the optimizer state per parameter; embedding and output layer may keep AdamW's."""
+    """Return the bytes of optimizer state per parameter of a unit."""
     recipe = layout.recipe
     size = recipe.optimizer_bytes
     if unit == "layer" or recipe.optimizer == "adamw":
@@ -122,7 +126,7 @@ def _optimizer_bytes(layout: Layout, unit: Unit) -> float:
     if size != recipe.implied_bytes["optimizer_bytes"]:
         return size  # A size that the user gave applies to all parameters.
 
-    # Muon has one moment, but leaves these matrices to AdamW, which has two.
+    # Muon has one moment, but leaves the embedding and the output layer to AdamW, which has two.
     if recipe.optimizer == "muon":
         return size + recipe.moment_bytes
 
@@ -133,58 +137,95 @@ def _optimizer_bytes(layout: Layout, unit: Unit) -> float:
     return size
 
 
+class _ParameterBytes(NamedTuple):
+    """The bytes of one trained parameter, before sharding."""
+
+    weight: float
+    gradient: float
+    optimizer: float
+
+
 def bytes_per_parameter(layout: Layout, shards: Values, unit: Unit = "layer") -> Memory:
     """Return the bytes that one GPU holds per trained parameter, in a group of `shards` GPUs."""
-    recipe = layout.recipe
-    stage = layout.zero_stage
-    if stage == 0:
+    if layout.zero_stage == 0:
         shards = 1
 
-    # The bytes before sharding.
+    size = _unsharded_bytes(layout, unit)
+    if layout.recipe.offload == "optimizer":
+        size = _left_after_offload(layout, size)
+
+    if layout.uses_fsdp:
+        return _sharded_by_fsdp(layout, size, shards, unit)
+    return _sharded_without_fsdp(layout, size, shards)
+
+
+def _unsharded_bytes(layout: Layout, unit: Unit) -> _ParameterBytes:
+    """Return the bytes of a trained parameter of a unit, in the precision that it has there."""
+    recipe = layout.recipe
     weight, gradient, _ = layout.byte_widths
     optimizer = _optimizer_bytes(layout, unit)
-    if unit != "layer" and recipe.adapter and layout.uses_autocast:
-        # Under autocast, trained weights have 32 bits and are cast to 16 for each product. However,
-        # peft widens only the adapters. A trained embedding or output layer stays in 16 bits, and
-        # so do its moments, unless the optimizer quantises them anyway.
-        weight = gradient = COMPUTED_BYTES
-        if recipe.optimizer != "adamw_8bit":
-            optimizer /= 2
 
-    # Offloading moves the optimizer state to the host, and the gradients too if they are sharded.
-    if recipe.offload == "optimizer":
-        optimizer = 0.0
-        if stage >= 2:
-            gradient = 0.0
+    # For autocast, peft widens the LoRA adapters to 32 bits, but not the embedding or output layer.
+    stays_in_16_bits = unit != "layer" and recipe.adapter and layout.uses_autocast
+    if not stays_in_16_bits:
+        return _ParameterBytes(weight, gradient, optimizer)
 
-    if not layout.uses_fsdp:
-        # Megatron's 32-bit optimizer (12 bytes) works on a 32-bit copy of narrower gradients.
-        if layout.framework == "megatron" and gradient < 4 and optimizer >= 12:
-            optimizer += MASTER_BYTES
-        gradient_shard = gradient / shards if stage == 2 else gradient
-        return Memory(weights=weight, gradients=gradient_shard, optimizer=optimizer / shards)
+    moments_follow_weights = recipe.optimizer != "adamw_8bit"
+    if moments_follow_weights:
+        optimizer /= 2
+    return _ParameterBytes(COMPUTED_BYTES, COMPUTED_BYTES, optimizer)
 
-    # FSDP shards all three. In some layouts, such as PyTorch's pipelines, it `accumulates`: it sums
-    # unsharded gradients over the micro-batches, and reduces them only after the last one.
+
+def _left_after_offload(layout: Layout, size: _ParameterBytes) -> _ParameterBytes:
+    """Return what stays on the GPU if the host takes the optimizer state and sharded gradients."""
+    shards_gradients = layout.zero_stage >= 2
+    return _ParameterBytes(size.weight, 0.0 if shards_gradients else size.gradient, 0.0)
+
+
+def _sharded_without_fsdp(layout: Layout, size: _ParameterBytes, shards: Values) -> Memory:
+    """Return a GPU's bytes per parameter if it holds all weights, as in ZeRO stages 0 to 2."""
+    weight, gradient, optimizer = size
+
+    # Megatron's 32-bit optimizer works on a 32-bit copy of narrower gradients.
+    is_32_bit_megatron = layout.framework == "megatron" and optimizer >= FULL_OPTIMIZER_BYTES
+    if is_32_bit_megatron and gradient < MASTER_BYTES:
+        optimizer += MASTER_BYTES
+
+    gradient_shard = gradient / shards if layout.zero_stage == 2 else gradient
+    return Memory(weights=weight, gradients=gradient_shard, optimizer=optimizer / shards)
+
+
+def _sharded_by_fsdp(layout: Layout, size: _ParameterBytes, shards: Values, unit: Unit) -> Memory:
+    """Return a GPU's bytes per parameter if weights, gradients and optimizer are all sharded."""
+    # Some layouts, such as PyTorch's pipelines, sum whole gradients over the micro-batches, and
+    # reduce them only after the last one.
     accumulates = accumulates_whole(layout)
-    unreduced = gradient if accumulates else 0.0
+    whole_gradient = size.gradient if accumulates else 0.0
     if layout.follows_torchtitan:
-        # The exported recipe of TorchTitan 0.4 uses FSDP2, which keeps the weight shards in 32 bits
-        # and casts them as it gathers them. The optimizer then needs no 32-bit copy of its own.
-        if weight == COMPUTED_BYTES and gradient == MASTER_BYTES:
-            weight = MASTER_BYTES
-            optimizer -= MASTER_BYTES
-        # A gradient has no shard until it is reduced, so the unsharded one replaces the shard.
-        gradient -= unreduced
+        size = _sharded_in_torchtitan(size, whole_gradient)
 
     # Beside its shard, a GPU holds the gathered 16-bit weights if they are not freed after a pass.
     is_gathered = accumulates or stays_gathered(layout, unit)
     return Memory(
-        weights=weight / shards,
-        gradients=gradient / shards + unreduced,
-        optimizer=optimizer / _outer_shards(layout) / shards,
+        weights=size.weight / shards,
+        gradients=size.gradient / shards + whole_gradient,
+        optimizer=size.optimizer / _outer_shards(layout) / shards,
         buffers=COMPUTED_BYTES if is_gathered else 0.0,
     )
+
+
+def _sharded_in_torchtitan(size: _ParameterBytes, whole_gradient: float) -> _ParameterBytes:
+    """Return the bytes per parameter that TorchTitan 0.4, which uses FSDP2, keeps in shards."""
+    weight, gradient, optimizer = size
+
+    # In mixed precision, the weight shards have 32 bits and are cast as they are gathered. The
+    # optimizer then needs no 32-bit copy of its own.
+    if weight == COMPUTED_BYTES and gradient == MASTER_BYTES:
+        weight = MASTER_BYTES
+        optimizer -= MASTER_BYTES
+
+    # A gradient that is held whole has no shard until it is reduced.
+    return _ParameterBytes(weight, gradient - whole_gradient, optimizer)
 
 
 def _memory(layout: Layout, weights: Weights, shards: Values, unit: Unit) -> Memory:
@@ -216,22 +257,33 @@ def host_bytes(layout: Layout, trained: Values, dense: int = 0, routed: int = 0)
     return size / layout.optimizer_shards
 
 
-def _update_seconds(setting: Setting, updated: Values) -> Values:
-    """Return the seconds per step to update so many parameters, with any transfers to the host."""
+def _update_seconds(setting: Setting, parameters: Values) -> Values:
+    """Return the seconds per step in which one GPU's `parameters` are updated."""
+    layout = setting.layout
+    if layout.recipe.offload != "none":
+        return _offloaded_update_seconds(setting, parameters)
+
+    # `update_bytes` is the memory traffic per parameter, as fitted to AdamW. Only the model for
+    # fine-tuning scales it to the actual size of the state.
+    uses_fine_tuning_model = layout.has_moving_peak
+    scale = sum(layout.byte_widths) / ADAMW_BYTES if uses_fine_tuning_model else 1
+    return parameters * scale * setting.fit.update_bytes / setting.device.memory_bandwidth
+
+
+def _offloaded_update_seconds(setting: Setting, parameters: Values) -> Values:
+    """Return the seconds per step of an update by the host's CPUs, including the transfers."""
     layout = setting.layout
     recipe = layout.recipe
-    if recipe.offload == "none":
-        # `update_bytes` was fitted to AdamW. In fine-tuning without a pipeline, outside Megatron-LM
-        # and TorchTitan (`has_moving_peak`), it is scaled to the actual bytes of state.
-        scale = sum(layout.byte_widths) / ADAMW_BYTES if layout.has_moving_peak else 1
-        return updated * scale * setting.fit.update_bytes / setting.device.memory_bandwidth
 
-    # Sharded gradients are accumulated on the GPU: each further micro-batch fetches their sum.
+    # Sharded gradients are stored on the host, but summed on the GPU. So each micro-batch after the
+    # first fetches their sum, and sends it back.
     round_trips = only_if(layout.zero_stage > 1, layout.micro_batches - 1)
+    summing_bytes = 2 * round_trips * recipe.gradient_bytes
     # Finally, a 32-bit gradient goes to the host and the new weight comes back.
-    moved_bytes = 2 * round_trips * recipe.gradient_bytes + MASTER_BYTES + recipe.parameter_bytes
+    moved_bytes = summing_bytes + MASTER_BYTES + recipe.parameter_bytes
+
     gpus_per_host = np.minimum(layout.replicas, min(setting.links.domain, HOST_GPUS))
-    return updated * (moved_bytes / HOST_LINK_BANDWIDTH + gpus_per_host / HOST_UPDATE_RATE)
+    return parameters * (moved_bytes / HOST_LINK_BANDWIDTH + gpus_per_host / HOST_UPDATE_RATE)
 
 
 def _seconds_per_byte(setting: Setting, ring: Ring) -> Values:
@@ -252,17 +304,27 @@ def gradient_buckets(
 ) -> Values:
     """Return the number of parameters whose unsharded gradients Megatron-FSDP holds at once.
 
-    Beside its reduction queue, one layer has just been sent, and the next unit is being filled.
-    `stage` is the ZeRO stage. `layer` and `table` are the trained parameters of one layer and of
-    the embedding.
+    These are the gradients in its reduction queue, those of the layer that has just been sent, and
+    those that the backward pass is writing.
+
+    Parameters
+    ----------
+    stage
+        The ZeRO stage.
+    replicas
+        The number of data-parallel replicas.
+    layer, table
+        The trained parameters of one layer, and of the embedding table.
+    is_tied
+        Whether the output layer uses the same table.
     """
     bucket = MEGATRON_BUCKET * np.maximum(1, replicas / MEGATRON_BUCKET_RING)
     queue_capacity = 2 * layer if stage == 3 else bucket
     queued = np.minimum(LONGEST_QUEUE, queue_capacity)
 
-    # A tied table is being filled throughout the backward pass.
-    being_filled = layer + table if is_tied else np.maximum(layer, table)
-    return queued + layer + being_filled
+    # The gradient of a tied table is incomplete throughout the backward pass.
+    being_written = layer + table if is_tied else np.maximum(layer, table)
+    return queued + layer + being_written
 
 
 def _transfers(
@@ -282,8 +344,8 @@ def _transfers(
         outer_gather = outer_latency + outer_per_byte * gathered_bytes
         outer_reduction = outer_latency + outer_per_byte * reduced_bytes
     else:
-        # With overlap, each bucket pays the latency. Without, the whole stage pays it once, in
-        # `ModelCosts.sync_latency`.
+        # With overlap, each bucket pays the latency. Without, it is paid once per pipeline stage,
+        # and so is no cost of a unit.
         buckets = bucket_count(setting.fit, layout.framework, reduced_bytes, shards)
         latency = only_if(layout.recipe.overlap_gradients, ring.latency * buckets)
         outer_gather = outer_reduction = 0.0
@@ -343,11 +405,11 @@ def state_of(
     if routed is None:
         return state
 
-    # Routed experts are sharded among the GPUs that compute with the same experts. The dense shard
-    # groups of all tensor ranks have shards * tensor GPUs together, and every `expert_gpus` of them
-    # compute with one complete set of experts.
+    # A routed expert is sharded among the GPUs that compute with it. The shard groups of all tensor
+    # ranks have one such GPU in every `expert_gpus`, the GPUs that hold one set of all experts.
     expert_weights = routed_weights(layout, routed)
-    expert_shards = layout.shards * layout.tensor / layout.expert_gpus
+    gpus_of_shard_groups = layout.shards * layout.tensor
+    expert_shards = gpus_of_shard_groups / layout.expert_gpus
     experts = _sharded_state(
         setting, unit, expert_weights, expert_shards, links.expert_shard, links.expert_copies
     )

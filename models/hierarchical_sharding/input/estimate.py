@@ -18,7 +18,7 @@ from typing import Any
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.costs.activations import backward_bytes, kept_bytes, logit_bytes, whole_layer
 from planner.models.costs.compute import Device, Seconds
-from planner.models.costs.layout import Layout, Recompute
+from planner.models.costs.layout import Layout, Recompute, Values
 from planner.models.costs.memory import model_activation_bytes, unfused_activation_bytes
 from planner.models.costs.parts import Links
 from planner.models.costs.pricing import layer_kinds, model_costs
@@ -47,34 +47,26 @@ _NO_LINKS = Links(inside=1.0, is_mesh=False, domain=1)
 
 
 def estimated_step(
-    model: Transformer, pool: Pool, job: Job, sequence: int, sequences: int
+    model: Transformer, pool: Pool, job: Job, sequence_length: int, sequence_count: int
 ) -> tuple[dict[str, Any], list[str]]:
     """Return fields of `training`, and notes on what they approximate.
 
-    Parameters
-    ----------
-    sequence
-        Tokens of a sequence.
-    sequences
-        Sequences of one GPU per optimizer step.
+    In each optimizer step, a GPU processes `sequence_count` sequences of `sequence_length` tokens.
     """
     layout = _single_gpu_layout(job)
     calibration = completed(pool.calibration, pool.gpu, layout.framework)
     device = Device(gpu_value(pool, "peak"), gpu_value(pool, "memory_bandwidth"), calibration)
 
-    one_sequence = _pass_times(model, layout, sequence, device)
-    activations = _activation_bytes(model, layout, sequence, device)
+    one_sequence = _pass_times(model, layout, sequence_length, device)
+    activations = _activation_bytes(model, layout, sequence_length, device)
 
     # Each mode keeps a fraction of the activations, and repeats a fraction of the forward pass.
-    modes: tuple[Recompute, ...] = ("none", "selective", "full")
     recomputation = []
-    for mode in modes:
-        if mode == "selective" and job.flash_attention:
-            continue  # FlashAttention stores no attention scores to recompute.
+    for mode in _recompute_modes(job):
         recomputing = replace(layout, recompute=mode)
-        kept_share = _activation_bytes(model, recomputing, sequence, device) / activations
-        added_time = _pass_times(model, recomputing, sequence, device).total - one_sequence.total
-        repeated_share = float(added_time / one_sequence.forward)
+        kept_share = _activation_bytes(model, recomputing, sequence_length, device) / activations
+        total_time = _pass_times(model, recomputing, sequence_length, device).total
+        repeated_share = float((total_time - one_sequence.total) / one_sequence.forward)
         recomputation.append({"name": mode, "activations": kept_share, "forward": repeated_share})
 
     caveats = []
@@ -82,27 +74,22 @@ def estimated_step(
     optimizer_time = 0.0
     if job.step_time is not None:
         # The two passes are scaled so that they alone add up to the measured step time.
-        scale = job.step_time / (sequences * one_sequence.total)
+        time_scale = job.step_time / (sequence_count * one_sequence.total)
     else:
-        scale = 1 / pool.speed
-
-        # The optimizer's time depends on the bytes per parameter, gradient and optimizer state.
-        byte_widths = job.model_dump(include=set(job.implied_bytes))
-        setting = Setting.of(sequence, layout.with_recipe(**byte_widths), device, _NO_LINKS)
-        optimizer_time = scale * state_of(setting, model.parameters).update
+        time_scale = 1 / pool.speed
+        optimizer_time = time_scale * _optimizer_time(model, job, layout, sequence_length, device)
         if pool.calibration is None:
             caveats = validation_notes(pool.gpu)
 
-        for size in range(2, sequences + 1):
-            if sequences % size == 0:
-                batched = _pass_times(model, replace(layout, micro_batch=size), sequence, device)
-                speedups.append({"size": size, "factor": size * one_sequence.total / batched.total})
+        for size in _larger_micro_batches(sequence_count):
+            batched = _pass_times(model, replace(layout, micro_batch=size), sequence_length, device)
+            speedups.append({"size": size, "factor": size * one_sequence.total / batched.total})
 
     batch = {
-        "sequences": sequences,
+        "sequences": sequence_count,
         "activations": quantity(activations, SIZE),
-        "forward": quantity(scale * one_sequence.forward, DURATION),
-        "backward": quantity(scale * one_sequence.backward, DURATION),
+        "forward": quantity(time_scale * one_sequence.forward, DURATION),
+        "backward": quantity(time_scale * one_sequence.backward, DURATION),
         "optimizer": quantity(optimizer_time, DURATION),
         "recomputation": recomputation,
         "speedups": speedups,
@@ -110,15 +97,42 @@ def estimated_step(
         **_uncertainty(model, pool, layout, calibration),
     }
 
-    # The embedding is needed first and its gradient is ready last, so no compute hides its
-    # collectives. `coverable` is the share of all other parameters.
-    step = {"batch": batch, "coverable": 1 - model.vocabulary * model.hidden / model.parameters}
+    step = {"batch": batch, "coverable": _coverable_share(model)}
     if model.tied:
-        # `covering` is the share of compute that hides collectives. It excludes an output layer
-        # that uses the embedding's weights.
-        output = model_costs(model, sequence, layout, device, _NO_LINKS).output
+        # `covering` is the share of the compute time that can hide collectives. An output layer
+        # that uses the embedding's weights hides none.
+        output = model_costs(model, sequence_length, layout, device, _NO_LINKS).output
         step["covering"] = float(1 - (output.forward + output.backward) / one_sequence.total)
     return step, _model_notes(model)
+
+
+def _recompute_modes(job: Job) -> tuple[Recompute, ...]:
+    """Return the kinds of activation recomputation that make a difference to a job."""
+    if job.flash_attention:
+        return ("none", "full")  # FlashAttention stores no attention scores to recompute.
+    return ("none", "selective", "full")
+
+
+def _optimizer_time(
+    model: Transformer, job: Job, layout: Layout, sequence_length: int, device: Device
+) -> Values:
+    """Return the seconds in which one GPU updates all parameters, at the job's precision."""
+    byte_widths = job.model_dump(include=set(job.implied_bytes))  # Of weight, gradient and state.
+    setting = Setting.of(sequence_length, layout.with_recipe(**byte_widths), device, _NO_LINKS)
+    return state_of(setting, model.parameters).update
+
+
+def _larger_micro_batches(sequence_count: int) -> list[int]:
+    """Return the micro-batch sizes above 1 that divide a GPU's sequences."""
+    return [size for size in range(2, sequence_count + 1) if sequence_count % size == 0]
+
+
+def _coverable_share(model: Transformer) -> float:
+    """Return the share of the collectives that compute can hide: all but the embedding's.
+
+    The embedding is needed first, and its gradient is ready last.
+    """
+    return 1 - model.vocabulary * model.hidden / model.parameters
 
 
 def _single_gpu_layout(job: Job) -> Layout:
@@ -127,7 +141,7 @@ def _single_gpu_layout(job: Job) -> Layout:
     if job.framework not in LIBRARIES:
         return layout
 
-    # These switches price the framework's own loss and activations, as `planner train` does.
+    # These switches select the framework's own way to compute the loss and store activations.
     return layout.with_recipe(
         as_exported=True,
         native_loss=True,
@@ -142,8 +156,9 @@ def _uncertainty(
 ) -> dict[str, float | None]:
     """Return the fields of `training.batch` that give the likely range of the step time.
 
-    `expected_error` is the mean relative error, and `fsdp_error` replaces it for plans that shard
-    their gradients. The range reaches at least `slow_end` times the estimate.
+    - `expected_error` is the mean relative error.
+    - `fsdp_error` replaces it for plans that shard their gradients.
+    - The range reaches at least `slow_end` times the estimate.
     """
     fields: dict[str, float | None]
     if model.moe_layers:
@@ -163,44 +178,56 @@ def _uncertainty(
     return fields
 
 
-def _activation_bytes(model: Transformer, layout: Layout, sequence: int, device: Device) -> float:
+def _activation_bytes(
+    model: Transformer, layout: Layout, sequence_length: int, device: Device
+) -> float:
     """Return the peak bytes of the activations of one sequence."""
-    if layout.recipe.framework not in LIBRARIES:
-        size = model_activation_bytes(model, layout, sequence)
-        if layout.recipe.framework is None:
-            # Without a framework, the model is assumed to run PyTorch's unfused kernels.
-            size += unfused_activation_bytes(model, layout, sequence)
-        return float(size)
+    if layout.recipe.framework in LIBRARIES:
+        setting = Setting.of(sequence_length, layout, device, _NO_LINKS)
+        return _framework_activation_bytes(model, setting)
 
-    # For each kind of layer: the bytes that it saves for the backward pass, and the additional
-    # bytes that it needs while it is being processed.
-    setting = Setting.of(sequence, layout, device, _NO_LINKS)
+    size = model_activation_bytes(model, layout, sequence_length)
+    if layout.recipe.framework is None:
+        # Without a framework, the model is assumed to run PyTorch's unfused kernels.
+        size += unfused_activation_bytes(model, layout, sequence_length)
+    return float(size)
+
+
+def _framework_activation_bytes(model: Transformer, setting: Setting) -> float:
+    """Return what all layers save for the backward pass, plus the peak of short-lived tensors.
+
+    The short-lived tensors are the logits, and those of the layer that is being processed.
+    """
+    # Whether memory is modelled as the maximum over the phases of a step, or as a plain sum.
+    is_by_phase = setting.layout.has_moving_peak
+
+    # Both lists have an entry for each kind of layer.
     widths = widths_of(model)
     saved = []
     in_progress = []
     for kind in widths.kinds:
         all_activations = whole_layer(setting, kind)
         saved_bytes = kept_bytes(setting, kind, all_activations)
-        if layout.has_moving_peak:
-            peak = backward_bytes(setting, kind, all_activations)
+        if is_by_phase:
+            layer_peak = backward_bytes(setting, kind, all_activations)
         else:
-            peak = sum(all_activations)
+            layer_peak = sum(all_activations)
         saved.append(saved_bytes)
-        in_progress.append(peak - saved_bytes)
+        in_progress.append(layer_peak - saved_bytes)
 
-    # A layout has a moving peak if its memory is modelled as the maximum over the phases of a step,
-    # and not as the sum of all terms. The logits and the layer in progress then count in different
-    # phases. Otherwise they count together, as in `model_costs`.
+    # The logits and the layer in progress belong to different phases.
     logits = logit_bytes(setting, model.vocabulary)
-    transient = max(*in_progress, logits) if layout.has_moving_peak else max(in_progress) + logits
-    return float(sum(saved[kind] for kind in widths.layers) + transient)
+    short_lived = max(*in_progress, logits) if is_by_phase else max(in_progress) + logits
+    return float(sum(saved[kind] for kind in widths.layers) + short_lived)
 
 
-def _pass_times(model: Transformer, layout: Layout, sequence: int, device: Device) -> Seconds:
+def _pass_times(
+    model: Transformer, layout: Layout, sequence_length: int, device: Device
+) -> Seconds:
     """Return the forward and backward time of a 16-bit micro-batch on one GPU."""
     # Multi-token prediction layers are left out; `_model_notes` tells the user.
     model = model.model_copy(update={"prediction_layers": None})
-    costs = model_costs(model, sequence, layout, device, _NO_LINKS)
+    costs = model_costs(model, sequence_length, layout, device, _NO_LINKS)
     modules = [costs.output, *(costs.layers[kind] for kind in layer_kinds(model))]
     return Seconds(
         forward=math.fsum(module.forward for module in modules),
