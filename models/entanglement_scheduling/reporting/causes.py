@@ -13,6 +13,7 @@ it has no candidate, the cause states the rate and fidelity that it could get in
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import ArrayLike
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Reason
@@ -41,6 +42,9 @@ REASONS = {
     ),
 }
 NAMED_RIVALS = 8
+"""The rivals that are named in a long list; the others are counted."""
+TOKEN_NEED = 1e-9
+"""A mean number of qubits that marks a pool as needed, without adding to its utilisation."""
 CUT_SHORT = "the search ended before it tried detours and distillation; allow it more time"
 
 
@@ -84,12 +88,15 @@ def in_mode_of(view: View, plan: EntanglementPlan | ReservationPlan) -> View:
 def _needs(view: View, demand: int) -> list[FloatArray]:
     """Return the mean qubits (pools,) of each candidate of a demand."""
     if view.instance.mode == "reservations":
-        # A reservation holds communication qubits only, so each node's storage pool gets a zero:
-        # `kron` turns the memories [2, 4] of two nodes into [2, 0, 4, 0].
-        return [np.kron(each.held, [1, 0]).astype(float) for each in candidates_of(view, demand)]
+        return [_in_communication_pools(each.held) for each in candidates_of(view, demand)]
 
     period = view.demands[demand].period
     return [each.shape.busy(len(view.pools)) / period for each in view.candidates_of(demand)]
+
+
+def _in_communication_pools(qubits_by_node: ArrayLike) -> FloatArray:
+    """Return qubits by pool, with none in storage: [2, 4] on two nodes gives [2, 0, 4, 0]."""
+    return np.kron(np.asarray(qubits_by_node), [1, 0]).astype(float)
 
 
 def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Contention:
@@ -97,36 +104,71 @@ def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Content
 
     `use` is the plan's `mean_use`, and `needs` has the mean qubits of each candidate by pool.
     """
-    used = use.sum(axis=0)
-    size = np.maximum(view.capacity, 1)
+    busy_qubits = use.sum(axis=0)
+    pool_size = np.maximum(view.capacity, 1)
 
-    # For each candidate, the utilisation of each pool if it were added. Pools count only if both
-    # the candidate and the plan use them. The candidate with the lowest maximum fits best.
-    loads = (np.where(need * used > 0, (used + need) / size, 0) for need in needs)
-    load = min(loads, key=np.max)
-    pool = int(load.argmax())
+    def utilisation_with(need: FloatArray) -> FloatArray:
+        """Return each pool's utilisation with a candidate added, or 0 unless both use the pool."""
+        is_shared = need * busy_qubits > 0
+        return np.where(is_shared, (busy_qubits + need) / pool_size, 0)
+
+    with_best_candidate = min(map(utilisation_with, needs), key=np.max)
+    pool = int(with_best_candidate.argmax())
+    peak = with_best_candidate[pool]
 
     rivals = []
-    if load[pool]:
+    if peak:
         heaviest_first = np.argsort(-use[:, pool], kind="stable").tolist()
         rivals = [demand for demand in heaviest_first if use[demand, pool]]
-    return Contention(pool, used[pool] / size[pool], rivals, has_capacity=load[pool] <= 1)
+    return Contention(pool, busy_qubits[pool] / pool_size[pool], rivals, has_capacity=peak <= 1)
 
 
-def _limit(view: View, path: tuple[int, ...], reachable: list[Attainable], demand: int) -> str:
-    """Return a clause on an unfinished search, or on the slowest link if the rate is the limit.
+def cause_of(view: View, use: FloatArray, demand: int) -> str:
+    """Return why a plan with this `mean_use` rejects a demand, without a full stop."""
+    source, target, _ = view.demands[demand].ends_and_fidelity
+    paths = shortest_paths(view.network, source, target, 1)
+    if not paths:
+        return "no links join its nodes"
 
-    `path` is the demand's shortest route, and `reachable` the rates and fidelities that it can get
-    alone.
-    """
-    # With `view.is_fitted`, the time for which a link tries to generate a pair depends on the
-    # period, so a solve searches for periods and protocols together. It first tries only swaps on
-    # the shortest routes. If these reject a demand, it adds detours and distillation, and records
-    # that in `widened`. So if the search has chosen the periods (the user has not written them), a
-    # rejection without `widened` shows that it was stopped before its second stage.
-    instance = view.instance
-    is_final = instance.protocols.widened or instance._is_written("limits.periods")
-    if view.is_fitted and instance.limits.periods and not is_final:
+    needs = _needs(view, demand)
+    if not needs:
+        return _cause_without_candidates(view, use, demand, paths[0])
+    return _contention_words(view, use, _contention(view, use, needs))
+
+
+def _cause_without_candidates(
+    view: View, use: FloatArray, demand: int, path: tuple[int, ...]
+) -> str:
+    """Return the cause for a demand that has no candidate; `path` is its shortest route."""
+    spec = view.demands[demand]
+    network = view.network
+    source, _, fidelity = spec.ends_and_fidelity
+    nodes = np.array(nodes_on(network, list(path), source))
+
+    # The rates and fidelities that the demand could get in an empty network.
+    reachable = attainable(view, spec)
+
+    qubits = network.communication + network.storage
+    cannot_swap = [node for node in nodes[1:-1] if qubits[node] < 2]
+    if cannot_swap and not reachable:
+        return f"a swap needs two qubits, and {network.names[cannot_swap[0]]} has one"
+
+    as_requested = Attainable(spec.requested_rate, fidelity, override="")
+    if reachable != [as_requested]:
+        return in_words(view, spec, reachable) + _limit_clause(view, path, reachable, demand)
+
+    # The demand could be served alone, but only in a period that does not suit the others. Its
+    # rivals are those that hold communication qubits on its route.
+    is_on_route = np.isin(range(len(view.pools)), 2 * nodes)
+    need = np.where(is_on_route, TOKEN_NEED, 0)
+    return _contention_words(view, use, _contention(view, use, [need]))
+
+
+def _limit_clause(
+    view: View, path: tuple[int, ...], reachable: list[Attainable], demand: int
+) -> str:
+    """Return a clause on what keeps a demand from its targets, or an empty string."""
+    if _search_was_cut_short(view):
         return f"; {CUT_SHORT}"
 
     # If the requested rate is reachable at some fidelity, the speed of the links is not the limit.
@@ -134,48 +176,32 @@ def _limit(view: View, path: tuple[int, ...], reachable: list[Attainable], deman
         return ""
 
     best_rates = {link: max(each.rate for each in view.network.settings[link]) for link in path}
-    rate, link = min((rate, link) for link, rate in best_rates.items())
-    return f"; the link {link_name(view, link)} generates {float(f'{rate:.3g}'):g} Hz per qubit"
+    slowest_rate, slowest_link = min((rate, link) for link, rate in best_rates.items())
+    rounded_rate = float(f"{slowest_rate:.3g}")
+    return f"; the link {link_name(view, slowest_link)} generates {rounded_rate:g} Hz per qubit"
 
 
-def cause_of(view: View, use: FloatArray, demand: int) -> str:
-    """Return why a plan with this `mean_use` rejects a demand, without a full stop."""
-    spec = view.demands[demand]
-    network = view.network
-    source, target, fidelity = spec.ends_and_fidelity
-    paths = shortest_paths(network, source, target, 1)
-    if not paths:
-        return "no links join its nodes"
+def _search_was_cut_short(view: View) -> bool:
+    """Return whether a search that has rejected a demand stopped before its second stage.
 
-    needs = _needs(view, demand)
-    if not needs:
-        nodes = np.array(nodes_on(network, list(paths[0]), source))
-        reachable = attainable(view, spec)
-        qubits = network.communication + network.storage
-        cannot_swap = [node for node in nodes[1:-1] if qubits[node] < 2]
-        if cannot_swap and not reachable:
-            return f"a swap needs two qubits, and {network.names[cannot_swap[0]]} has one"
+    A search that fits protocols to periods of its own choice has two stages. The first tries only
+    swaps on the shortest routes. If that rejects a demand, the second adds detours and
+    distillation, and sets `protocols.widened`.
+    """
+    instance = view.instance
+    if instance.protocols.widened:
+        return False
 
-        # For a demand that is served alone, `attainable` returns only the demand's own targets,
-        # with no setting to override.
-        is_served_alone = reachable == [Attainable(spec.requested_rate, fidelity, override="")]
-        if not is_served_alone:
-            return in_words(view, spec, reachable) + _limit(view, paths[0], reachable, demand)
-
-        # The demand could be served alone, but only in a period that does not suit the others. To
-        # find its rivals, pretend that it needs a tiny share of its route's communication qubits.
-        is_on_route = np.isin(range(len(view.pools)), 2 * nodes)
-        needs = [np.where(is_on_route, 1e-9, 0)]
-
-    return _contention_words(view, use, _contention(view, use, needs))
+    user_gave_periods = instance._is_written("limits.periods")
+    search_chose_periods = bool(instance.limits.periods) and not user_gave_periods
+    return view.is_fitted and search_chose_periods
 
 
 def _contention_words(view: View, use: FloatArray, contention: Contention) -> str:
     """Return the cause for a demand that could be served alone."""
     node, is_storage = divmod(contention.pool, 2)
 
-    # Under a qubit budget, the `spare` communication qubits may go to any node, so the limit is the
-    # budget rather than one pool.
+    # A budget's spare communication qubits may go to any node, so no single pool is the limit.
     if view.network.spare and use.any() and not is_storage:
         return "the served demands use up `topology.qubit_budget`"
     if not contention.rivals:
@@ -196,10 +222,11 @@ def _contention_words(view: View, use: FloatArray, contention: Contention) -> st
 
 def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[Reason]:
     """Return the admitted demands on each pool that `cause_of` gives as a cause."""
-    # Rigid tasks have a given qubit usage instead of candidates. With spare qubits in a budget, the
-    # communication pools have no fixed size.
-    if view.is_rigid or view.network.spare:
+    if view.is_rigid:  # The user gave each task's qubit usage, so there are no candidates.
         return []
+    if view.network.spare:  # Under a qubit budget, the communication pools have no fixed size.
+        return []
+
     use = mean_use(view, plan)
     view = in_mode_of(view, plan)
 

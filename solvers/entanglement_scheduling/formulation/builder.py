@@ -6,10 +6,6 @@ demands and nodes, and supplies a function that decodes a solution into a plan.
 
 Both models only choose among candidates that were computed beforehand, without the user's added
 constraints. If a solution rejects a demand, a warning says how to obtain other candidates.
-
-A job is a demand that has some usable protocol, and its modes are these protocols. An instance is
-fitted if each generation of a pair is as long as its demand's period requires. Its candidates then
-use only swaps on the shortest route, unless `protocols.widened` allows detours and distillation.
 """
 
 from functools import partial
@@ -39,40 +35,25 @@ from planner.solvers.formulation import Builder, Formulation
 def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
     """Return the CP-SAT model of a timetable, with variables labelled by demand."""
     view = instance.view
-    jobs = jobs_of(view)
+    jobs = jobs_of(view)  # A job is a demand with usable protocols, which are the job's modes.
     # The user's constraints may distinguish demands that are otherwise interchangeable.
     cp = build_model(jobs, break_symmetry=False)
     admitted = add_admission(cp, view)
 
-    # The keys are a demand's name with the index of a protocol or a repetition. `start` covers all
-    # repetitions, and `start_variable` only those that have a variable of their own.
-    protocol: dict[tuple[str, int], Any] = {}
-    start_variable: dict[tuple[str, int], Any] = {}
-    start: dict[tuple[str, int], Any] = {}
-    for job, literals, starts in zip(jobs.jobs, cp.admit, cp.start, strict=True):
-        name = view.demands[job.demand].name
-        for mode, literal in zip(job.modes, literals, strict=True):
-            protocol[name, mode.alternative] = literal
-
-        # A strictly periodic job has a variable only for its first start.
-        for repetition in range(jobs.hyperperiod // job.period):
-            if repetition < len(starts):
-                start[name, repetition] = start_variable[name, repetition] = starts[repetition]
-            else:
-                start[name, repetition] = starts[0] + repetition * job.period
-
+    protocol = _protocol_literals(view, cp)
+    start_variables, all_starts = _starts(view, cp)
     variables = name_variables(
-        {"admitted": admitted, "protocol": protocol, "start": start_variable}
+        {"admitted": admitted, "protocol": protocol, "start": start_variables}
     )
 
-    # Rigid tasks state their own qubit usage, so only for them does the model omit no protocol.
+    # Rigid tasks come with their own qubit usage, so there are no other protocols to omit.
     scope = "every schedule"
     if not view.is_rigid:
         scope += " of the candidate protocols"
     return Formulation(
         library="cpsat",
         model=cp.model,
-        variables=variables | {"start": start, "memories": _peak_memories(view, cp)},
+        variables=variables | {"start": all_starts, "memories": _peak_memories(view, cp)},
         data={"route": _protocol_routes(view, jobs)},
         objective=instance.objective,
         unit=UNITS.get(instance.objective, "1"),
@@ -81,10 +62,41 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         scope=scope,
         bound_scope=search_scope(view),
         decode=lambda values: plan_of(view, cp.starts(values)),
-        # The two texts are what this model plans, and the name of the model of the other mode.
+        # If a demand is rejected, suggest the model of the kind `reservations`.
         warnings=partial(other_mode_warnings, instance, "a timetable", "reservations"),
-        _fixed_choices=partial(_fixed_periods, instance),
+        _fixed_choices=partial(_warn_of_timetable_choices, instance),
     )
+
+
+def _protocol_literals(view: View, cp: IntervalModel) -> dict[tuple[str, int], Any]:
+    """Return by (demand, index of a protocol) the literal that chooses this protocol."""
+    protocol: dict[tuple[str, int], Any] = {}
+    for job, literals in zip(cp.jobs.jobs, cp.admit, strict=True):
+        name = view.demands[job.demand].name
+        for mode, literal in zip(job.modes, literals, strict=True):
+            protocol[name, mode.alternative] = literal
+    return protocol
+
+
+def _starts(
+    view: View, cp: IntervalModel
+) -> tuple[dict[tuple[str, int], Any], dict[tuple[str, int], Any]]:
+    """Return by (demand, repetition) the start variables, and then the starts of all repetitions.
+
+    The two differ for a strictly periodic job. Only its first start is a variable, and the others
+    follow at multiples of its period.
+    """
+    variables: dict[tuple[str, int], Any] = {}
+    all_starts: dict[tuple[str, int], Any] = {}
+    for job, job_variables in zip(cp.jobs.jobs, cp.start, strict=True):
+        name = view.demands[job.demand].name
+        for repetition in range(cp.jobs.hyperperiod // job.period):
+            key = name, repetition
+            if repetition < len(job_variables):
+                all_starts[key] = variables[key] = job_variables[repetition]
+            else:
+                all_starts[key] = job_variables[0] + repetition * job.period
+    return variables, all_starts
 
 
 def _peak_memories(view: View, cp: IntervalModel) -> dict[tuple[str, str], Any]:
@@ -102,7 +114,7 @@ def _peak_memories(view: View, cp: IntervalModel) -> dict[tuple[str, str], Any]:
 
 
 def _protocol_routes(view: View, jobs: JobSet) -> dict[tuple[str, int], tuple[str, ...]]:
-    """Return by (demand, alternative) the nodes of the protocol's route; rigid tasks have none."""
+    """Return by (demand, index of a protocol) the nodes of its route; rigid tasks have none."""
     if view.is_rigid:
         return {}
 
@@ -118,7 +130,16 @@ def _protocol_routes(view: View, jobs: JobSet) -> dict[tuple[str, int], tuple[st
     return routes
 
 
-def _fixed_periods(
+def _lacks_detours(instance: EntanglementScheduling) -> bool:
+    """Return whether the candidates use only swaps on the shortest routes.
+
+    An instance whose protocols are fitted to the demands' periods starts like that. Setting
+    `protocols.widened` adds detours and distillation.
+    """
+    return instance._is_fitted and not instance.protocols.widened
+
+
+def _warn_of_timetable_choices(
     instance: EntanglementScheduling, plan: SchedulePlan | None
 ) -> PlanWarning | None:
     """Warn that a rejected demand may need another period, or a detour that was left out.
@@ -128,7 +149,7 @@ def _fixed_periods(
     if plan is not None and len(plan.demand) == len(instance.view.demands):
         return None
 
-    if instance._is_fitted and not instance.protocols.widened:
+    if _lacks_detours(instance):
         field = "protocols.widened"
         cause = "The model has no detours or distillation, which would make it too large."
     elif instance.limits.periods and not instance._is_written("limits.periods"):
@@ -152,34 +173,34 @@ def _refuses(instance: EntanglementScheduling) -> str | None:
 
 def _with_detours(instance: EntanglementScheduling) -> EntanglementScheduling:
     """Return the instance with detours and distillation, unless their model would be too large."""
-    if not instance._is_fitted or instance.protocols.widened:
+    if not _lacks_detours(instance):
         return instance
 
     widened = instance._with_chosen("protocols", widened=True)
-    view = widened.view
+    return widened if _is_small_enough(widened.view) else instance
 
-    # The model has an interval variable for each repetition and each entry of a protocol's shape
-    # (a span of time on one qubit), and up to one phase constraint for each pair of protocols.
+
+def _is_small_enough(view: View) -> bool:
+    """Return whether the timetable model would stay within the limits on its size."""
+    # A protocol's shape lists the spans of time in which it holds a qubit. Each span needs an
+    # interval variable in every repetition.
     intervals = 0
     for demand, shapes in zip(view.demands, view.shapes, strict=True):
         repetitions = view.hyperperiod // demand.period
         intervals += repetitions * sum(len(shape.pool) for shape in shapes)
-    alternatives = sum(map(len, view.shapes))
-    pairs = alternatives**2 // 2
 
-    if intervals <= sizes.MAX_INTERVALS and pairs <= sizes.MAX_PAIRS:
-        return widened
-    return instance
+    # Each pair of protocols may need a constraint on the offset between their starts.
+    protocols = sum(map(len, view.shapes))
+    pairs = protocols**2 // 2
+    return intervals <= sizes.MAX_INTERVALS and pairs <= sizes.MAX_PAIRS
 
 
-# `CP` also refuses instances that ask for no timetable or have a qubit budget. With `takes_plan`
-# set to "mode", a given plan selects between `CP` and `ILP`. `unpruned` restores the candidates
-# that the preparation of the instance left out, since the user's constraints may need them.
 CP = Builder(
     build=_timetable_formulation,
+    # Also refuse instances that ask for no timetable, or that have a qubit budget.
     refuses=sizes.timetables_only(sizes.refusing_budget(_refuses)),
-    takes_plan="mode",
-    unpruned=_with_detours,
+    takes_plan="mode",  # The kind of a given plan selects between `CP` and `ILP`.
+    unpruned=_with_detours,  # The user's constraints may make detours necessary.
 )
 
 
@@ -223,7 +244,7 @@ def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
         bound_scope=SCOPE,
         decode=decode,
         warnings=partial(other_mode_warnings, instance, "standing reservations", "cp"),
-        _fixed_choices=partial(_fixed_routes, instance),
+        _fixed_choices=partial(_warn_of_route_choices, instance),
     )
 
 
@@ -238,7 +259,7 @@ def _candidate_nodes(view: View, candidate: Candidate) -> tuple[str, ...]:
     return tuple(dict.fromkeys(view.network.names[node] for node in nodes))
 
 
-def _fixed_routes(
+def _warn_of_route_choices(
     instance: EntanglementScheduling, plan: ReservationPlan | None
 ) -> PlanWarning | None:
     """Warn that a rejected demand may need a route that `auto` has not selected."""

@@ -78,7 +78,8 @@ def named_link_rows(
         An expression for load / rate, under the same keys.
     limit
         The data that turn dual values into shadow prices. The shadow price of a link is the change
-        of the objective if its rate grows by 1 Gbit/s, or by 1 in a normalised instance.
+        of the objective if its rate grows by 1 Gbit/s, or by 1 in a normalised instance. It has a
+        part from the link's capacity row, and a part from the rows that the user adds.
     """
     view = instance.view
     labels = Labels(instance)
@@ -99,32 +100,52 @@ def named_link_rows(
                 key = (number, *key)
             rows[key] = row
 
-            # A capacity row has the form scaled_load - time_coefficient * model.time <= 0, where
-            # scaled_load is proportional to load / rate. PuLP gives its left side as `row.expr`,
-            # and a variable's coefficient as `row[variable]`. The quotient
-            # scaled_load / time_coefficient is the link's time in the unit of `model.time`.
-            time_coefficient = -row[model.time]
-            scaled_load = row.expr + time_coefficient * model.time
-            link_time = scaled_load * (lower_bounds[number] / time_coefficient)
-
-            # The rate affects the objective in two ways. First, it is in every row that a user
-            # writes with the link's time. To find those rows, users get that time plus a marker: a
-            # variable that is fixed at zero. The marker's reduced cost is then the change of the
-            # objective per unit of link time in those rows. The derivative of time = load / rate
-            # by the rate is -time / rate.
-            marker = model.problem.add_variable(f"link_marker_{len(markers)}", 0, 0)
-            marker.varValue = 0.0
+            link_time = _link_time(model, row, lower_bounds[number])
+            marker = _add_marker(model, len(markers))
             link_times[key] = link_time + marker
-            derivative_by_rate = link_time * float(-unit_rate / rate)
-            markers[key] = marker, derivative_by_rate
 
-            # Second, the rate is in the capacity row, whose slack grows by scaled_load / rate per
-            # unit of rate. Only a binding row has a price, and there scaled_load equals
-            # time_coefficient * model.time.
-            slack_per_unit[key] = float(time_coefficient * unit_rate / rate) * model.time
+            # The time is load / rate, so its derivative by the rate is -time / rate.
+            time_per_unit = link_time * float(-unit_rate / rate)
+            markers[key] = marker, time_per_unit
+            slack_per_unit[key] = _added_slack(model, row, rate, unit_rate)
 
     name_variables({"capacity": rows})
     return rows, link_times, Limit(unit, lambda key: slack_per_unit[key].value(), markers)
+
+
+def _link_time(model: StepModel, row: Any, lower_bound: float) -> Any:
+    """Return a link's time, load / rate, as an expression that is read from its capacity row.
+
+    The row is `scaled_load - time_coefficient * model.time <= 0`. So the link's time is
+    `scaled_load / time_coefficient` in the unit of `model.time`, which is `lower_bound`.
+    """
+    time_coefficient = -row[model.time]
+    scaled_load = row.expr + time_coefficient * model.time  # `expr` is the row's left side.
+    return scaled_load * (lower_bound / time_coefficient)
+
+
+def _add_marker(model: StepModel, number: int) -> Any:
+    """Add a variable that is fixed at zero, to measure the effect of a link's time in user rows.
+
+    1. Users are given the link's time plus this marker, which does not change its value.
+    2. If a user writes `2 * link_time <= 5`, the marker too is in that row, with the coefficient 2.
+    3. So the marker's reduced cost is the change of the objective, through all such rows, if the
+       link's time grows by 1.
+    """
+    marker = model.problem.add_variable(f"link_marker_{number}", 0, 0)
+    marker.varValue = 0.0
+    return marker
+
+
+def _added_slack(model: StepModel, row: Any, rate: float, added_rate: float) -> Any:
+    """Return the slack that a capacity row gains from `added_rate`, to first order.
+
+    1. The row's scaled load is proportional to 1 / rate, so the share `added_rate / rate` of it
+       becomes slack.
+    2. Only a binding row has a price, and there the scaled load is `time_coefficient * model.time`.
+    """
+    time_coefficient = -row[model.time]
+    return float(time_coefficient * added_rate / rate) * model.time
 
 
 def _link_name_and_rate(
