@@ -65,7 +65,7 @@ def _fits_unfolding(instance: GossipRates) -> str | None:
 
 
 def _unfolding_leaves_wide_gap(view: NetworkView) -> bool:
-    """Return whether reweighting does so poorly that even a slow run of `newton` is better."""
+    """Return whether `unfolding` leaves so wide a gap that a slow run of `newton` is preferred."""
     if view.objective in ("total_resistance", *SYNCHRONOUS):
         return True
     has_limits_besides_budget = refuses_limits(view) is not None

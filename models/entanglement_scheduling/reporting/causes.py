@@ -13,9 +13,8 @@ it has no candidate, the cause states the rate and fidelity that it could get in
 from typing import NamedTuple
 
 import numpy as np
-from numpy.typing import ArrayLike
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.costs.reservations import (
@@ -94,9 +93,9 @@ def _needs(view: View, demand: int) -> list[FloatArray]:
     return [each.shape.busy(len(view.pools)) / period for each in view.candidates_of(demand)]
 
 
-def _in_communication_pools(qubits_by_node: ArrayLike) -> FloatArray:
+def _in_communication_pools(qubits_by_node: IntArray) -> FloatArray:
     """Return qubits by pool, with none in storage: [2, 4] on two nodes gives [2, 0, 4, 0]."""
-    return np.kron(np.asarray(qubits_by_node), [1, 0]).astype(float)
+    return np.kron(qubits_by_node, [1, 0]).astype(float)
 
 
 def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Contention:

@@ -222,9 +222,9 @@ class PathMaster:
 
         self.first_load = sum_by(first_paths.arcs, commodities.amount[first_paths.owner], len(rate))
         """Load[arc] if every commodity stays on its first path."""
-        self._utilisation_unit = float((self.first_load / rate).max())
+        self._reference = float((self.first_load / rate).max())
         """The unit of utilisation in the LP, which keeps its coefficients near one."""
-        self.value = self._utilisation_unit
+        self.value = self._reference
         """The highest utilisation of an arc under the current shares."""
 
         self.paths = Paths(np.zeros(1, np.int64), np.zeros(0, np.int64))
@@ -313,7 +313,7 @@ class PathMaster:
         if self.commodities.clos is not None:
             # The LP of a Clos network omits the links of the hosts, which may be the bottleneck. A
             # u below the bound would then split more flows without making the plan faster.
-            column_lower[0] = lower_bound / self._utilisation_unit
+            column_lower[0] = lower_bound / self._reference
 
         # With the constants on the right, the row of an arc reads
         #     change of utilisation by all x - u <= -utilisation by the first paths.
@@ -367,7 +367,7 @@ class PathMaster:
 
     def _first_utilisation(self) -> FloatArray:
         """Return the utilisation of each arc by the first paths, in the unit of the LP."""
-        return self.first_load / self.demand.network.rate / self._utilisation_unit
+        return self.first_load / self.demand.network.rate / self._reference
 
     def _matrix(self, lower_bound: float) -> Any:
         """Return the constraint matrix, in compressed sparse column form."""
@@ -388,7 +388,7 @@ class PathMaster:
         for sign, paths in ((1.0, self.paths), (-1.0, self._replaced_paths)):
             rows.append(paths.arcs)
             columns.append(paths.owner + 1)
-            values.append(sign * amount[paths.owner] / rate[paths.arcs] / self._utilisation_unit)
+            values.append(sign * amount[paths.owner] / rate[paths.arcs] / self._reference)
 
         # Each x is in the row of its commodity.
         rows.append(arc_count + self._commodity_row[self.commodity])
@@ -414,7 +414,7 @@ class PathMaster:
         max_utilisation[:arc_count] += self._first_utilisation()
         max_utilisation[arc_count:] = np.inf  # The rows of commodities always stay.
 
-        is_removed = max_utilisation[row_of_entry] * self._utilisation_unit < lower_bound
+        is_removed = max_utilisation[row_of_entry] * self._reference < lower_bound
         is_removed[entries_of_u] = False
         matrix.data[is_removed] = 0.0
         matrix.eliminate_zeros()
@@ -452,5 +452,5 @@ class PathMaster:
 
         # A commodity's row counts shares, so its dual is for the whole amount, in the LP's unit.
         with_row = np.flatnonzero(self._commodity_row >= 0)
-        row_dual = duals[len(rate) :][self._commodity_row[with_row]] * self._utilisation_unit
+        row_dual = duals[len(rate) :][self._commodity_row[with_row]] * self._reference
         self.commodity_dual[with_row] = row_dual / self.commodities.amount[with_row]
