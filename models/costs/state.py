@@ -405,8 +405,8 @@ def state_of(
     if routed is None:
         return state
 
-    # A routed expert is sharded among the GPUs that compute with it. The shard groups of all tensor
-    # ranks have one such GPU in every `expert_gpus`, the GPUs that hold one set of all experts.
+    # A routed expert is sharded among the GPUs that compute with it. One set of all experts takes
+    # `expert_gpus` GPUs, so that is one in every `expert_gpus` of all tensor ranks' shard groups.
     expert_weights = routed_weights(layout, routed)
     gpus_of_shard_groups = layout.shards * layout.tensor
     expert_shards = gpus_of_shard_groups / layout.expert_gpus

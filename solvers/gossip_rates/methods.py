@@ -78,10 +78,10 @@ def _follows_unfolding(instance: GossipRates) -> bool:
     if view.edges <= newton.QUICK_EDGES:
         return False
 
-    # On the largest graphs, `newton` has already run `unfolding` for its incumbent.
+    # On the largest graphs, `newton` runs `unfolding` itself, so it helps only after `orbits`.
     if view.edges > newton.SLOW_EDGES:
         return _may_have_run_orbits(instance)
-    # On mixing weights, `newton` leaves too small a gap for reweighting to close.
+    # The same holds for mixing weights, where `newton` leaves too small a gap for it to close.
     if view.objective in SYNCHRONOUS:
         return _may_have_run_orbits(instance)
     return True

@@ -234,13 +234,13 @@ def _work_budget_after_trip(
 ) -> FloatArray:
     """Return a limit on the work of a stage's layers per micro-batch; infinite with interleaving.
 
-    When the first micro-batch has made its round trip, the stage has two kinds left to run:
+    When the first micro-batch has made its round trip, the stage still has to run:
 
     1. `backward_only` micro-batches, whose forward passes ran in its warm-up. Each takes the
        backward share of the work, plus the transfers.
     2. `both_passes` micro-batches. Each takes the whole work, plus the fixed load.
 
-    Both kinds must fit into T - R, which is solved for the work.
+    Together they take at most T - R, and this inequality is solved for the work.
     """
     # The warm-up has one further micro-batch for each stage downstream, plus the extra ones.
     warmup = relaxation.max_downstream + relaxation.extra_warmup
@@ -301,7 +301,7 @@ def _layer_limit_by_loss(
 ) -> FloatArray:
     """Return the most layers n of an interleaved stage that lies k places before the last stage.
 
-    The last stage computes the loss for p micro-batches in a row, m / p times. The layers of our
+    The last stage computes the loss for p micro-batches in a row, m / p times. The layers of this
     stage whose passes overlap with no loss are *exposed*, and lengthen the path through the losses:
 
         E >= wait + m (work of the loss + work of the exposed layers).

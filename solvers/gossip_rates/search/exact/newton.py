@@ -146,7 +146,7 @@ def without_negligible(view: NetworkView, plan: RatesPlan, run: Run | None = Non
         rate = _rates_on_kept_edges(view, plan.rate, is_kept, run)
         before, after = objective_of(view, plan.rate), objective_of(view, rate)
         if before and after and agrees(after, before, CONTINUOUS / 2):
-            # `calls` has an entry per edge with clocks, and otherwise none.
+            # Without clocks, `calls` is empty, and the slice empties the mask too.
             return RatesPlan(rate=rate, calls=plan.calls * is_kept[: len(plan.calls)])
     return plan
 
@@ -175,6 +175,7 @@ def _incumbent_by_reweighting(instance: GossipRates, run: Run) -> "BestRates | N
     if view.edges <= min_edges or unfolding.refuses(instance) is not None:
         return None
 
+    stopped_by: StopReason | None
     if view.edges <= SLOW_EDGES:
         # Reweighting gets only a share of the time, so its timeout does not end the run.
         answer = unfolding.solve(instance, run.part(REWEIGHTING_SHARE), REWEIGHTING_GAP)
@@ -341,7 +342,7 @@ def optimise(
     return best
 
 
-def _relative_duality_gap(z: FloatArray, mu: float, barrier_degree: float) -> float:
+def _relative_duality_gap(z: FloatArray, mu: float, barrier_degree: int) -> float:
     """Return the duality gap at the iterate z, as a share of the program's objective.
 
     The gap is the sum of `barrier_degree` products of a slack and its multiplier, with the mean mu.
