@@ -2,15 +2,11 @@
 
 A pass starts when its stage is free and its input has arrived. This module runs that recurrence
 with PuLP expressions in place of numbers. Where it needs the later of two times, it calls the
-caller's `maximum`, which adds a variable that is at least both (`precedence` in `schedule`).
-
-A schedule with too many passes is modelled for fewer micro-batches. Each omitted micro-batch then
-adds the *period* of the pipeline: the time per micro-batch in the steady state.
+caller's `maximum`, which adds a variable that is at least both.
 
 The pipeline has p stages, and chunk c of the model's layers runs on stage c mod p. A transfer
-occupies its link for `busy`, and arrives after a further `delay`.
-
-The *depth* of a stage is the number of forward passes that it makes before its first backward pass.
+occupies its link for `busy`, and arrives after a further `delay`. Either both stages wait for it
+(it *blocks*), or it overlaps with their passes.
 """
 
 from collections.abc import Callable
@@ -44,41 +40,56 @@ class PassTimes:
         self._busy: list[Any] = variables.busy
         self._delay: list[Any] = variables.delay
         self._maximum = maximum
+        self._stages = len(durations.depths)
+        self._chunks = len(variables.forward)  # Of all stages together.
         self.estimate: str | None = None
         """Why the result of `ends` is not exact, if it is not."""
 
     def ends(self, max_passes: int) -> list[Any]:
-        """Return when each stage ends its last pass, modelling about `max_passes` at most."""
+        """Return when each stage ends its last pass, modelling about `max_passes` at most.
+
+        A longer schedule is estimated from a shorter one. Each omitted micro-batch then adds the
+        *period* of the pipeline: the time per micro-batch in the steady state.
+        """
         batches = self._durations.batches
-        stages = len(self._durations.depths)
-        max_batches = max_passes // (2 * len(self._forward))
-
-        modelled = batches
+        max_batches = max_passes // (2 * self._chunks)  # Each chunk has two passes.
         if self._durations.blocks_sends:
-            # `_blocking_ends` is exact from at most 3 p micro-batches. If even those are too many,
-            # a single one is modelled.
-            if min(batches, 3 * stages) > max_batches:
-                modelled = 1
-            ends = self._blocking_ends(modelled)
+            kept_batches = self._kept_if_blocking(max_batches)
+            ends = self._blocking_ends(kept_batches)
         else:
-            if batches > max(max_batches, stages):
-                # Interleaving takes micro-batches in rounds of one per stage.
-                modelled = max(max_batches // stages, 1) * stages
-            ends = self._overlapping_ends(modelled)
+            kept_batches = self._kept_if_overlapping(max_batches)
+            ends = self._overlapping_ends(kept_batches)
 
-        if modelled == batches:
+        omitted_batches = batches - kept_batches
+        if not omitted_batches:
             return ends
 
         self.estimate = (
-            f"the schedule has more than {max_passes:,} passes, so {batches - modelled:,} of the "
+            f"the schedule has more than {max_passes:,} passes, so {omitted_batches:,} of the "
             f"{batches:,} micro-batches only add the period of the pipeline"
         )
         period = self._period()
-        return [end + (batches - modelled) * period for end in ends]
+        return [end + omitted_batches * period for end in ends]
+
+    def _kept_if_blocking(self, max_batches: int) -> int:
+        """Return all micro-batches if `_blocking_ends` can afford them, and otherwise just one."""
+        batches = self._durations.batches
+        return batches if self._simulated_batches(batches) <= max_batches else 1
+
+    def _kept_if_overlapping(self, max_batches: int) -> int:
+        """Return all micro-batches if they fit, and otherwise the full rounds that do.
+
+        Interleaving takes micro-batches in rounds of p. The first round is always kept.
+        """
+        batches = self._durations.batches
+        if batches <= max(max_batches, self._stages):
+            return batches
+        rounds = max(max_batches // self._stages, 1)
+        return rounds * self._stages
 
     def _load(self, stage: int) -> Any:
         """Return the time for which one micro-batch occupies a stage."""
-        stages = len(self._durations.depths)
+        stages = self._stages
         load = pulp.lpSum(self._forward[stage::stages] + self._backward[stage::stages])
         if self._durations.blocks_sends:
             adjacent = slice(max(stage - 1, 0), stage + 1)  # The boundaries before and after it.
@@ -86,32 +97,26 @@ class PassTimes:
         return load
 
     def _blocking_ends(self, batches: int) -> list[Any]:
-        """Return `ends` where both stages wait for a transfer; see `Iteration.simulate_blocking`.
+        """Return the exact `ends` of plain 1F1B, with one chunk per stage, if transfers block.
 
         The schedule proceeds in turns. In each, a stage makes a forward pass, exchanges with the
-        next stage, and makes a backward pass. At most 3 p micro-batches are modelled in this way.
-        The others are inserted in the middle of the schedule, before turn 2 p: each adds the load
-        of a stage (its time per micro-batch) to that stage's clock.
-
-        This is exact. In the steady state, a critical path can move down the pipeline within a
-        turn, or up by one stage per turn. So a longest path reaches its bottleneck stage within
-        p - 1 turns, leaves it at most p - 1 turns before the end, and stays there in between.
+        next stage, and makes a backward pass. A long schedule is fast-forwarded in its middle.
         """
-        stages = len(self._forward)
-        modelled = min(batches, 3 * stages)
-        skipped = batches - modelled
+        stages = self._stages
+        simulated = self._simulated_batches(batches)
+        fast_forwarded = batches - simulated
         exchange = [busy + delay for busy, delay in zip(self._busy, self._delay, strict=True)]
 
         clock: list[Any] = [0] * stages  # When each stage is next free.
-        for turn in range(modelled + stages - 1):
-            if skipped and turn == 2 * stages:
+        for turn in range(simulated + stages - 1):
+            if fast_forwarded and turn == 2 * stages:
                 for stage in range(stages):
-                    clock[stage] = clock[stage] + skipped * self._load(stage)
+                    clock[stage] = clock[stage] + fast_forwarded * self._load(stage)
 
             for stage in range(stages):
                 later_stages = stages - 1 - stage
-                has_forward = turn < modelled
-                has_backward = 0 <= turn - later_stages < modelled
+                has_forward = turn < simulated
+                has_backward = 0 <= turn - later_stages < simulated
 
                 if has_forward:
                     clock[stage] = clock[stage] + self._forward[stage]
@@ -122,33 +127,49 @@ class PassTimes:
                     clock[stage] = clock[stage] + self._backward[stage]
         return clock
 
+    def _simulated_batches(self, batches: int) -> int:
+        """Return how many micro-batches `_blocking_ends` has to simulate pass by pass.
+
+        3 p are enough for an exact result:
+
+        1. The first p turns fill the pipeline, so that every stage then makes both passes.
+        2. A critical path can move down the pipeline within a turn, or up by one stage per turn.
+           So within p more turns it reaches its bottleneck, the stage on it with the most `_load`.
+        3. Likewise, it need not leave the bottleneck until the last p turns with a forward pass.
+        4. It is thus at the bottleneck at turn 2 p, where each further micro-batch adds one load.
+
+        For 100 micro-batches on 4 stages, 12 are simulated, and before turn 8 the clock of every
+        stage is advanced by 88 times its load.
+        """
+        return min(batches, 3 * self._stages)
+
     def _overlapping_ends(self, batches: int) -> list[Any]:
-        """Return `ends` where transfers overlap with passes, by the searches' recurrence."""
-        # A micro-batch makes the forward passes, then the backward passes in reverse. No transfer
-        # follows the last pass of either direction.
+        """Return `ends` if transfers overlap with passes."""
+        # List the passes of one micro-batch in order, each with the transfer that follows it. With
+        # three chunks they are F0 F1 F2 B2 B1 B0, and F2 and B0 send nothing.
         work = self._forward + self._backward[::-1]
         busy = [*self._busy, 0, *self._busy[::-1], 0]
         delay = [*self._delay, 0, *self._delay[::-1], 0]
 
-        depths = self._durations.depths
-        stages = len(depths)
-        order = pass_order(depths, len(self._forward) // stages, batches)
+        chunks_per_stage = self._chunks // self._stages
+        order = pass_order(self._durations.depths, chunks_per_stage, batches)
         return simulate_passes(
-            [work, busy, delay], order, stages, self._maximum, may_outlast=_may_outlast
+            [work, busy, delay], order, self._stages, self._maximum, may_outlast=_may_outlast
         )
 
     def _period(self) -> Any:
         """Return the time per micro-batch of the slowest stage, boundary or range of stages."""
-        depths = self._durations.depths
-        stages = len(depths)
+        stages = self._stages
         loads = [self._load(stage) for stage in range(stages)]
         link_loads = [pulp.lpSum(self._busy[stage::stages]) for stage in range(stages)]
         limits = loads + link_loads
 
-        is_interleaved = len(self._forward) != stages
+        is_interleaved = self._chunks != stages
         if not is_interleaved and not self._durations.blocks_sends:
-            # A micro-batch goes from stage `first` to stage `last` and back. The warm-up depths
-            # allow only `in_flight` of them on that way, so period >= round trip / in flight.
+            # A micro-batch goes from stage `first` to stage `last` and back. A stage's forward
+            # passes are at most its *depth* ahead of its backward passes, which allows only
+            # `in_flight` micro-batches on that way. So period >= round trip / in flight.
+            depths = self._durations.depths
             for first, last in combinations(range(stages), 2):
                 transfers = pulp.lpSum(self._busy[first:last] + self._delay[first:last])
                 round_trip = pulp.lpSum(loads[first : last + 1]) + 2 * transfers

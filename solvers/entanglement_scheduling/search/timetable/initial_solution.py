@@ -1,16 +1,13 @@
 """The initial solution: protocol search and greedy insertion, before the worker process starts.
 
-The main search runs in a worker process, which may have no plan by the time limit. This step runs
-before it, so that some plan is always reported. An earlier search has chosen the periods. The
-instance records that search's timetable, and whether the time limit or Ctrl-C cut it short.
+The main search runs in a worker process, which may have no plan by the time limit. The steps here
+run before it, so that some plan is always reported:
 
-1. Report the warm start, which is the timetable that the choice of periods has found, if any.
+1. Report the warm start, if any. It is a timetable that was found while the demands' periods were
+   being chosen, which happens before this module runs.
 2. Search for each demand's candidate protocols. They are cached for the worker and verification.
-3. Under a time limit, insert the demands greedily. If step 2 was interrupted, insert only the
-   demands that it reached, resume it with the time that is left, and insert again.
-
-Without a time limit, steps 1 and 2 run only for a fitted instance, in which the duration of each
-link generation is chosen together with the periods. Only such an instance has a warm start.
+3. Insert the demands whose protocols are known, greedily.
+4. If step 2 ran out of time, resume it with the time that is left, and insert again.
 """
 
 from dataclasses import replace
@@ -46,44 +43,29 @@ NOTE = "Demands are inserted greedily, one by one."
 def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | None:
     """Report a greedy schedule; return it as the final answer only if time has run out."""
     view = instance.view
-    if run.budget.time_limit is None and not view.is_fitted:
+    has_time_limit = run.budget.time_limit is not None
+
+    # Without a time limit, only the warm start matters. An instance has one only if it is fitted,
+    # that is, if the durations of its link generations were chosen together with its periods.
+    if not has_time_limit and not view.is_fitted:
         return None
 
-    # Plans are reported to `run`. The work stops by `clock`, which leaves time for verification.
-    clock = _search_clock(view, run)
-
-    # Step 1. If Ctrl-C ended the choice of periods, it takes effect once this plan is reported.
-    if warm_starts := warm_start(view):
-        answer = answer_for(view.with_known_candidates(), warm_starts, NO_BOUND, notes=(NOTE,))
-        if answer.plan is not None:
-            run.report("insertion", answer=answer)
-    if instance._is_interrupted:
+    deadline = _before_verification(view, run)
+    _report_warm_start(view, run)
+    if instance._is_interrupted:  # Ctrl-C was pressed while the periods were being chosen.
         raise KeyboardInterrupt  # The runner keeps the reported plan.
 
-    # Step 2. Rigid tasks state their use of qubits directly, and have no protocols to search for.
-    has_all_protocols = view.is_rigid or _search_protocols(view, clock.part(SEARCH_SHARE))
-    if has_all_protocols and run.budget.time_limit is None:
-        return None
+    # Rigid tasks state their use of qubits directly, and have no protocols to search for.
+    has_all_protocols = view.is_rigid or _search_protocols(view, deadline.part(SEARCH_SHARE))
+    if has_all_protocols and not has_time_limit:
+        return None  # The worker has all the time it needs, so no greedy schedule is required.
 
-    # Step 3. In the view of known candidates, a demand that step 2 did not reach has no protocol.
-    insertion_begun = run.elapsed()
-    searched = view if has_all_protocols else view.with_known_candidates()
-    answer = _insert_greedily(searched, clock, run)
+    if has_all_protocols:
+        answer = _insert_greedily(view, deadline, run)
+    else:
+        answer, has_all_protocols = _insert_and_resume(view, deadline, run)
 
-    # Now that the time of an insertion is known, the protocol search gets the rest.
-    spare = (clock.remaining() or 0.0) - INSERTION_MARGIN * (run.elapsed() - insertion_begun)
-    if not has_all_protocols and spare > 0:
-        has_all_protocols = _search_protocols(view, clock.part(seconds=spare))
-        searched = view if has_all_protocols else view.with_known_candidates()
-        second_answer = _insert_greedily(searched, clock, run)
-
-        # An insertion that was cut short may admit fewer demands than the first one. It is
-        # preferred only if it could choose among the protocols of all demands.
-        if not clock.stopping() or has_all_protocols:
-            answer = second_answer
-
-    # If time ran out in the protocol search or in the choice of periods, the greedy schedule is
-    # final. Otherwise the worker takes over.
+    # If the time ran out in some step, the greedy schedule is final.
     if not has_all_protocols:
         reached = len(view.known_candidates)
         total = len(view.demands)
@@ -91,13 +73,45 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
     elif instance._has_partial_periods:
         note = "The time limit ended the choice of periods; a longer one may admit more demands."
     else:
-        return None
+        return None  # The worker takes over.
     return replace(
         answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, note)
     )
 
 
-def _search_clock(view: View, run: Run) -> Run:
+def _report_warm_start(view: View, run: Run) -> None:
+    """Report the timetable that was found with the periods, if there is one."""
+    if starts := warm_start(view):
+        answer = answer_for(view.with_known_candidates(), starts, NO_BOUND, notes=(NOTE,))
+        if answer.plan is not None:
+            run.report("insertion", answer=answer)
+
+
+def _insert_and_resume(view: View, deadline: Run, run: Run) -> tuple[Answer, bool]:
+    """Insert the demands that an interrupted protocol search has reached, then resume the search.
+
+    Return the answer, and whether the protocols of all demands have now been searched for.
+    """
+    # In the view of known candidates, a demand that the search did not reach has no protocol.
+    insertion_begun = run.elapsed()
+    first_answer = _insert_greedily(view.with_known_candidates(), deadline, run)
+
+    # The search gets the time that a second insertion does not need.
+    seconds_left = deadline.remaining() or 0.0
+    search_seconds = seconds_left - INSERTION_MARGIN * (run.elapsed() - insertion_begun)
+    if search_seconds <= 0:
+        return first_answer, False
+
+    if _search_protocols(view, deadline.part(seconds=search_seconds)):
+        return _insert_greedily(view, deadline, run), True
+
+    second_answer = _insert_greedily(view.with_known_candidates(), deadline, run)
+    if deadline.stopping():  # It was cut short, and may admit fewer demands than the first.
+        return first_answer, False
+    return second_answer, False
+
+
+def _before_verification(view: View, run: Run) -> Run:
     """Return the part of a run that leaves enough time to verify and write the plan."""
     limit = run.budget.time_limit
     if not limit:
@@ -109,18 +123,19 @@ def _search_clock(view: View, run: Run) -> Run:
     return run.part(seconds=max(0.0, limit - reserve - run.elapsed()))
 
 
-def _insert_greedily(view: View, clock: Run, run: Run) -> Answer:
-    """Return the better of the warm start and the greedy schedule built within `clock`."""
-    # Under a qubit budget, insertion needs fixed pools, and takes the even allocation.
+def _insert_greedily(view: View, deadline: Run, run: Run) -> Answer:
+    """Return the better of the warm start and a schedule built by `deadline`; report to `run`."""
+    # If the plan may distribute a budget of qubits over the nodes, spread them evenly, because
+    # insertion needs to know the qubits of each node.
     fixed = view
     if view.network.even:
         fixed = view.with_qubits(view.network.even.communication)
-    greedy = greedy_schedule(fixed, by_density(jobs_of(fixed).jobs), clock.stopping)
+    greedy = greedy_schedule(fixed, by_density(jobs_of(fixed).jobs), deadline.stopping)
     starts = best_schedule(view, greedy, warm_start(view))
 
     # An interrupted insertion must not displace a plan that was reported earlier.
     answer = answer_for(view, starts, NO_BOUND, notes=(NOTE,))
-    if answer.plan is not None and not (run.has_plan and clock.stopping()):
+    if answer.plan is not None and not (run.has_plan and deadline.stopping()):
         run.report("insertion", answer=answer)
     return answer
 

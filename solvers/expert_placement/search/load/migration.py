@@ -44,6 +44,10 @@ SPARE_MOVES = 3
 
 It minimises a smooth surrogate of the peak, so the knapsack gains from extra candidates.
 """
+FORCED_MOVE_WEIGHT = 0.5
+"""In a repair, the most that all unavoidable moves of a layer cost together; another costs 1."""
+IMBALANCE_WEIGHT = 0.1
+"""In a repair, the most that the imbalance of a layer costs, in the same unit."""
 
 
 class _Candidates(NamedTuple):
@@ -82,26 +86,31 @@ def plan_migration(
     if start is None:
         start = repair_current(view, fresh)
     trajectories = _descend_from(view, start, depth, run)
-
-    # If the descent was cut short, `fresh` could beat its candidates, with many moves that a
-    # finished descent would not need. It is left out if moves only have a price. Under a limit it
-    # stays, because it may be the only candidate that meets the limit.
-    has_only_price = view.price > 0 and not view.fields.limits_moves
-    excludes_fresh = has_only_price and run.stopping() is not None
+    may_use_fresh = _may_use_fresh(view, run)
 
     candidates = []
     for layer, trajectory in enumerate(trajectories):
-        # The candidates are points along the descent, its end, and `fresh`. If `fresh` is excluded,
-        # the end is repeated in its place.
+        # The candidates are points along the descent, its end, and `fresh` if that may be used.
         stride = len(trajectory) // CHECKPOINTS + 1 if view.sums_steps else 1
-        placements = [*trajectory[:-1:stride], trajectory[-1]]
-        placements.append(trajectory[-1] if excludes_fresh else fresh[layer])
+        end = trajectory[-1]
+        placements = [*trajectory[:-1:stride], end, fresh[layer] if may_use_fresh else end]
         candidates.append(_evaluate_candidates(view, layer, np.array(placements)))
 
     chosen = _knapsack(candidates, view.fields.limits.moves)
     if chosen is None:
         return None
     return np.array([candidates[layer].placed[option] for layer, option in enumerate(chosen)])
+
+
+def _may_use_fresh(view: View, run: Run) -> bool:
+    """Return whether the placement that ignores moves competes with those of the descent."""
+    if view.fields.limits_moves:
+        return True  # It may be the only candidate that meets the limit.
+    if view.price > 0:
+        # It could beat an interrupted descent merely because that did not get far. The user would
+        # then pay for many moves that a finished descent does not need.
+        return run.stopping() is None
+    return True  # Moves are free.
 
 
 def _descend_from(view: View, start: IntArray, depth: Effort, run: Run) -> list[list[IntArray]]:
@@ -220,9 +229,10 @@ def repair_current(view: View, fresh: IntArray) -> IntArray:
 def _repair_layer(view: View, layer: int, fresh: IntArray) -> IntArray:
     """Return a feasible layer [G, c] with few moves from the current one."""
     weights = view.profile.weights[layer]
+
+    # Keep the groups on their current nodes if the pins permit it, or else use those of `fresh`.
     allowed = _allowed_gpus(view, layer, view.held[layer])
-    # If the pins cannot be met with the groups on their current nodes, use the nodes of `fresh`.
-    if view.allowed is not None and repair_layer_pins(view, layer, fresh, allowed) is None:
+    if view.allowed is not None and not _has_placement(view, layer, allowed, near=fresh):
         allowed = _allowed_gpus(view, layer, holdings(fresh, view.experts))
     can_stay = view.held[layer] & allowed
 
@@ -231,23 +241,26 @@ def _repair_layer(view: View, layer: int, fresh: IntArray) -> IntArray:
     costs = _slot_costs(view, weights, can_stay, allowed)
     slots.ravel()[linear_assignment(costs.T)] = np.arange(view.experts)
 
-    # Each other slot takes the candidate with the highest load per replica. The candidates are the
-    # experts that the GPU can keep; failing that, further replicas of those that it has just been
-    # given, if that is permitted; and only then experts that cost another move.
+    # Each other slot takes the eligible expert with the highest load per replica.
     replica_counts = np.ones(view.experts)
     for gpu, slot in np.argwhere(slots < 0):
         is_present = holdings(slots[gpu], view.experts)
-        is_candidate = can_stay[gpu] & ~is_present
-        if not is_candidate.any() and not view.fields.limits.distinct_gpus:
-            is_candidate = is_present
-        if not is_candidate.any():
-            is_candidate = allowed[gpu] & ~is_present
+        is_eligible = can_stay[gpu] & ~is_present  # Keeping an expert needs no move.
+        if not is_eligible.any() and not view.fields.limits.distinct_gpus:
+            is_eligible = is_present  # Nor does a second replica on the same GPU.
+        if not is_eligible.any():
+            is_eligible = allowed[gpu] & ~is_present  # The GPU has to fetch an expert.
 
-        candidates = np.flatnonzero(is_candidate)
-        expert = candidates[(weights / replica_counts)[candidates].argmax()]
+        eligible = np.flatnonzero(is_eligible)
+        expert = eligible[(weights / replica_counts)[eligible].argmax()]
         slots[gpu, slot] = expert
         replica_counts[expert] += 1
     return slots
+
+
+def _has_placement(view: View, layer: int, allowed: BoolArray, near: IntArray) -> bool:
+    """Return whether a placement within `allowed` [G, E] is found, starting from `near` [G, c]."""
+    return repair_layer_pins(view, layer, near, allowed) is not None
 
 
 def _slot_costs(
@@ -256,41 +269,52 @@ def _slot_costs(
     """Return the cost [G c, E] of each expert in each slot of a layer, in moves.
 
     `weights` [E] are the experts' loads. `can_stay` [G, E] marks the experts that a GPU has and may
-    keep, and `allowed` [G, E] those that it may hold at all.
-
-    The costs are scaled so that a linear assignment first respects the pins, then the limit on
-    moves per GPU, then saves moves, and only then balances the loads.
+    keep, and `allowed` [G, E] those that it may hold at all. The costs encode four goals, in order
+    of rising priority.
     """
+    layer_slots = view.width  # G c
     needs_move = ~can_stay.repeat(view.slots, axis=0)
-    costs = np.where(needs_move, 1.0, 0.0)
 
-    # A GPU that can keep only 3 experts for 4 slots must fetch one, whichever that is. Giving its
-    # last slot to an expert thus adds no move, and should be nearly free. A layer has `view.width`
-    # slots, so at 0.5 / `view.width` each, all such slots together cost at most half a move.
+    # 1. Balance the loads. These costs add up to less than one move, so they only break ties.
+    imbalance = np.where(needs_move, _load_products(view, weights, can_stay), 0.0)
+    imbalance_costs = IMBALANCE_WEIGHT / layer_slots * imbalance / max(imbalance.max(), 1e-300)
+
+    # 2. Save moves. A slot that needs a move whichever expert it gets is nearly free.
+    move_costs = np.where(needs_move, 1.0, 0.0)
+    move_costs[_must_fetch(view, can_stay)] = FORCED_MOVE_WEIGHT / layer_slots
+    costs = move_costs + imbalance_costs
+
+    # 3. Keep the limit of k moves per GPU, by reserving each GPU's last k slots for its moves. A
+    # move into another slot costs as much extra as a move into every slot of the layer.
+    gpu_limit = view.fields.limits.moves_per_gpu
+    if gpu_limit is not None:
+        is_unreserved = np.tile(np.arange(view.slots) < view.slots - gpu_limit, view.gpus)
+        costs[is_unreserved[:, None] & needs_move] += layer_slots
+
+    # 4. Never put an expert where it is not allowed.
+    costs[~allowed.repeat(view.slots, axis=0)] = np.inf
+    return costs
+
+
+def _load_products(view: View, weights: FloatArray, can_stay: BoolArray) -> FloatArray:
+    """Return [G c, E]: the time that a slot's GPU needs for the experts it keeps, times `weights`.
+
+    An assignment with a low sum of these products sends heavy experts to lightly loaded GPUs.
+    """
+    replica_loads = weights / np.maximum(can_stay.sum(axis=0), 1)
+    gpu_times = can_stay @ replica_loads / view.speed
+    return np.outer(gpu_times.repeat(view.slots), weights)
+
+
+def _must_fetch(view: View, can_stay: BoolArray) -> BoolArray:
+    """Return [G c]: the last slots of each GPU, one for each expert that it is forced to fetch."""
     if view.fields.limits.distinct_gpus:
+        # A GPU that can keep only 3 experts for 4 slots must fetch one.
         slots_without_move = can_stay.sum(axis=1)
     else:
         # One expert that can stay may fill all slots. A GPU with none must fetch one expert.
         slots_without_move = np.where(can_stay.any(axis=1), view.slots, view.slots - 1)
-    must_fetch = (np.arange(view.slots) >= slots_without_move[:, None]).ravel()
-    costs[must_fetch] = 0.5 / view.width
-
-    # A still smaller term breaks ties. It is proportional to the expert's load times the load that
-    # the GPU keeps, so it sends heavy experts to lightly loaded GPUs.
-    replica_loads = weights / np.maximum(can_stay.sum(axis=0), 1)
-    gpu_times = can_stay @ replica_loads / view.speed
-    tie_break = np.where(needs_move, np.outer(gpu_times.repeat(view.slots), weights), 0.0)
-    costs += 0.1 / view.width * tie_break / max(tie_break.max(), 1e-300)
-
-    # With a limit of k moves per GPU, only its last k slots should receive experts. A move into an
-    # earlier slot gets a penalty as large as moving an expert into every slot of the layer.
-    gpu_limit = view.fields.limits.moves_per_gpu
-    if gpu_limit is not None:
-        is_beyond_limit = np.tile(np.arange(view.slots) < view.slots - gpu_limit, view.gpus)
-        costs[is_beyond_limit[:, None] & needs_move] += view.width
-
-    costs[~allowed.repeat(view.slots, axis=0)] = np.inf
-    return costs
+    return np.asarray(np.arange(view.slots) >= slots_without_move[:, None]).ravel()
 
 
 def _allowed_gpus(view: View, layer: int, has_expert: BoolArray) -> BoolArray:
