@@ -4,26 +4,12 @@ These protocols generate one entangled pair on each of the h links of a repeater
 swap at all repeaters at once. A link of rate r that tries for the time d succeeds with probability
 1 - exp(-r d). Longer generations thus succeed more often, but hold their qubits longer.
 
-A layout fixes everything but the durations: each link's setting (its fidelity and rate), which of a
-repeater's two links runs first, which qubits move to storage, and a weight w for each link.
-`layouts` lists V of them. `fit` then minimises the sum of d / w over the links, such that all links
-succeed with a given joint probability.
-
-In logarithms, this constraint limits the sum of the links' losses, -ln(1 - exp(-r d)). A link's
-loss falls with d at the slope r / (exp(r d) - 1). At the optimum, that slope is u / w for every
-link, where u is a common Lagrange multiplier. Solving for d gives
-
-    d = ln(1 + r w / u) / r.
-
-Newton's method finds the u that meets the constraint, for V layouts and N probabilities at once.
-
-A node generates pairs with its communication qubits, and may move a finished pair to a storage
-qubit. A link is early if it must end before a neighbouring link begins, because the two take turns
-on a repeater's communication qubit. All other links are late, and end just as the swaps start.
+A *layout* fixes everything but the durations d, and gives each link a weight w. `layouts` lists V
+of them. `fit` then minimises the sum of d / w over the links, such that all links succeed with a
+given joint probability. It does so for all V layouts and N probabilities at once.
 
 The quality of a pair is measured by its Werner parameter (4 F - 1) / 3, for the fidelity F. A swap
-multiplies the parameters of its inputs, and a qubit that waits for t in a memory with the coherence
-time T multiplies the parameter by exp(-t / T).
+multiplies the parameters of its inputs.
 """
 
 import itertools
@@ -40,6 +26,9 @@ from planner.models.entanglement_scheduling.protocols.physics import ROUNDING, p
 LATE_WEIGHTS = (1.0, 0.5, 0.2, 0.05)
 """Weights w that are tried for the links that run last. A lower weight shortens these links, so
 the pairs of the earlier links wait less."""
+RATE_POWERS = (0, 2)
+"""Powers of a link's rate by which its weight is multiplied. With 0, the rate does not count. With
+2, fast links run for longer, so that the slow ones, which decide the length, can be shorter."""
 UPGRADES = sorted({round(1.25**power) - 1 for power in range(30)})
 """Numbers of setting upgrades that are tried beyond those that the noiseless fidelity needs."""
 LOG_ODDS = np.arange(-9, 4.1, 0.25)
@@ -63,10 +52,15 @@ class Target(NamedTuple):
 
 
 class Layouts(NamedTuple):
-    """V ways to generate the h links of a chain, as late as possible before one round of swaps."""
+    """V ways to generate the h links of a chain, as late as possible before one round of swaps.
+
+    A node generates pairs with its communication qubits, and may move a finished pair to a storage
+    qubit. Two links can thus take turns on a repeater's communication qubit. A link that goes first
+    at one of its ends is *early*. All other links are *late*, and end just as the swaps start.
+    """
 
     setting: IntArray
-    """(V, h): index of each link's setting."""
+    """(V, h): index of each link's setting, which is a fidelity and the rate r that it allows."""
     weight: FloatArray
     """(V, h): the weight w; a link with a higher weight gets a longer generation."""
     precedes: BoolArray
@@ -110,34 +104,33 @@ class Survey(NamedTuple):
 def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list[tuple[int, ...]]:
     """Return choices of one setting per link, by greedy upgrades from the fastest settings.
 
-    An upgrade gives one link a setting of higher fidelity, and upgrades continue until none is
-    left. A choice is sufficient if it reaches the target without noise. Noise may call for more, so
-    the result has the first sufficient choice, and those 1, 2, 3, ... upgrades later, in the
-    growing steps of `UPGRADES`. It always ends with the choice of the highest fidelities.
+    An upgrade gives one link a setting of higher fidelity. The first choice in the result is the
+    first that would reach the target without noise. Noise may call for more, so the choices that
+    are `UPGRADES` further on follow, and finally the choice of the highest fidelities.
     """
     chosen = [
         max(settings, key=lambda setting: (setting.rate, setting.fidelity))
         for settings in chain.settings
     ]
-    sufficient = []
+    sufficient = []  # The choices that reach the target without noise.
     while True:
         indices = tuple(chain.settings[link].index(setting) for link, setting in enumerate(chosen))
         if np.prod([parameter(setting.fidelity) for setting in chosen]) >= target.werner:
             sufficient.append(indices)
 
-        # Rank the upgrades by their cost per gain. The cost is the rise in the link's mean time per
-        # pair, 1 / r, divided by its weight. The Werner parameters of the links multiply, so what
-        # counts is the relative rise of this link's parameter, to which `gain` is proportional.
-        time_per_gain = {}
+        # Rank the upgrades by their cost per gain. The links' Werner parameters multiply, so the
+        # gain is proportional to the relative rise of this link's parameter.
+        cost_per_gain = {}
         for link, old in enumerate(chosen):
             for new in chain.settings[link]:
                 if new.fidelity > old.fidelity:
+                    added_time_per_pair = 1 / new.rate - 1 / old.rate
                     gain = (new.fidelity - old.fidelity) / parameter(new.fidelity)
-                    time_per_gain[link, new] = (1 / new.rate - 1 / old.rate) / weight[link] / gain
-        if not time_per_gain:
+                    cost_per_gain[link, new] = added_time_per_pair / weight[link] / gain
+        if not cost_per_gain:  # Every link has its highest fidelity.
             return [sufficient[count] for count in UPGRADES if count < len(sufficient)] + [indices]
 
-        link, new = min(time_per_gain, key=time_per_gain.__getitem__)
+        link, new = min(cost_per_gain, key=cost_per_gain.__getitem__)
         chosen[link] = new
 
 
@@ -185,19 +178,22 @@ def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> lis
     storage = np.array(chain.storage)
     has_storage_for_all = storage[node] >= np.where(is_repeater, 2, 1)
 
-    # A repeater's only storage qubit goes to its early link, if it has one.
+    # A repeater's only storage qubit goes to its early link if it has one, or else to its slower.
     unclaimed_storage = storage - _at_nodes(precedes)  # (h + 1,)
     is_unclaimed = unclaimed_storage[node] > 0
-
-    # Otherwise the qubit goes to the slower of the repeater's links, and in a tie to the left one.
-    # `roll` wraps around at the chain's end nodes, but there `has_storage_for_all` alone decides.
-    is_slower_than_left = rate < np.roll(rate, 1)
-    is_slower_than_right = rate <= np.roll(rate, -1)
-    is_slower = np.stack([is_slower_than_left, is_slower_than_right], axis=1)  # (h, 2)
-    can_store = has_storage_for_all | (is_unclaimed & is_slower)
+    can_store = has_storage_for_all | (is_unclaimed & _is_slower_than_neighbour(rate))
 
     is_early = precedes.any(axis=1, keepdims=True)
     return [precedes, precedes | (can_store & is_early), precedes | can_store]
+
+
+def _is_slower_than_neighbour(rate: FloatArray) -> BoolArray:
+    """Return whether each link is slower than its left and its right neighbour, (h, 2).
+
+    In a tie, the left link counts as the slower. The two entries at the chain's ends mean nothing.
+    """
+    left_rate, right_rate = np.roll(rate, 1), np.roll(rate, -1)
+    return np.stack([rate < left_rate, rate <= right_rate], axis=1)
 
 
 def _max_lanes(chain: Chain, precedes: BoolArray, stored: BoolArray) -> int:
@@ -220,11 +216,7 @@ def layouts(chain: Chain, target: Target) -> Layouts:
         late_weights = LATE_WEIGHTS if is_early.any() else (1.0,)
         storage_choices = _storage_choices(chain, precedes, rate)
 
-        # Weights grow with a power of the link's rate. With the power 0 the rate does not count,
-        # and equal weights make `fit` minimise the total time of the generations. The power 2
-        # lengthens the fast links, so that the slow ones can be shorter. As the slow links decide
-        # the length of the protocol, this shortens it.
-        for late_weight, power in itertools.product(late_weights, (0, 2)):
+        for late_weight, power in itertools.product(late_weights, RATE_POWERS):
             weight = np.where(is_early, 1, late_weight) * (rate / rate.min()) ** power
             setting_choices = _upgraded_settings(chain, weight, target)
             for stored in storage_choices:
@@ -250,26 +242,11 @@ def _durations(
 ) -> IntArray:
     """Return the slots (N, V, h) in which all links succeed with the joint probability `success`.
 
-    `rate` (pairs per slot), `weight` and `min_slots` are (V, h). The loss of a link is -ln of its
-    success probability, which at the optimum is ln(1 + u / (r w)). The losses of all links must
-    add up to at most -ln(success).
+    `rate` (pairs per slot), `weight` and `min_slots` are (V, h). The *loss* of a link is -ln of its
+    success probability, so the losses of all links must add up to at most -ln(success).
     """
     allowed_loss = -np.log(success) * (1 - 1e-9)  # Rounding errors must not miss the success.
-    scale = rate * weight
-
-    # Solve sum ln(1 + u / (r w)) = allowed_loss for the `multiplier` u, (N, V), by Newton's method
-    # in ln u. The first u gives all the allowed loss to the link of least r w, so it is too large.
-    # The sum is convex in ln u, so the steps approach the root from above.
-    multiplier = np.expm1(allowed_loss) * scale.min(axis=1)
-    # NumPy sums over a short first axis several times as fast as over a short last one.
-    scale_by_link = np.ascontiguousarray(scale.T)[:, None]  # (h, 1, V)
-    for _ in range(NEWTON_STEPS):
-        failure_odds = multiplier / scale_by_link  # (h, N, V)
-        excess = np.log1p(failure_odds).sum(axis=0) - allowed_loss
-        slope = (failure_odds / (1 + failure_odds)).sum(axis=0)  # Of `excess`, in ln u.
-        multiplier *= np.exp(-excess / slope)
-    optimal_duration = np.log1p(scale / multiplier[..., None]) / rate  # d = ln(1 + r w / u) / r
-    slots = np.maximum(np.ceil(optimal_duration), min_slots)
+    slots = np.maximum(np.ceil(_optimal_durations(rate, weight, allowed_loss)), min_slots)
 
     # Rounding up to slots leaves some loss unused. Spend it on shortening one link after another.
     loss = _loss_of(rate * slots)
@@ -281,6 +258,34 @@ def _durations(
         loss[..., link] = _loss_of(rate[:, link] * slots[..., link])
 
     return np.asarray(np.minimum(slots, 2**53), dtype=np.int64)  # The cap prevents an overflow.
+
+
+def _optimal_durations(
+    rate: FloatArray, weight: FloatArray, allowed_loss: FloatArray
+) -> FloatArray:
+    """Return the fractional durations d, (N, V, h), with the least sum of d / w within the loss.
+
+    1. A link's loss, -ln(1 - exp(-r d)), falls with d at the slope r / (exp(r d) - 1).
+    2. At the optimum, that slope is u / w for every link, with a common Lagrange multiplier u.
+    3. Solving for d gives d = ln(1 + r w / u) / r, at which the loss is ln(1 + u / (r w)).
+    4. Newton's method finds the u at which these losses add up to `allowed_loss`.
+
+    For two links with r = w = 1 and a success of 1/4, u = 1. Each then tries for d = ln 2, and
+    succeeds with probability 1/2.
+    """
+    weighted_rate = rate * weight
+    # NumPy sums over a short first axis several times as fast as over a short last one.
+    weighted_rate_by_link = np.ascontiguousarray(weighted_rate.T)[:, None]  # (h, 1, V)
+
+    # The first u gives all the allowed loss to the link of least r w, so it is too large. The steps
+    # are taken in ln u, in which the total loss is convex, so they approach the root from above.
+    multiplier = np.expm1(allowed_loss) * weighted_rate.min(axis=1)  # u, (N, V)
+    for _ in range(NEWTON_STEPS):
+        failure_odds = multiplier / weighted_rate_by_link  # u / (r w), (h, N, V)
+        excess_loss = np.log1p(failure_odds).sum(axis=0) - allowed_loss
+        derivative = (failure_odds / (1 + failure_odds)).sum(axis=0)
+        multiplier *= np.exp(-excess_loss / derivative)
+    return np.asarray(np.log1p(weighted_rate / multiplier[..., None]) / rate)
 
 
 def _link_parameters(chain: Chain, setting: IntArray) -> tuple[FloatArray, FloatArray, FloatArray]:
@@ -316,24 +321,17 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
     wait = np.maximum(wait_for_left, wait_for_right)
     swap_start = (duration + wait).max(axis=2)
 
-    # Noise multiplies the Werner parameter by exp(-noise). Both qubits of a pair decay while it
-    # waits, but only the qubits at the two ends of the chain decay during the swaps.
+    # The Werner parameter is multiplied by exp(-noise), where a qubit that waits for the time t
+    # adds t / lifetime. Both qubits of a pair decay while it waits, but only the qubits at the two
+    # ends of the chain decay during the swaps.
     lifetime = np.where(layout.stored, physics.storage_time, physics.communication_time)
     qubit_decay = physics.slot / lifetime  # (V, h, 2), per slot.
     pair_decay = qubit_decay.sum(axis=2)  # (V, h)
     end_decay = qubit_decay[:, 0, LEFT] + qubit_decay[:, -1, RIGHT]  # (V,)
     waiting_noise = (pair_decay * wait).sum(axis=2)  # (N, V)
     noise = waiting_noise + end_decay * swap_slots + physics.swap_noise * swaps
-    if physics.herald_wait:
-        # With `herald_wait`, a pair decays from the moment t at which it is made, rather than from
-        # the end d of its generation. Given a success, t has the density
-        # r exp(-r t) / (1 - exp(-r d)). The pair then decays at the rate c = `pair_decay` for the
-        # time d - t. With g(x) = (1 - exp(-x)) / x, integration over t gives the mean factor
-        #     E[exp(-c (d - t))] = exp(-min(r, c) d) g(|r - c| d) / g(r d).
-        # `correction` is the quotient of the two g, and the noise grows by -ln of the factor.
-        spread = np.maximum(abs(rate - pair_decay) * duration, 1e-12)
-        correction = -np.expm1(-spread) / spread * rate * duration / link_success
-        noise += (np.minimum(rate, pair_decay) * duration - np.log(correction)).sum(axis=2)
+    if physics.herald_wait:  # A pair decays from the moment at which it is made.
+        noise += _generation_noise(rate, pair_decay, duration, link_success).sum(axis=2)
     if not target.decoheres:
         noise = np.zeros_like(noise)
 
@@ -348,6 +346,23 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
         success=link_success.prod(axis=2) * physics.swap_success**swaps,
         werner=fresh_werner.prod(axis=1) * np.exp(-noise),
     )
+
+
+def _generation_noise(
+    rate: FloatArray, pair_decay: FloatArray, duration: IntArray, link_success: FloatArray
+) -> FloatArray:
+    """Return the noise (N, V, h) that a pair gathers before the end d of its generation.
+
+    1. Given a success, the time t at which the pair is made has the density
+       r exp(-r t) / (1 - exp(-r d)).
+    2. It then decays at the rate c = `pair_decay`, by the factor exp(-c (d - t)).
+    3. With g(x) = (1 - exp(-x)) / x, integration over t gives the mean factor
+       exp(-min(r, c) d) g(|r - c| d) / g(r d). The noise is -ln of that.
+    """
+    gap = np.maximum(abs(rate - pair_decay) * duration, 1e-12)  # |r - c| d
+    g_of_gap = -np.expm1(-gap) / gap
+    g_quotient = g_of_gap * rate * duration / link_success  # g(r d) is `link_success` / (r d).
+    return np.asarray(np.minimum(rate, pair_decay) * duration - np.log(g_quotient))
 
 
 @lru_cache(maxsize=1024)

@@ -2,19 +2,13 @@
 
 In DT-FM's model (Yuan et al. 2022), a plan is a grid of devices with one row per stage and one
 column per pipeline. With D pipelines, a stage has D replicas, and a boundary between two stages has
-D pairs of devices. The time of a plan is the sum of two terms, which are first bounded separately:
+D pairs of devices. The devices of one *region* have the same links. A plan's time is the sum of:
 
-- The slowest gradient exchange. A device exchanges with the D - 1 other replicas of its stage in
-  sequence, which takes at least as long as with its D - 1 nearest neighbours.
-- The total time of the boundaries, each as slow as its slowest pair. The k fastest boundaries have
-  k D pairs, which lie along the pipelines and so form a forest. No forest of n edges has a longest
-  edge below the n-th shortest edge of a minimum spanning tree. So the k-th fastest boundary takes
-  at least as long as the (k D)-th shortest edge of that tree.
+- The slowest gradient exchange (`sync`). A device exchanges with the D - 1 other replicas of its
+  stage, one after another.
+- The total time of the boundaries (`send`), each as slow as its slowest pair.
 
-If the grid needs every device, a joint bound is tried too. For any two devices x and y, the
-pipeline of x meets the stage of y in some device z. So the time is at least the minimum over z of
-the boundary time of a pipeline with x and z, plus the gradient time of a stage with z and y. The
-devices of one *region* have the same links, so this is computed per region.
+The two terms are bounded separately and, if the grid needs every device, also jointly.
 """
 
 import math
@@ -29,42 +23,51 @@ from planner.models.heterogeneous_training.input.machines import Scattered
 _MEAN_WEIGHTS = (0.01, 0.25, 0.5, 0.75, 0.99)
 """Weights of the means that `_stage_bounds` tries. Any are valid; these are tuning values."""
 
-_MAX_WORK = 3e8
+_MAX_ENTRIES = 3e8
 """The joint bound is skipped above this many array entries, which take about a second."""
 
 
 def neighbour_bound(scattered: Scattered) -> float:
     """Return a lower bound in seconds on every grid; infinite if there are too few devices."""
     region_of = device_regions(scattered)
-    replicas = scattered.replicas
-    needed_devices = scattered.stages * replicas
-    if len(region_of) < needed_devices:
+    devices = len(region_of)
+    needed_devices = scattered.stages * scattered.replicas
+    if devices < needed_devices:
         return math.inf
 
     # The seconds of gradients and of activations, as `[device, device]`.
     sync, send = (matrix[np.ix_(region_of, region_of)] for matrix in pair_costs(scattered))
-
-    # At best, the grid uses the devices whose nearest neighbours are closest.
-    np.fill_diagonal(sync, np.inf)
-    neighbour_times = np.sort(sync, axis=1)[:, : replicas - 1].sum(axis=1)
-    sync_bound = np.sort(neighbour_times)[needed_devices - 1]
-
-    # The D-th, 2 D-th, ... shortest edges of the tree bound the boundaries, the fastest first.
-    tree_edges = sorted(_spanning_tree_edges(send))
-    boundary_bounds = tree_edges[replicas - 1 :: replicas][: scattered.stages - 1]
+    sync_bound = _sync_bound(sync, scattered.replicas, needed_devices)
+    boundary_bounds = _boundary_bounds(send, scattered.replicas, scattered.stages)
     separate_bound = float(sync_bound + sum(boundary_bounds))
 
-    regions = len(scattered.regions)
-    work = regions**2 * (scattered.stages * regions + len(_MEAN_WEIGHTS) * len(region_of))
-    if len(region_of) > needed_devices or work > _MAX_WORK:
+    if devices > needed_devices or _joint_bound_entries(scattered, devices) > _MAX_ENTRIES:
         return separate_bound
+    return max(separate_bound, _joint_bound(scattered, sync_bound, boundary_bounds))
 
-    # The joint bound, over the regions that have devices: max over x and y of min over z.
-    with_devices = np.ix_(np.unique(region_of), np.unique(region_of))
-    pipeline_times = _pipeline_bounds(scattered, boundary_bounds)[with_devices]  # [x, z]
-    stage_times = _stage_bounds(scattered, float(sync_bound))[with_devices]  # [z, y]
-    joint_bound = float(_min_plus_product(pipeline_times, stage_times).max())
-    return max(separate_bound, joint_bound)
+
+def _sync_bound(sync: FloatArray, replicas: int, needed_devices: int) -> float:
+    """Return a lower bound on the slowest gradient exchange; overwrites the matrix's diagonal."""
+    # At best, a device exchanges with its D - 1 nearest neighbours.
+    np.fill_diagonal(sync, np.inf)
+    best_times = np.sort(sync, axis=1)[:, : replicas - 1].sum(axis=1)
+
+    # At best, the grid uses the devices with the lowest such times, and waits for the last of them.
+    return float(np.sort(best_times)[needed_devices - 1])
+
+
+def _boundary_bounds(send: FloatArray, replicas: int, stages: int) -> list[float]:
+    """Return lower bounds on the fastest boundary, the second fastest, and so on.
+
+    1. The k fastest boundaries have k D pairs. These lie along the pipelines, so form a forest.
+    2. By Kruskal's algorithm, the longest edge of a forest with n edges is at least as long as the
+       n-th shortest edge of a minimum spanning tree.
+    3. So the k-th fastest boundary takes at least as long as the tree's (k D)-th shortest edge.
+
+    For 3 stages with D = 2, the tree edges 1, 2, 4, 7, 9 give the bounds 2 and 7.
+    """
+    tree_edges = sorted(_spanning_tree_edges(send))
+    return [tree_edges[k * replicas - 1] for k in range(1, stages)]
 
 
 def _spanning_tree_edges(lengths: FloatArray) -> list[float]:
@@ -82,6 +85,31 @@ def _spanning_tree_edges(lengths: FloatArray) -> list[float]:
         newest = int(distance_to_tree.argmin())
         edges.append(distance_to_tree[newest])
     return edges
+
+
+def _joint_bound(scattered: Scattered, sync_bound: float, boundary_bounds: list[float]) -> float:
+    """Return a lower bound on the sum of both terms, for a grid that uses every device.
+
+    1. Take any two devices x and y. The pipeline of x meets the stage of y in some device z.
+    2. The plan takes at least the boundary time of a pipeline with x and z, plus the gradient time
+       of a stage with z and y.
+    3. As z is not known, take the minimum over z. That holds for all x and y, so take the maximum.
+
+    Only the regions of x, y and z matter.
+    """
+    occupied_regions = np.unique(device_regions(scattered))
+    occupied_pairs = np.ix_(occupied_regions, occupied_regions)
+    pipeline_times = _pipeline_bounds(scattered, boundary_bounds)[occupied_pairs]  # [x, z]
+    stage_times = _stage_bounds(scattered, sync_bound)[occupied_pairs]  # [z, y]
+    return float(_min_plus_product(pipeline_times, stage_times).max())
+
+
+def _joint_bound_entries(scattered: Scattered, devices: int) -> int:
+    """Return roughly how many array entries `_joint_bound` computes."""
+    regions = len(scattered.regions)
+    pipeline_entries = scattered.stages * regions**3
+    stage_entries = len(_MEAN_WEIGHTS) * regions**2 * devices
+    return pipeline_entries + stage_entries
 
 
 def _min_plus_product(first: FloatArray, second: FloatArray) -> FloatArray:
@@ -102,20 +130,20 @@ def _pipeline_bounds(scattered: Scattered, boundary_bounds: list[float]) -> Floa
     _, send = pair_costs(scattered)
     is_same_region = np.eye(len(send), dtype=bool)
 
-    # A hop needs a device in the region that it enters, or a second one to stay in its region.
-    devices = np.array([region.devices for region in scattered.regions])
-    send[devices < np.where(is_same_region, 2, 1)] = np.inf
+    # A hop needs a device in the region that it enters, or two if it stays within a region.
+    devices_in_target = np.array([region.devices for region in scattered.regions])
+    devices_for_hop = np.where(is_same_region, 2, 1)
+    send[devices_in_target < devices_for_hop] = np.inf
 
-    # `walk` is the length of the shortest walk, first for h = 0. Each pass of the loop adds a hop,
-    # which leaves one boundary fewer off the walk.
-    walk = np.where(is_same_region, 0.0, np.inf)
-    bounds = walk + sum(boundary_bounds)
-    for off_walk_count in reversed(range(len(boundary_bounds))):
-        walk = _min_plus_product(walk, send)
+    shortest_walk = np.where(is_same_region, 0.0, np.inf)  # For h = 0.
+    bounds = shortest_walk + sum(boundary_bounds)
+    for hops in range(1, len(boundary_bounds) + 1):
+        shortest_walk = _min_plus_product(shortest_walk, send)
 
-        # The maximum keeps the total from falling below the sum of all `boundary_bounds`.
-        on_walk_time = np.maximum(walk, sum(boundary_bounds[off_walk_count:]))
-        bounds = np.minimum(bounds, on_walk_time + sum(boundary_bounds[:off_walk_count]))
+        # The bounds of the fastest boundaries apply off the walk, and the remaining ones on it.
+        off_walk_time = sum(boundary_bounds[:-hops])
+        on_walk_time = np.maximum(shortest_walk, sum(boundary_bounds[-hops:]))
+        bounds = np.minimum(bounds, on_walk_time + off_walk_time)
     return bounds
 
 

@@ -1,18 +1,14 @@
 """Lower bounds on the transfers of a pipeline that is too long for one NVLink domain.
 
-The period bound (see `period`) tests whether the stages could process all layers within a given
-time. Its input, a `Relaxation`, holds the best-case times of each stage on its own, and so lets
-every stage send over NVLink if two stages fit into a domain. By the pigeonhole principle, some
-stage boundaries must use NICs or switch uplinks anyway, wherever the stages lie. `least_crossings`
-bounds the time of these *crossings*, and `Crossings.added_to` adds it to the relaxation.
+A `Relaxation` holds the best-case times of each stage on its own, and so lets every stage send over
+NVLink if two stages fit into a domain. By the pigeonhole principle, some stage boundaries must use
+NICs or switch uplinks anyway, wherever the stages lie. `least_crossings` bounds the time of these
+*crossings*, and `Crossings.added_to` adds it to the relaxation.
 
-Sends *block* if both stages wait for each transfer; otherwise they overlap with compute. A stage's
-*load* is its time per micro-batch, including such waits. The *round trip* is the sum of all loads,
-and the *period* is the largest.
-
-All arrays have one entry per configuration, which is a choice of the parallelism degrees. With v
-chunks (virtual stages) per stage, a micro-batch crosses each boundary v times, and the boundary
-from the last stage back to the first v - 1 times.
+Sends *block* if both stages wait for each transfer; otherwise they overlap with compute. All arrays
+have one entry per configuration, which is a choice of the parallelism degrees. With v > 1 chunks
+(virtual stages) per stage, the pipeline is a *ring*: a micro-batch crosses each boundary v times,
+and the boundary from the last stage back to the first v - 1 times.
 """
 
 from dataclasses import replace
@@ -50,16 +46,19 @@ class Crossings(NamedTuple):
 
         `layer_time` is the forward and backward time of the fastest layer.
         """
-        # Blocking sends lengthen the round trip, once forward and once backward. The stage that
-        # waits for them also has at least one layer, so its load gives a lower bound on the period.
+        # The round trip is the sum of all stages' times per micro-batch. Blocking sends lengthen
+        # it, once forward and once backward.
         round_trip = relaxation.min_round_trip + np.where(blocks_sends, 2 * self.excess, 0)
-        period = self.wait + layer_time
 
-        # A critical path of 1F1B consists of `round_trips` round trips and `periods` periods. For
-        # m micro-batches on p < m stages, these are 2 and m - p - 1. Another path stays on the
-        # slowest stage, and takes one period per micro-batch.
-        blocked_time = relaxation.round_trips * round_trip + relaxation.periods * period
-        blocked_time = np.maximum(blocked_time, relaxation.batches * period)
+        # The slowest stage takes no less than the one that waits, which has at least one layer.
+        slowest_stage = self.wait + layer_time
+
+        # One path through 1F1B consists of round trips and of micro-batches on the slowest stage.
+        # For m micro-batches on p < m stages, their counts are 2 and m - p - 1. Another path stays
+        # on the slowest stage for all m.
+        trip_count, slowest_count = relaxation.round_trips, relaxation.periods
+        blocked_time = trip_count * round_trip + slowest_count * slowest_stage
+        blocked_time = np.maximum(blocked_time, relaxation.batches * slowest_stage)
 
         # Other sends overlap with compute, but the slowest boundary carries them one by one.
         overlapped_time = relaxation.batches * relaxation.chunks * self.busy
@@ -100,57 +99,76 @@ def least_crossings(
     stages_per_domain = np.maximum(domain_gpus // stage_gpus, 1)
     nic_boundaries = (stages - 1) // stages_per_domain
 
-    # The relaxation has charged every boundary the fastest time that any stage can have: `sharing`
-    # if stages may span clusters, and otherwise `inner`. Those over NICs add the difference.
+    # The relaxation has already charged every boundary the best time of any stage, so a boundary
+    # over NICs adds only the difference.
+    charged_times = times.sharing if best_case.may_mix else times.inner
     nic_time = times.nic.min(axis=0)
-    assumed_times = times.sharing if best_case.may_mix else times.inner
-    excess = nic_boundaries * (nic_time - assumed_times.min(axis=0))
+    excess = nic_boundaries * (nic_time - charged_times.min(axis=0))
     busy = np.where(nic_boundaries > 0, times.nic_busy.min(axis=0), 0)
     wait = np.where(nic_boundaries > 0, nic_time, 0)
 
+    # Two boundaries may have to share the NICs of one node.
     domains_are_nodes = len(clusters) == 1 and domain_gpus == clusters[0].gpus_per_node
     if domains_are_nodes:
-        # The stages of one replica are at least `stage_gpus` apart, which limits how many of them
-        # a node can hold. With more than twice that many stages, the replica visits three nodes or
-        # more. A node in the middle then sends forward and backward through the same NICs, which
+        # A node in the middle of a pipeline sends forward and backward through the same NICs, which
         # adds the time of a second transfer to the wait.
-        has_middle_node = stages > 2 * np.ceil(domain_gpus / stage_gpus)
+        has_middle_node = _fewest_groups(stages, stage_gpus, group_gpus=domain_gpus) > 2
         wait += np.where(has_middle_node, busy, 0)
 
-        # An interleaved pipeline is a ring. If two of its boundaries share NICs, these carry at
-        # least v + (v - 1) transfers per micro-batch instead of v, a factor of 2 - 1 / v.
+        # NICs that serve two boundaries of a ring carry at least v + (v - 1) transfers per
+        # micro-batch instead of v, a factor of 2 - 1 / v.
         busy *= np.where(_ring_shares_nics(clusters[0], stage_gpus, stages), 2 - 1 / chunks, 1)
 
+    # Oversubscribed uplinks may be slower than the NICs. Each tier of switches gives a bound.
     if len(clusters) == 1:
-        # Oversubscribed uplinks may be slower than the NICs. In each tier of switches, at most
-        # `switch_gpus` GPUs are below one switch, and all uplinks together have `total_rate` B/s.
-        for switch_gpus, total_rate in view.network.uplink_cuts(best_case.clusters[0]):
-            # The fewest switches that can hold the stages of one replica, `stage_gpus` apart.
-            switches = np.ceil(stages / np.ceil(switch_gpus / stage_gpus))
+        for gpus_per_switch, uplink_rate in view.network.uplink_cuts(best_case.clusters[0]):
+            switches = _fewest_groups(stages, stage_gpus, group_gpus=gpus_per_switch)
+            uplink_time = _uplink_time(switches, chunks, sent, uplink_rate)
+            busy = np.maximum(busy, uplink_time)
+            wait = np.maximum(wait, uplink_time)
 
-            # A micro-batch goes through the stages v times. Each time it makes `switches` - 1 hops
-            # between switches, and all but the last time one more, back to the first stage. The
-            # mean is `switches` - 1 + (v - 1) / v.
-            hops = np.where(switches > 1, switches - 1 / chunks, 0)
-
-            # Each hop loads two switches, and the busiest switch has at least the mean load.
-            mean_load = 2 * hops * sent / total_rate
-            busy = np.maximum(busy, mean_load)
-            wait = np.maximum(wait, mean_load)
-
-    # The exchange of a tied embedding needs NICs if no two stages fit into a domain. The evaluator
-    # does not count it between stages without a common fabric, so the bound counts it only if every
-    # two clusters have one (`hop` is then not `None`).
-    is_connected = all(map(view.network.hop, combinations(best_case.clusters, 2)))
-    has_distant_ends = (stages > 1) & (stages_per_domain == 1) & is_connected
+    # The exchange of a tied embedding needs NICs if no two stages fit into a domain. It is free in
+    # the cost model between clusters without a common fabric, so all must have one.
+    all_share_fabrics = all(map(view.network.hop, combinations(best_case.clusters, 2)))
+    has_distant_ends = (stages > 1) & (stages_per_domain == 1) & all_share_fabrics
     exchange = np.where(has_distant_ends, times.exchange.min(axis=0), 0)
     return Crossings(excess, busy, wait, exchange)
+
+
+def _fewest_groups(stages: IntArray, stage_gpus: IntArray, group_gpus: int) -> FloatArray:
+    """Return the fewest groups of GPUs, such as nodes, that one replica of the pipeline visits.
+
+    A replica has the same position in every stage, so its GPUs are at least `stage_gpus` apart. For
+    example, a node of 8 GPUs reaches at most 3 of its stages of 3 GPUs, so 7 stages need 3 nodes.
+    """
+    stages_per_group = np.ceil(group_gpus / stage_gpus)
+    return np.asarray(np.ceil(stages / stages_per_group))
+
+
+def _uplink_time(
+    switches: FloatArray, chunks: IntArray, sent: FloatArray, uplink_rate: float
+) -> FloatArray:
+    """Return a lower bound on the seconds for which a transfer occupies the busiest uplinks.
+
+    A replica visits `switches` switches, and the uplinks of their tier have `uplink_rate` B/s in
+    total.
+
+    1. A micro-batch goes through the stages v times, each with `switches` - 1 hops or more.
+    2. All but the last time, it makes one more hop, back to the first stage. The mean number of
+       hops is thus `switches` - 1 + (v - 1) / v = `switches` - 1 / v.
+    3. Each hop puts `sent` bytes on the uplinks of two switches, and the busiest uplinks take at
+       least as long as the mean.
+
+    With 3 switches and v = 2, there are 2 + 1 + 2 hops in all, and so a mean of 2.5.
+    """
+    hops = np.where(switches > 1, switches - 1 / chunks, 0)
+    return np.asarray(2 * hops * sent / uplink_rate)
 
 
 def _ring_shares_nics(cluster: Cluster, stage_gpus: IntArray, stages: IntArray) -> BoolArray:
     """Return whether some node's NICs carry two full boundaries in every placement of a ring.
 
-    That is so if a stage fills the node or lies within it, and the ring leaves the node.
+    That is so if a stage fills the node, or if it lies within a node that the ring must leave.
     """
     node_gpus = cluster.gpus_per_node
 
@@ -160,9 +178,19 @@ def _ring_shares_nics(cluster: Cluster, stage_gpus: IntArray, stages: IntArray) 
     # N nodes have only N - 1 borders that a stage could straddle. So of N or more small stages, at
     # least one lies within a node.
     has_stage_in_node = (stage_gpus <= node_gpus) & (stages >= cluster.nodes)
+    must_leave_node = _gpus_to_hold_ring(stage_gpus, stages) > node_gpus
+    return np.asarray(fills_a_node | (has_stage_in_node & must_leave_node))
 
-    # A replica of that stage avoids the NICs only if its whole ring stays in the node. All stages
-    # must then reach into the node. Two can do so with a single GPU, one at either end, and the
-    # others lie in it entirely. The second term is for the stage itself and one GPU of a neighbour.
-    gpus_to_stay = np.maximum((stages - 2) * stage_gpus + 2, stage_gpus + 1)
-    return np.asarray(fills_a_node | (has_stage_in_node & (gpus_to_stay > node_gpus)))
+
+def _gpus_to_hold_ring(stage_gpus: IntArray, stages: IntArray) -> IntArray:
+    """Return the fewest GPUs of a node that holds one whole stage and a part of every other.
+
+    Only in such a node can a replica of that stage go round the ring without using NICs.
+    """
+    # The two outermost stages need one GPU each, and the others lie between them. With 4 stages of
+    # 3 GPUs, the node is at least `A BBB CCC D`.
+    to_reach_all_stages = (stages - 2) * stage_gpus + 2
+
+    # With only 2 stages, one of them is the whole one: `AAA B`.
+    to_hold_whole_stage = stage_gpus + 1
+    return np.asarray(np.maximum(to_reach_all_stages, to_hold_whole_stage))
