@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any, cast
 
 from planner.models.base.errors import Issue
-from planner.models.base.evaluation import Evaluation
+from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.heterogeneous_training.costs.corrections import at_speeds, system_of
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.evaluation.accuracy import conditions_of
@@ -26,7 +26,7 @@ HIGHEST_RATIO = 100
 """Measured over predicted time above which a step time must have the wrong unit."""
 _CANNOT_START = ("stages-malformed", "gpus-unavailable", "fabric-missing")
 """The violations with which a plan could not even have been launched."""
-_CORRECTIONS = ("shared_nics", "shared_ring_nics")
+_FORMULA_SWITCHES = ("shared_nics", "shared_ring_nics")
 """The fields of `training` that select between cost formulas, and that `MeasuredOn` records."""
 
 
@@ -42,18 +42,18 @@ def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
         conditions=conditions_of(iteration),
         predicted_time=float(iteration.time),
         predicted_memory=max(float(stage.memory) / view.capacity(place) for stage, place in stages),
-        **_corrections(view.training),
+        **_formula_switches(view.training),
     )
 
 
-def _corrections(record: Training | MeasuredOn) -> dict[str, Any]:
-    return {name: getattr(record, name) for name in _CORRECTIONS}
+def _formula_switches(record: Training | MeasuredOn) -> dict[str, Any]:
+    return {name: getattr(record, name) for name in _FORMULA_SWITCHES}
 
 
-def _has_corrections_of(training: Training, record: MeasuredOn) -> bool:
+def _has_formulas_of(training: Training, record: MeasuredOn) -> bool:
     """Return whether a record was predicted with the same formulas as the instance uses."""
     return all(
-        bool(getattr(record, name)) == bool(getattr(training, name)) for name in _CORRECTIONS
+        bool(getattr(record, name)) == bool(getattr(training, name)) for name in _FORMULA_SWITCHES
     )
 
 
@@ -69,30 +69,45 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
 
     for index, run in enumerate(runs):
         record = run.measured_on
-        if record and _has_corrections_of(unmeasured.view.training, record):
+        if record and _has_formulas_of(unmeasured.view.training, record):
             continue
 
-        # The first variant of the instance has FlashAttention on or off as suits the plan's GPUs.
+        # Evaluate the plan with FlashAttention on or off, as suits its GPUs.
         variant = next(unmeasured._preparations_for(run.plan))
         evaluation = evaluate(variant, run.plan)
-        cause = next((x for x in evaluation.violations if x.code in _CANNOT_START), None)
 
         if record:
-            # The run of another model or of a larger cluster cannot be predicted again.
-            if cause is None and evaluation.objective.value is not None:
+            # The run of another model or of a larger cluster may be beyond prediction here.
+            if _launch_violation(evaluation) is None and evaluation.objective.value is not None:
                 converted = _converted(variant.view, run.plan, record)
                 runs[index] = run.model_copy(update={"measured_on": converted})
-        elif cause:
-            message = f"this plan cannot have run on this instance: {cause.where} ({cause.code})"
-            fix = "Add the run to the instance on which it was made, and change that with --set."
-            issues.append(issue("measurement-mismatch", ("measurements", index), message, fix))
-        elif objection := _impossible(variant.view, evaluation, run.step_time):
-            issues.append(issue("out-of-range", ("measurements", index, "step_time"), *objection))
-        else:
-            new_record = measured_on(variant.view, run.plan)
-            runs[index] = run.model_copy(update={"measured_on": new_record})
+            continue
+
+        if error := _error_of_run(variant.view, evaluation, index, run.step_time):
+            issues.append(error)
+            continue
+        runs[index] = run.model_copy(update={"measured_on": measured_on(variant.view, run.plan)})
 
     return instance.model_copy(update={"measurements": tuple(runs)}), issues
+
+
+def _launch_violation(evaluation: Evaluation) -> Violation | None:
+    """Return the first violation with which the plan could not have been launched, if any."""
+    return next((each for each in evaluation.violations if each.code in _CANNOT_START), None)
+
+
+def _error_of_run(
+    view: View, evaluation: Evaluation, index: int, step_time: float | None
+) -> Issue | None:
+    """Return why measurement `index` cannot be a run of this instance; `None` if it can."""
+    if cause := _launch_violation(evaluation):
+        message = f"this plan cannot have run on this instance: {cause.where} ({cause.code})"
+        fix = "Add the run to the instance on which it was made, and change that with --set."
+        return issue("measurement-mismatch", ("measurements", index), message, fix)
+
+    if objection := _impossible_time(view, evaluation, step_time):
+        return issue("out-of-range", ("measurements", index, "step_time"), *objection)
+    return None
 
 
 def _converted(view: View, plan: PipelinePlan, record: MeasuredOn) -> MeasuredOn:
@@ -102,19 +117,19 @@ def _converted(view: View, plan: PipelinePlan, record: MeasuredOn) -> MeasuredOn
     the plan now takes 11 s by the instance's formulas and 10 s by the record's, the recorded time
     is multiplied by 1.1.
     """
-    present = view.uncorrected
-    recorded_training = present.training.model_copy(update=_corrections(record))
+    unmeasured = view.uncorrected
+    old_training = unmeasured.training.model_copy(update=_formula_switches(record))
 
     def growth(speeds: Mapping[str, float]) -> float:
         """Return the time by the instance's formulas over that by the record's.
 
         `speeds` has a factor on the speed of some clusters, by name.
         """
-        new = present.with_fields(clusters=at_speeds(present.clusters, speeds))
-        old = new.with_fields(training=recorded_training)
-        return float(Iteration(new, plan).time / Iteration(old, plan).time)
+        new_formulas = unmeasured.with_fields(clusters=at_speeds(unmeasured.clusters, speeds))
+        old_formulas = new_formulas.with_fields(training=old_training)
+        return float(Iteration(new_formulas, plan).time / Iteration(old_formulas, plan).time)
 
-    changes = _corrections(present.training)
+    changes = _formula_switches(unmeasured.training)
     changes["predicted_time"] = record.predicted_time * growth(speeds={})
 
     # `fitted_time` is a second prediction, at the cluster speeds that were fitted to the runs.
@@ -124,7 +139,7 @@ def _converted(view: View, plan: PipelinePlan, record: MeasuredOn) -> MeasuredOn
     return record.model_copy(update=changes)
 
 
-def _impossible(
+def _impossible_time(
     view: View, evaluation: Evaluation, seconds: float | None
 ) -> tuple[str, str] | None:
     """Return why a plan cannot have had this step time, and the fix; `None` if it can."""
@@ -132,8 +147,7 @@ def _impossible(
         return None
     ratio = seconds / cast("float", evaluation.objective.value)
 
-    # MFU is inversely proportional to the step time. Its maximum, `mfu_at_peak`, can exceed 1,
-    # because MFU refers to the 16-bit peak and counts attention scores that FlashAttention skips.
+    # MFU is inversely proportional to the step time, and `mfu_at_peak` is the highest possible.
     measured_mfu = cast("float", evaluation.metrics["mfu"]) / ratio
     share_of_peak = measured_mfu / mfu_at_peak(view)
     if share_of_peak > 1:

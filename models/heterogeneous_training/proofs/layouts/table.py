@@ -9,9 +9,6 @@ families of one *style* share their categorical choices, and are evaluated toget
    layers within the cutoff. `bisect` turns this test into a bound on the time.
 
 A configuration that survives both bounds is *open*; `open_configurations` runs all three steps.
-The period bound treats runs of consecutive stages alike; arguments named `positions` give the most
-such runs, `COARSE` or `FINE`. Measured runs scale the predicted times by a *factor*, which the
-bounds include.
 """
 
 import copy
@@ -72,6 +69,14 @@ _PROBES_AT_ONCE = 32
 _ROUNDING = 1 - 1e-12
 """Lowers a bound, so that rounding errors cannot make it invalid."""
 
+_STAGE_CHOICES = (0, 1, 2)
+"""The axes of `BestCaseCosts` over which a stage can choose.
+
+Its arrays are `[kind of stage, cluster, variant, part, family]`, some without the axis `part`. A
+`PURE` stage lies in one cluster, and the other kinds span several. A *variant* is a TP degree and a
+recomputation. The *parts* are the kinds of layer, the embedding and the output layer.
+"""
+
 
 class FamilyTable:
     """The families that the framework can run, with lower bounds on their time and memory.
@@ -89,14 +94,6 @@ class FamilyTable:
         model may fit.
     single_cluster_bounds
         For each cluster, the work bound of the plans that use no other cluster.
-    closest
-        A cache of `infeasibility.closest`, which the proof and the summary both need.
-    shortlists
-        A cache for the solver. By cutoff, it has the configurations in which to look for
-        runners-up, and a bound on all others.
-    partitions
-        A cache for the solver. By heuristic and placement, it has the score, the layers and the
-        effort of a partition.
     """
 
     def __init__(self, view: View, tick: Tick) -> None:
@@ -104,40 +101,52 @@ class FamilyTable:
         self.best_case = BestCaseModel(view)
         self.single_cluster_bounds = dict.fromkeys(self.best_case.clusters, math.inf)
 
+        # Other modules keep their results here; this class does not read them.
         self.closest: tuple[float, Degrees] | None = None
+        """The result of `infeasibility.closest`."""
         self.shortlists: dict[float, tuple[Configurations, float]] = {}
+        """By cutoff: the configurations that may hold runners-up, and a bound on all others."""
         self.partitions: dict[Hashable, tuple[float, IntArray, int]] = {}
+        """By heuristic and placement: the score, the layers and the effort of a partition."""
+
         self._cached_costs: dict[Style, BestCaseCosts] = {}
         self._open_by_cutoff: dict[float, Configurations] = {}
 
         batches, bounds, shortfalls, works = [], [], [], []
+        for style, batch, costs in self._priced_batches(tick):
+            bound, shortfall, work = self._work_bounds(style, batch, costs)
+            batches.append(batch)
+            bounds.append(bound)
+            shortfalls.append(shortfall)
+            works.append(work)
+
+        # The empty first entries allow for an instance without any family.
+        empty = Families(*np.zeros((len(Families._fields), 0), np.int64))
+        self.families = Families._make(map(np.concatenate, zip(empty, *batches, strict=True)))
+        self.work = np.concatenate([[], *works])
+        self.shortfall = np.concatenate([[], *shortfalls])
+
+        # Measured runs multiply each predicted time by a *factor*. The smallest is valid for all.
+        self.bounds = np.concatenate([[], *bounds]) * view.corrections.least_factor
+
+    def _priced_batches(self, tick: Tick) -> Iterator[tuple[Style, Families, BestCaseCosts]]:
+        """Yield the runnable families with their costs, and cache those of the small styles."""
+        view = self.view
         cost_bytes = 0
         for style, families in candidates(view):
             runnable_by_variant = [is_runnable(view, x) for x in variants(view, style, families)]
             families = families.take(np.any(runnable_by_variant, axis=0))
-            is_one_batch = len(families.data) <= _FAMILIES_AT_ONCE
+            family_count = len(families.data)
 
-            for start in range(0, len(families.data), _FAMILIES_AT_ONCE):
+            for start in range(0, family_count, _FAMILIES_AT_ONCE):
                 tick()
                 batch = families.take(slice(start, start + _FAMILIES_AT_ONCE))
                 costs = self.best_case.costs(style, batch)
 
                 cost_bytes += sum(values.nbytes for values in costs)
-                if is_one_batch and cost_bytes <= _MAX_CACHED_BYTES:
+                if family_count <= _FAMILIES_AT_ONCE and cost_bytes <= _MAX_CACHED_BYTES:
                     self._cached_costs[style] = costs
-
-                bound, shortfall, work = self._work_bounds(style, batch, costs)
-                batches.append(batch)
-                bounds.append(bound)
-                shortfalls.append(shortfall)
-                works.append(work)
-
-        # The empty first entries allow for an instance without any family.
-        empty = Families(*np.zeros((len(Families._fields), 0), np.int64))
-        self.families = Families._make(map(np.concatenate, zip(empty, *batches, strict=True)))
-        self.bounds = np.concatenate([[], *bounds]) * view.corrections.least_factor
-        self.work = np.concatenate([[], *works])
-        self.shortfall = np.concatenate([[], *shortfalls])
+                yield style, batch, costs
 
     @functools.cached_property
     def for_all_placements(self) -> "FamilyTable":
@@ -155,66 +164,71 @@ class FamilyTable:
     def _work_bounds(
         self, style: Style, families: Families, costs: BestCaseCosts
     ) -> tuple[FloatArray, ...]:
-        """Return the entries of `bounds`, `shortfall` and `work` for families of one style.
-
-        The model's *parts* are its layers, its embedding and its output layer. The bound is weak
-        duality for their assignment to clusters. Give a GPU second in cluster c any value y_c. In
-        an iteration of T seconds the parts cannot use more than the GPUs supply, so
-
-            T x sum over c of y_c GPUs_c >= sum over parts of min over c of y_c GPU seconds(part, c)
-
-        Here y_c is 1 / (the GPU seconds that cluster c needs for the whole model).
-
-        `costs` are `[kind of stage, cluster, variant, part, family]`. A `PURE` stage lies in one
-        cluster, and the other kinds span several. A variant is a TP degree and a recomputation.
-        """
+        """Return the entries of `bounds`, `shortfall` and `work` for families of one style."""
         view = self.view
 
-        # The last kind, `SHARING`, is a stage across clusters that shares its NICs with another.
-        # That never makes its parts cheaper, so it is dropped.
+        # The last kind of stage, `SHARING`, shares its NICs with another stage. That never makes
+        # its parts cheaper, so it is dropped.
         costs = BestCaseCosts._make(values[:SHARING] for values in costs)
         is_possible = costs.is_possible
 
         # How often each part occurs: the layers of each kind, one embedding and one output layer.
         part_counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]
 
-        def cheapest_total(values: FloatArray) -> FloatArray:
-            """Return the sum over the model's parts of their minimum over all stages."""
-            minimum = np.where(is_possible[:, :, :, None], values, NEVER).min(axis=(0, 1, 2))
-            return np.asarray((part_counts * minimum).sum(axis=0))
-
         # The time of each part in one iteration, and that times the GPUs of its stage.
-        batches = view.batches(families.data, families.micro_batch)
-        seconds = batches * costs.work + costs.closing
+        micro_batches = view.batches(families.data, families.micro_batch)
+        seconds = micro_batches * costs.work + costs.closing
         stage_gpus = np.array([layout.stage_gpus for layout in variants(view, style, families)])
         gpu_seconds = seconds * stage_gpus[:, None]
+
+        # The GPUs must supply all these GPU seconds.
         self._lower_single_cluster_bounds(gpu_seconds[PURE], is_possible[PURE], part_counts)
+        capacity_bound = self._capacity_bound(gpu_seconds, is_possible, part_counts)
 
-        # `dual` is y_c as `[cluster, family]`, for the best kind of stage and variant. A plan lies
-        # within one island, which is a connected set of clusters. So `supply`, the sum of
-        # y_c GPUs_c, is that of the island where it is largest.
-        model_gpu_seconds = np.where(is_possible, (part_counts * gpu_seconds).sum(axis=3), np.inf)
-        dual = 1 / model_gpu_seconds.min(axis=(0, 2))
-        is_in_island = np.array([np.isin(self.best_case.clusters, list(x)) for x in view.islands])
-        island_gpus = np.where(is_in_island, self.best_case.gpus, 0)
-        supply = (island_gpus @ dual).max(axis=0, initial=1 / NEVER)
-        dual_bound = cheapest_total(gpu_seconds * dual[:, None, None]) / supply
-
-        # Some stage has at least the mean of the work, and some stage the mean of the memory.
+        # Some stage has at least the mean of the work.
         allowed_stages = min(view.pipelines[-1], view.layers) if style.has_pipeline else 1
         max_stages = np.minimum(view.most_gpus // families.stage_gpus, allowed_stages)
-        work = cheapest_total(seconds) * _ROUNDING
-        bound = np.maximum(dual_bound * _ROUNDING, work / max_stages)
-        max_memory = np.where(is_possible, costs.free_memory, -NEVER).max(axis=(0, 1, 2))
-        shortfall = cheapest_total(costs.resident + costs.activations) / max_stages - max_memory
+        work = _cheapest_total(seconds, is_possible, part_counts) * _ROUNDING
+        bound = np.maximum(capacity_bound * _ROUNDING, work / max_stages)
 
-        can_run = is_possible.any(axis=(0, 1, 2))
+        # Some stage has at least the mean of the memory.
+        needed_bytes = _cheapest_total(costs.resident + costs.activations, is_possible, part_counts)
+        free_bytes = np.where(is_possible, costs.free_memory, -NEVER).max(axis=_STAGE_CHOICES)
+        shortfall = needed_bytes / max_stages - free_bytes
+
+        can_run = is_possible.any(axis=_STAGE_CHOICES)
         return np.where(can_run, bound, np.inf), shortfall, work
+
+    def _capacity_bound(
+        self, gpu_seconds: FloatArray, is_possible: BoolArray, part_counts: IntArray
+    ) -> FloatArray:
+        """Return each family's total work over the total GPU capacity, by weak duality.
+
+        1. Give a GPU second in cluster c a price. Any price is valid; here it is 1 over the GPU
+           seconds that c needs for the whole model.
+        2. The parts `demand` at least the price of their GPU seconds, each where it is cheapest.
+        3. In each second, the clusters `supply` the price of all their GPUs.
+        4. So an iteration takes at least `demand` / `supply` seconds.
+
+        Say that 8 GPUs need 80 GPU seconds for the model, and 8 others need twice that for every
+        part. Then the demand is 1, the supply is 8/80 + 8/160, and the bound is 6.7 seconds.
+        """
+        # Sum over the parts, and take each cluster's best kind of stage and variant.
+        model_gpu_seconds = np.where(is_possible, (part_counts * gpu_seconds).sum(axis=3), np.inf)
+        price = 1 / model_gpu_seconds.min(axis=(0, 2))  # [cluster, family]
+        demand = _cheapest_total(gpu_seconds * price[:, None, None], is_possible, part_counts)
+
+        # A plan lies within one island, a connected set of clusters, so the best island counts.
+        clusters = self.best_case.clusters
+        is_in_island = np.array([np.isin(clusters, list(island)) for island in self.view.islands])
+        island_gpus = np.where(is_in_island, self.best_case.gpus, 0)  # [island, cluster]
+        supply = (island_gpus @ price).max(axis=0, initial=1 / NEVER)
+        return np.asarray(demand / supply)
 
     def _lower_single_cluster_bounds(
         self, gpu_seconds: FloatArray, is_possible: BoolArray, part_counts: IntArray
     ) -> None:
-        """Include more families, whose `gpu_seconds` are `[cluster, variant, part, family]`."""
+        """Update `single_cluster_bounds` from `gpu_seconds[cluster, variant, part, family]`."""
         view = self.view
         best_variant = np.where(is_possible[:, :, None], gpu_seconds, np.inf).min(axis=1)
         best_family = (part_counts * best_variant).sum(axis=1).min(axis=1)
@@ -251,7 +265,11 @@ class FamilyTable:
         return degrees_of(self.view, self.families, configs)
 
     def batches(self, configs: Configurations, positions: int = FINE) -> Iterator[Configurations]:
-        """Yield the configurations in batches of a suitable size and order for `relaxation`."""
+        """Yield the configurations in batches of a suitable size and order for `relaxation`.
+
+        The period bound treats a run of consecutive stages alike, as one *position*. Here and
+        below, `positions` limits their number to `COARSE` or `FINE`.
+        """
         # The first and the last stage are two further positions.
         entries_per_config = max(len(self.best_case.clusters), 1) * (positions + 2)
         size = _ENTRIES_AT_ONCE // entries_per_config
@@ -273,17 +291,9 @@ class FamilyTable:
             style = all_styles[style_index]
             rows = distinct_rows[style_indices == style_index]
             families = self.families.take(rows)
+            style_costs = self._costs_of_style(style_index, style, families, rows)
 
-            cached = self._cached_costs.get(style)
-            if cached is None:
-                style_costs = self.best_case.costs(style, families)
-            else:
-                first_row_of_style = self.families.style.searchsorted(style_index)
-                offsets = rows - first_row_of_style
-                style_costs = BestCaseCosts._make(array.take(offsets, axis=-1) for array in cached)
-
-            # The fewest bytes per send of each family, over kinds of stage, clusters and variants.
-            sent = style_costs.sent.min(axis=(0, 1, 2))
+            sent = style_costs.sent.min(axis=_STAGE_CHOICES)  # The fewest bytes per send.
             costs.append(style_costs)
             boundaries.append(self.best_case.boundary_times(families, sent, style.is_interleaved))
             blocks.append(block_gpus(variants(self.view, style, families)[0]))
@@ -296,6 +306,18 @@ class FamilyTable:
             BoundaryTimes._make(map(in_requested_order, *boundaries)),
             np.concatenate(blocks)[inverse],
         )
+
+    def _costs_of_style(
+        self, style_index: int, style: Style, families: Families, rows: IntArray
+    ) -> BestCaseCosts:
+        """Return the costs of `families`, which are these `rows`, from the cache if it has them."""
+        cached = self._cached_costs.get(style)
+        if cached is None:
+            return self.best_case.costs(style, families)
+
+        first_row_of_style = self.families.style.searchsorted(style_index)
+        offsets = rows - first_row_of_style
+        return BestCaseCosts._make(array.take(offsets, axis=-1) for array in cached)
 
     def release_costs(self) -> None:
         """Free the cached costs, which reference cycles would hold until a full collection."""
@@ -363,6 +385,14 @@ class FamilyTable:
         return self._open_by_cutoff[seconds]
 
 
+def _cheapest_total(
+    values: FloatArray, is_possible: BoolArray, part_counts: IntArray
+) -> FloatArray:
+    """Return each family's sum of `values` over the model, with every part on its best stage."""
+    minimum = np.where(is_possible[:, :, :, None], values, NEVER).min(axis=_STAGE_CHOICES)
+    return np.asarray((part_counts * minimum).sum(axis=0))
+
+
 def _bisect_bounds(
     relaxation: Relaxation, low: FloatArray, cutoff: FloatArray, precision: float, tick: Tick
 ) -> FloatArray:
@@ -381,8 +411,9 @@ def _bisect_bounds(
         if len(unsettled) == 0:
             return low
 
-        # The probes divide the range above `low` into equal ratios. The range spans at most the
-        # factor `growth` squared, so that a single probe, in its middle, is at `growth` x `low`.
+        # The probes divide the range above `low` into equal ratios. If `growth` is 2, the range
+        # ends at 4 `low` at the latest. One probe is then at 2 `low`, and three are at 1.4, 2 and
+        # 2.8 times `low`.
         probes = max(_PROBES_AT_ONCE // len(unsettled), 1)
         range_ratio = np.minimum(high[unsettled] / low[unsettled], growth**2)
         exponents = np.arange(1, probes + 1)[:, None] / (probes + 1)
