@@ -6,7 +6,7 @@ load over rate, for one step on any topology. `sample_plan` draws the paths of a
 
 Most of this file is the fast case, a two-tier fabric (`LeafSpineHash`), where many equal subflows
 are counted per link instead of drawn one by one. A lane is one of the parallel links between a leaf
-and a spine. A tiered fabric is a fat-tree, or has several parallel networks (planes).
+and a spine.
 """
 
 import functools
@@ -37,7 +37,7 @@ from planner.solvers.flow_splitting.common.two_tier.uplinks import Uplinks, find
 
 # The constants below are tuning values.
 ROUTED_WORK = 8
-"""Work per subflow on fat-trees, planes and graphs, where a subflow on two tiers counts as 1."""
+"""Work per subflow on a topology other than two tiers, on which a subflow counts as 1."""
 CALL_WORK = 4_000
 """Fixed work per sample on those topologies."""
 DENSE_TARGETS = 64
@@ -49,9 +49,8 @@ class LeafSpineHash:
     """The equal-cost paths of one step on a two-tier fabric.
 
     A pair is a source leaf and a target leaf with traffic between them. It can use an uplink if
-    that link works, and its spine has a working link to the target. Pairs are of one kind if their
-    sources have the same working uplinks, and their targets are reached by the same spines, so they
-    share one distribution over the uplinks. An uplink is numbered spine * lanes + lane.
+    that link works, and its spine has a working link to the target. The pairs of one *kind* can use
+    the same uplinks, which are numbered spine * lanes + lane.
     """
 
     fabric: Fabric
@@ -97,30 +96,39 @@ class LeafSpineHash:
     def is_dense(self) -> bool:
         """Whether there are so many pairs that the two directions may be sampled independently.
 
-        The exact method draws one multinomial count over the uplinks for each pair, and adds it to
-        both leaves. The approximation draws one for each leaf, direction and kind instead. It is
-        used if it is both accurate, with at least `DENSE_TARGETS` pairs per leaf, and no slower,
-        with at least 2 * kinds pairs per leaf.
+        Exact counts of equal subflows take one multinomial distribution per pair. Independent
+        directions take one per leaf, direction and kind, and are an approximation.
         """
         kinds = len(self.uplinks.link)
-        return len(self.pairs) >= max(DENSE_TARGETS, 2 * kinds) * self.fabric.leaves
+        is_accurate = len(self.pairs) >= DENSE_TARGETS * self.fabric.leaves
+        is_no_slower = len(self.pairs) >= self.fabric.leaves * 2 * kinds
+        return is_accurate and is_no_slower
 
     @property
     def work(self) -> int:
-        """Random numbers per draw: one per subflow, or fewer if equal subflows are counted."""
+        """Random numbers per draw, by the cheaper of the two methods."""
+        return self._counting_work if self.prefers_counting else self._subflow_count
+
+    @property
+    def prefers_counting(self) -> bool:
+        """Whether to draw the number of subflows on each link, rather than a path for each."""
+        if isinstance(self.subflows, np.ndarray) or equal_size(self.step.traffic) is None:
+            return False  # The subflows may differ in size, so their number does not give the load.
+        return self._counting_work < self._subflow_count
+
+    @property
+    def _subflow_count(self) -> int:
+        """The subflows that leave their leaf."""
         if isinstance(self.subflows, np.ndarray):
             return int(self.subflows[self.flow].sum())
+        return int(self.pairs.count.sum()) * self.subflows
 
-        subflows = int(self.pairs.count.sum()) * self.subflows
-        if equal_size(self.step.traffic) is None:
-            return subflows
-
-        # Equal subflows need no path each: a multinomial distribution gives their count on every
-        # uplink. This takes one random number per uplink and distribution.
-        distributions = len(self.pairs)
-        if self.is_dense:
-            distributions = 2 * self.fabric.leaves * len(self.uplinks.link)
-        return min(subflows, distributions * self.fabric.spines * self.fabric.lanes)
+    @property
+    def _counting_work(self) -> int:
+        """Random numbers per draw of counts: one for each uplink in each distribution."""
+        kinds = len(self.uplinks.link)
+        distributions = self.fabric.leaves * 2 * kinds if self.is_dense else len(self.pairs)
+        return distributions * self.fabric.spines * self.fabric.lanes
 
     def choose(
         self, pair: IntArray, rng: np.random.Generator
@@ -182,10 +190,7 @@ def draw_plan(hashed: LeafSpineHash, rng: np.random.Generator, *, merge: bool = 
 
 def draw_times(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:
     """Return the highest load over rate of any fabric link in each of `draws` draws."""
-    # `work` is below the number of subflows only if they all have one size, and drawing their
-    # counts per link takes fewer random numbers than drawing a path for each.
-    is_counting_cheaper = hashed.work < hashed.pairs.count.sum() * np.min(hashed.subflows)
-    if is_counting_cheaper:
+    if hashed.prefers_counting:
         return _draw_counts(hashed, draws, rng)
     return _draw_subflows(hashed, draws, rng)
 
@@ -262,7 +267,7 @@ class Sampler:
 
     def __init__(self, view: View, step: Step, *, is_weighted: bool = False) -> None:
         self.hashed: LeafSpineHash | HashedHops | Routes
-        """The paths on two tiers, on a graph, or on a fat-tree or planes."""
+        """The paths on two tiers, on a graph, or on a fat-tree or parallel networks (planes)."""
         self._flows = len(step.traffic)
 
         if view.fabric is None:
@@ -299,14 +304,7 @@ def sample_plan(
     `steps` has the sampler of each step, and the number of subflows of its flows.
     """
     view = instance.view
-    workload = instance.workload
-
-    # Subflows of one flow on one path are usually merged, with two exceptions. With equal
-    # splitting, merging would make their sizes unequal. In a fluid simulation (for `jobs` or
-    # `fluid`) that gives each connection its own fair share (`counts_connections`), a merged
-    # subflow would get the share of a single connection.
-    is_simulated = workload.counts_connections and (workload.jobs or workload.fluid)
-    merge = view.splitting != "equal" and not is_simulated
+    merge = _may_merge_subflows(instance)
 
     graph_steps = []
     fabric_steps = []
@@ -331,7 +329,19 @@ def sample_plan(
     fabric = view.fabric
     plan = join_steps(graph_steps) if fabric is None else explicit_plan(fabric, fabric_steps)
 
-    # Only a plan that is marked as hashed may have two subflows of a flow on one path.
+    # A plan must declare that two subflows of a flow may take the same path.
     if not merge and any(np.max(subflows) > 1 for _, subflows in steps):
         plan = plan.model_copy(update={"hashed": True})
     return plan, link_times
+
+
+def _may_merge_subflows(instance: FlowSplitting) -> bool:
+    """Return whether the subflows of one flow on one path can be listed as a single subflow."""
+    if instance.view.splitting == "equal":
+        return False  # Merging would make their sizes unequal.
+
+    # If a simulation gives each connection its own fair share of a link, a merged subflow would
+    # get only one share.
+    workload = instance.workload
+    is_simulated = workload.jobs or workload.fluid
+    return not (is_simulated and workload.counts_connections)

@@ -5,12 +5,7 @@ on the highest load over rate of any arc (a directed link). A method is a sequen
 are functions that submit plans and bounds to a state; `solve_steps` runs them.
 
 A graph without hosts, such as a WAN, has one step. A graph with hosts (NICs) may have several, and
-each is then solved on its own `View` (the instance as arrays) with only that step. The time of the
-step's busiest NIC does not depend on the routing. It therefore counts as a lower bound, and a
-search ends as soon as the links are no slower than the NICs.
-
-A Clos network is a graph of tiers of switches, on which shortest paths usually suffice. A flow is
-pinned if the user has fixed its path. `flows.crosses` lists the flows whose two ends differ.
+each is then solved on its own `View` (the instance as arrays) with only that step.
 """
 
 import functools
@@ -23,7 +18,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.traffic import AllPairs, Step
+from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, GraphPlan
 from planner.models.flow_splitting.plans.graph_plans import aggregate_by_source, join_steps
 from planner.models.flow_splitting.proofs.bounds import arc_metric_bound
@@ -84,25 +79,28 @@ class GraphState(StepState[StepPlan]):
             self.submit(plan, utilisation(self.network, plan))
 
     def submit_lengths(self, length: FloatArray) -> None:
-        """Submit the bound sum(size * distance) / sum(length * rate) of length[arc]."""
+        """Submit the lower bound that any non-negative length[arc] proves.
+
+        It is the flows' sum of size * distance, over the arcs' sum of length * rate.
+        """
         value = arc_metric_bound(self.view, self.step, length)
         self.submit_proof(ArcMetricProof(value=value, length=length))
 
     def route_as_clos(self, run: Run, *, by_pair: bool = False) -> ClosRouting | None:
         """Route a Clos network on shortest paths, aiming at the bound; `None` on other graphs.
 
-        With `by_pair`, all flows between two switches take the same path.
+        A Clos network has tiers of switches, and on it such paths usually suffice. With `by_pair`,
+        all flows between two switches take the same path.
         """
         clos = clos_of(self.view)
         if clos is not None:
             # Lengths of 1 on the busiest cut, and of 0 elsewhere, prove the bound of that cut.
             self.submit_lengths(clos.cut)
 
-            # `clos.pair` has one entry for each flow between two different switches.
-            has_many_flows = self.view.splitting == "free" and len(clos.pair) > MAX_SEPARATE_FLOWS
-            self.clos_routing = ClosRouting(
-                clos, self.bound, run, by_pair=by_pair or has_many_flows
-            )
+            is_splittable = self.view.splitting == "free"
+            flows_between_switches = len(clos.pair)
+            by_pair = by_pair or (is_splittable and flows_between_switches > MAX_SEPARATE_FLOWS)
+            self.clos_routing = ClosRouting(clos, self.bound, run, by_pair=by_pair)
         return self.clos_routing
 
 
@@ -111,17 +109,23 @@ GraphStages = Sequence[Callable[[GraphState], None]]
 
 @cached_per_view
 def clos_of(view: View) -> Clos | None:
-    """Return the graph of a one-step view as a Clos network, if it is one and has no pins."""
+    """Return the graph of a one-step view as a Clos network, if it is one and no path is fixed."""
     flows = view.steps[0].flows
-    if view.network is None or view.pins is not None or not len(flows.crosses):
+    if view.network is None or view.pins is not None or not _has_traffic(flows):
         return None
     return as_clos(view.network, flows)
 
 
+def _has_traffic(flows: Flows) -> bool:
+    """Return whether some flow leaves its node."""
+    return len(flows.crosses) > 0
+
+
 def route_on_shortest_paths(state: GraphState) -> None:
     """Route every flow on a shortest path under the lengths 1 / rate, which also give a bound."""
-    if not len(state.flows.crosses):  # No flow leaves its node, so the plan is empty.
-        state.submit_plan(Paths.from_lists([]).plan(state.flows.crosses, np.zeros(0)))
+    if not _has_traffic(state.flows):
+        empty_plan = Paths.from_lists([]).plan(state.flows.crosses, np.zeros(0))
+        state.submit_plan(empty_plan)
         return
 
     length = 1 / state.network.rate
@@ -158,10 +162,7 @@ def solve_steps(
     search = start_search(view, run)
     for state in search.states:
         state.gap = gap
-
-        # Two cases get a plan at once. With hosts there may be several steps, and no progress can
-        # be reported until each has a plan. Without traffic, the empty plan solves the step.
-        if view.hosts is not None or not len(state.flows.crosses):
+        if _needs_plan_at_once(view, state):
             route_on_shortest_paths(state)
 
     unsolved = search.open_steps()
@@ -174,6 +175,13 @@ def solve_steps(
         state.stopped_by = state.stopped_by or state.run.stopping()
 
     return search.answer()
+
+
+def _needs_plan_at_once(view: View, state: GraphState) -> bool:
+    """Return whether a step gets a simple plan before any stage runs."""
+    if view.hosts is not None:
+        return True  # There may be several steps, and no plan can be reported until each has one.
+    return not _has_traffic(state.flows)  # The empty plan then solves the step.
 
 
 def in_any_step(refuses: Callable[[View], str | None]) -> Callable[[FlowSplitting], str | None]:
@@ -202,21 +210,26 @@ def _step_views(view: View) -> Iterator[View]:
         elif len(view.steps) > 1:
             plan_form = "paths"  # Only plans of paths can be joined across steps.
 
-        # `between_nodes` merges an all-to-all into one flow per pair of switches, which no longer
-        # names any NIC. The NIC time is therefore computed first, and stored as `scale_up_time`:
-        # the time of the traffic within servers, which is likewise a minimum for the step.
-        min_time = nic_time(view, step) or 0.0
-        single_step = Step(step.label, repeat=1, traffic=step.between_nodes, scale_up_time=min_time)
-        yield replace(view, steps=(single_step,), plan_form=plan_form)
+        yield replace(view, steps=(_step_between_nodes(view, step),), plan_form=plan_form)
+
+
+def _step_between_nodes(view: View, step: Step) -> Step:
+    """Return one run of a step as flows between the graph's nodes, with a minimum time.
+
+    The time of the busiest NIC does not depend on the routing, so a search may end as soon as the
+    links are no slower. It is passed on as `scale_up_time`, which no step can undercut.
+    """
+    min_time = nic_time(view, step) or 0.0
+    return Step(step.label, repeat=1, traffic=step.between_nodes, scale_up_time=min_time)
 
 
 def _build_plan(view: View, states: Sequence[GraphState]) -> GraphPlan:
     """Combine the best plans of the steps into one for the whole instance."""
-    path_plans = [state.best for state in states if isinstance(state.best, ExplicitPathsPlan)]
+    if view.hosts is None:  # The only step is the instance itself.
+        return states[0].best
 
-    # Several steps occur only with hosts, and then all have plans of paths. Without hosts, or
-    # without such plans, there is thus a single step, whose plan needs no conversion.
-    if view.hosts is None or not path_plans:
+    path_plans = [state.best for state in states if isinstance(state.best, ExplicitPathsPlan)]
+    if not path_plans:  # Several steps would all have paths, so this is the only one.
         return states[0].best
 
     if isinstance(view.steps[0].traffic, AllPairs):
