@@ -104,9 +104,9 @@ class Survey(NamedTuple):
 def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list[tuple[int, ...]]:
     """Return choices of one setting per link, by greedy upgrades from the fastest settings.
 
-    An upgrade gives one link a setting of higher fidelity. The first choice in the result is the
-    first that would reach the target without noise. Noise may call for more, so the choices that
-    are `UPGRADES` further on follow, and finally the choice of the highest fidelities.
+    An upgrade gives one link a setting of higher fidelity. The result begins with the first choice
+    that would reach the target without noise. Noise may call for more, so it also has the choices
+    after 1, 2, 3, ... further upgrades (`UPGRADES`), and ends with the highest fidelities.
     """
     chosen = [
         max(settings, key=lambda setting: (setting.rate, setting.fidelity))

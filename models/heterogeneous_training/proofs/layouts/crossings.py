@@ -155,7 +155,7 @@ def _uplink_time(
 
     1. A micro-batch goes through the stages v times, each with `switches` - 1 hops or more.
     2. All but the last time, it makes one more hop, back to the first stage. The mean number of
-       hops is thus `switches` - 1 + (v - 1) / v = `switches` - 1 / v.
+       hops is thus `switches` - 1 + (v - 1) / v = `switches` - (1 / v).
     3. Each hop puts `sent` bytes on the uplinks of two switches, and the busiest uplinks take at
        least as long as the mean.
 

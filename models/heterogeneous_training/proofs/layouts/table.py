@@ -204,10 +204,10 @@ class FamilyTable:
     ) -> FloatArray:
         """Return each family's total work over the total GPU capacity, by weak duality.
 
-        1. Give a GPU second in cluster c a price. Any price is valid; here it is 1 over the GPU
-           seconds that c needs for the whole model.
-        2. The parts `demand` at least the price of their GPU seconds, each where it is cheapest.
-        3. In each second, the clusters `supply` the price of all their GPUs.
+        1. Give a GPU second in cluster c a value, its `dual`. Any value is valid; here it is 1 over
+           the GPU seconds that c needs for the whole model.
+        2. The parts `demand` at least the value of their GPU seconds, each where that is lowest.
+        3. In each second, the clusters `supply` the value of all their GPUs.
         4. So an iteration takes at least `demand` / `supply` seconds.
 
         Say that 8 GPUs need 80 GPU seconds for the model, and 8 others need twice that for every
@@ -215,14 +215,14 @@ class FamilyTable:
         """
         # Sum over the parts, and take each cluster's best kind of stage and variant.
         model_gpu_seconds = np.where(is_possible, (part_counts * gpu_seconds).sum(axis=3), np.inf)
-        price = 1 / model_gpu_seconds.min(axis=(0, 2))  # [cluster, family]
-        demand = _cheapest_total(gpu_seconds * price[:, None, None], is_possible, part_counts)
+        dual = 1 / model_gpu_seconds.min(axis=(0, 2))  # [cluster, family]
+        demand = _cheapest_total(gpu_seconds * dual[:, None, None], is_possible, part_counts)
 
         # A plan lies within one island, a connected set of clusters, so the best island counts.
         clusters = self.best_case.clusters
         is_in_island = np.array([np.isin(clusters, list(island)) for island in self.view.islands])
         island_gpus = np.where(is_in_island, self.best_case.gpus, 0)  # [island, cluster]
-        supply = (island_gpus @ price).max(axis=0, initial=1 / NEVER)
+        supply = (island_gpus @ dual).max(axis=0, initial=1 / NEVER)
         return np.asarray(demand / supply)
 
     def _lower_single_cluster_bounds(
