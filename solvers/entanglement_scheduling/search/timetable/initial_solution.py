@@ -45,8 +45,8 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
     view = instance.view
     has_time_limit = run.budget.time_limit is not None
 
-    # Without a time limit, only the warm start matters. An instance has one only if it is fitted,
-    # that is, if the durations of its link generations were chosen together with its periods.
+    # Without a time limit, the steps are worthwhile only for the warm start. That exists only in a
+    # fitted instance, whose durations of link generations were chosen together with its periods.
     if not has_time_limit and not view.is_fitted:
         return None
 

@@ -45,9 +45,9 @@ SPARE_MOVES = 3
 It minimises a smooth surrogate of the peak, so the knapsack gains from extra candidates.
 """
 FORCED_MOVE_WEIGHT = 0.5
-"""In a repair, the most that all unavoidable moves of a layer cost together; another costs 1."""
+"""In a repair, where a move costs 1, the highest total cost of a layer's unavoidable moves."""
 IMBALANCE_WEIGHT = 0.1
-"""In a repair, the most that the imbalance of a layer costs, in the same unit."""
+"""In a repair, the highest cost of a layer's load imbalance, in the same unit."""
 
 
 class _Candidates(NamedTuple):
