@@ -8,19 +8,8 @@ the longer suffixes by an estimate of the iteration time for m micro-batches and
 
 The round trip goes through one chunk of each stage, which is 1 / v of a micro-batch's work there.
 The other m - 1 / v micro-batches each add a *period*, the time per micro-batch in the steady state.
-
-The period is at least the time of the slowest stage, and slow transfers can lengthen it further. A
-*run* is a range of consecutive stages. Under 1F1B, a run of k stages holds only k micro-batches at
-once (more with extra warm-up), and each stays for a round trip through the run. So, for every run,
-
-    period >= round trip through the run / micro-batches in flight in the run.
-
-The *tail* is the gradient synchronisation and update that remain after the last backward pass. For
-the stages before the suffix, the estimate uses the least round trip that the graph allows.
-
-The estimate is not a bound, so several suffixes are kept per *node*: the GPUs, first layer and
-extra warm-up of the front stage. Extra warm-up is the number of forward passes, beyond those of
-standard 1F1B, that a stage makes before its first backward pass.
+The period is at least the time of the slowest stage, and slow transfers can lengthen it further.
+The *tail* is the gradient synchronisation and update that remain after the last backward pass.
 """
 
 from collections.abc import Callable
@@ -48,13 +37,28 @@ class _SuffixTimes(NamedTuple):
     round_trip: FloatArray
     period: FloatArray
     tail: FloatArray
-    run_time: FloatArray
-    """The round trip through the slowest run of stages that begins at the front stage."""
-    run_in_flight: FloatArray
-    """The micro-batches that can be in that run at once."""
     front_work: FloatArray
-    """The time for which one micro-batch occupies the front stage."""
+    """The time for which one micro-batch occupies the suffix's first (front) stage."""
     front_extra_warmup: FloatArray
+    """That stage's forward passes before its first backward pass, beyond those of standard 1F1B."""
+    run_time: FloatArray
+    run_in_flight: FloatArray
+    """The two results of `_slowest_run`, which only overlapping transfers use."""
+
+
+class _NewStage(NamedTuple):
+    """The stage to prepend to each suffix, and the boundary between them. Times are in seconds."""
+
+    work: FloatArray
+    """Both passes of one micro-batch, through all chunks."""
+    last_backward: FloatArray
+    """The stage's last backward pass, which is that of its first chunk."""
+    tail: FloatArray
+    """Its gradient synchronisation and update."""
+    extra_warmup: FloatArray
+    busy: FloatArray
+    delay: FloatArray
+    """A transfer across the boundary occupies its link for `busy`, and arrives `delay` later."""
 
 
 def beam_search(
@@ -79,7 +83,7 @@ def beam_search(
         The seconds of each plan.
     """
     tables = graph.tables
-    periods = tables.batches - 1 / graph.config.interleave
+    period_count = tables.batches - 1 / graph.config.interleave
 
     # Begin with a single empty suffix. `beam` has one row per field of `_SuffixTimes`.
     trail = np.zeros((2, 0, 1), np.int64)
@@ -90,16 +94,17 @@ def beam_search(
         # One entry per longer suffix: the suffix that it extends, the candidate at its front, and
         # the boundary between the two.
         parents, fronts = graph.extensions(trail)
-        rows, arcs = fronts
+        candidate_index, boundary_index = fronts
+        new = _new_stage(graph, stage, candidate_index, boundary_index)
         later = _SuffixTimes._make(beam[:, parents])
-        times = _prepend_stage(graph, stage, rows, arcs, later, is_closed_form)
+        times = _prepend_stage(graph, new, later, is_closed_form)
 
-        # `graph.prefix` has the shortest critical paths of any stages before each candidate.
-        earlier_round_trip = graph.prefix[stage][ROUND_TRIP, rows]
-        estimates = earlier_round_trip + times.round_trip + periods * times.period + times.tail
+        # The stages before the suffix count with the least round trip that the graph allows.
+        earlier_round_trip = graph.prefix[stage][ROUND_TRIP, candidate_index]
+        estimates = earlier_round_trip + times.round_trip + period_count * times.period + times.tail
 
         if stage > 0:
-            keep = _best_per_node(graph, stage, rows, estimates)
+            keep = _best_per_node(graph, stage, candidate_index, estimates)
         else:
             max_plans = _MAX_PLANS_WITH_EXTRA_WARMUP if tables.max_extra_warmup else _MAX_PLANS
             keep = np.argsort(estimates, kind="stable")[:max_plans]
@@ -111,99 +116,142 @@ def beam_search(
     return trail, estimates[keep]
 
 
-def _prepend_stage(
-    graph: StageGraph,
-    stage: int,
-    rows: IntArray,
-    arcs: IntArray,
-    later: _SuffixTimes,
-    is_closed_form: bool,
-) -> _SuffixTimes:
-    """Return the times of the suffixes: candidate `rows[i]`, boundary `arcs[i]`, `later[i]`."""
-    view = graph.tables.view
-    chunks = graph.config.interleave
+def _new_stage(
+    graph: StageGraph, stage: int, candidate_index: IntArray, boundary_index: IntArray
+) -> _NewStage:
+    """Look up the times of some candidates of a stage, and of the boundaries that follow them."""
     candidates = graph.stages[stage]
-    work = candidates.work[rows]  # Both passes of one micro-batch, through all chunks.
-    extra_warmup = candidates.extra_warmup[rows].astype(float)
+    boundaries = graph.boundaries[stage]
 
-    # A transfer occupies its link for `busy`, and arrives after a further `delay`.
-    busy = graph.boundaries[stage].busy[arcs]
-    delay = graph.boundaries[stage].delay[arcs]
-    transfer = busy + delay
-
-    # The boundary adds `one_way` to the round trip in each direction. That is the whole transfer,
-    # unless one of the cases below counts a part of it in `work`.
-    one_way = transfer
-
-    period, tail = later.period, later.tail
-    run_time, run_in_flight = later.run_time, later.run_in_flight
-    if view.sailor_fits:
-        # The instance uses the network model of the planner Sailor, which charges `busy` to this
-        # stage and `delay` to the next one. So a round trip has each of them once.
-        work = work + busy
-        one_way = delay / 2
-        period = np.maximum(period, later.front_work + delay)
-    elif not is_closed_form:
-        # The later stages already synchronise during the last transfer to this stage and its last
-        # backward pass, which shortens their tail. That pass belongs to the stage's first chunk.
-        # `lead` is the time of both passes of this chunk, and `lead_forward` of its forward pass.
-        last_backward = candidates.lead[rows] - candidates.lead_forward[rows]
-        tail = tail - (last_backward + transfer)
-
-        if view.blocks_sends(chunks):
-            # Sends block: both stages wait for the transfer, so it adds to the work of each. Of
-            # the two transfers of a round trip, `work` then has one, and `2 * one_way` the other.
-            period = np.maximum(period, later.front_work + transfer)
-            work = work + transfer
-            one_way = transfer / 2
-        else:
-            # Transfers overlap with passes, but the link carries one for each chunk.
-            period = np.maximum(period, busy * chunks)
-            if chunks == 1:
-                run_time, run_in_flight = _slowest_run(work, transfer, extra_warmup, later)
-                period = np.maximum(period, run_time / run_in_flight)
-
-    return _SuffixTimes(
-        round_trip=later.round_trip + work / chunks + 2 * one_way,
-        period=np.maximum(period, work),
-        tail=np.maximum(tail, candidates.sync[rows] + candidates.update[rows]),
-        run_time=run_time,
-        run_in_flight=run_in_flight,
-        front_work=work,
-        front_extra_warmup=extra_warmup,
+    # `lead` is the time of both passes of the first chunk, and `lead_forward` of its forward pass.
+    return _NewStage(
+        work=candidates.work[candidate_index],
+        last_backward=candidates.lead[candidate_index] - candidates.lead_forward[candidate_index],
+        tail=candidates.sync[candidate_index] + candidates.update[candidate_index],
+        extra_warmup=candidates.extra_warmup[candidate_index].astype(float),
+        busy=boundaries.busy[boundary_index],
+        delay=boundaries.delay[boundary_index],
     )
 
 
-def _slowest_run(
-    work: FloatArray, transfer: FloatArray, extra_warmup: FloatArray, later: _SuffixTimes
-) -> tuple[FloatArray, FloatArray]:
+def _prepend_stage(
+    graph: StageGraph, new: _NewStage, later: _SuffixTimes, is_closed_form: bool
+) -> _SuffixTimes:
+    """Return the times of the longer suffixes, by the model of transfers that applies."""
+    view = graph.tables.view
+    chunks = graph.config.interleave
+    if view.sailor_fits:
+        return _prepend_as_in_sailor(new, later, chunks)
+    if is_closed_form:
+        return _prepend_in_closed_form(new, later, chunks)
+
+    # The later stages already synchronise during the last transfer to the new stage and during its
+    # last backward pass, which shortens their tail.
+    transfer = new.busy + new.delay
+    later = later._replace(tail=later.tail - (new.last_backward + transfer))
+    if view.blocks_sends(chunks):
+        return _prepend_with_blocking_sends(new, later, chunks)
+    return _prepend_with_overlapping_sends(new, later, chunks)
+
+
+def _prepend_in_closed_form(new: _NewStage, later: _SuffixTimes, chunks: int) -> _SuffixTimes:
+    """Prepend a stage whose two transfers, forward and back, lengthen only the round trip."""
+    transfer = new.busy + new.delay
+    return _joined(new, later, chunks, occupied=new.work, in_transit=2 * transfer)
+
+
+def _prepend_as_in_sailor(new: _NewStage, later: _SuffixTimes, chunks: int) -> _SuffixTimes:
+    """Prepend a stage as the planner Sailor does: it pays `busy`, and the next stage `delay`."""
+    times = _joined(new, later, chunks, occupied=new.work + new.busy, in_transit=new.delay)
+    return _with_min_period(times, later.front_work + new.delay)
+
+
+def _prepend_with_blocking_sends(new: _NewStage, later: _SuffixTimes, chunks: int) -> _SuffixTimes:
+    """Prepend a stage whose transfer occupies both it and the next stage."""
+    # Of the two transfers of a round trip, one is thus part of the time that the stage is occupied.
+    transfer = new.busy + new.delay
+    times = _joined(new, later, chunks, occupied=new.work + transfer, in_transit=transfer)
+    return _with_min_period(times, later.front_work + transfer)
+
+
+def _prepend_with_overlapping_sends(
+    new: _NewStage, later: _SuffixTimes, chunks: int
+) -> _SuffixTimes:
+    """Prepend a stage whose transfers occupy only the link, once for each chunk."""
+    times = _with_min_period(_prepend_in_closed_form(new, later, chunks), new.busy * chunks)
+    if chunks != 1:  # `_slowest_run` assumes plain 1F1B.
+        return times
+
+    run_time, run_in_flight = _slowest_run(new, later)
+    times = times._replace(run_time=run_time, run_in_flight=run_in_flight)
+    return _with_min_period(times, run_time / run_in_flight)
+
+
+def _joined(
+    new: _NewStage,
+    later: _SuffixTimes,
+    chunks: int,
+    *,
+    occupied: FloatArray,
+    in_transit: FloatArray,
+) -> _SuffixTimes:
+    """Return the times with a new front stage, which each micro-batch keeps `occupied` so long.
+
+    `in_transit` is the further time that a round trip spends at the boundary after that stage.
+    """
+    return _SuffixTimes(
+        round_trip=later.round_trip + occupied / chunks + in_transit,
+        period=np.maximum(later.period, occupied),
+        tail=np.maximum(later.tail, new.tail),
+        front_work=occupied,
+        front_extra_warmup=new.extra_warmup,
+        run_time=later.run_time,
+        run_in_flight=later.run_in_flight,
+    )
+
+
+def _with_min_period(times: _SuffixTimes, min_period: FloatArray) -> _SuffixTimes:
+    return times._replace(period=np.maximum(times.period, min_period))
+
+
+def _slowest_run(new: _NewStage, later: _SuffixTimes) -> tuple[FloatArray, FloatArray]:
     """Return the round trip and the micro-batches in flight of the slowest run from a new stage.
 
-    Only two runs are compared: the new stage with the next stage's slowest run, and the new stage
-    with the next stage alone. The slower is the one with more time per micro-batch in flight.
-    """
-    # The new stage holds one micro-batch more than the next, plus any further extra warm-up.
-    more_in_flight = 1 + extra_warmup - later.front_extra_warmup
-    long_mean = (later.run_time + work + 2 * transfer) / (later.run_in_flight + more_in_flight)
-    short_mean = (later.front_work + work + 2 * transfer) / (1 + more_in_flight)
+    A *run* is a range of consecutive stages. Under 1F1B, a run of k stages holds only k
+    micro-batches at once (more with extra warm-up), and each stays for a round trip through it. So
 
-    is_long = long_mean > short_mean
+        period >= round trip through the run / micro-batches in flight in the run.
+
+    For example, two stages of 10 ms with transfers of 3 ms need a period of 26 / 2 = 13 ms. The
+    slowest run is the one with the highest such ratio. Only two are compared: the new stage with
+    the next stage's slowest run (long), and the new stage with the next stage alone (short).
+    """
+    work = new.work
+    transfer = new.busy + new.delay
+
+    # The new stage holds one micro-batch more than the next, plus any further extra warm-up.
+    more_in_flight = 1 + new.extra_warmup - later.front_extra_warmup
+    long_ratio = (later.run_time + work + 2 * transfer) / (later.run_in_flight + more_in_flight)
+    short_ratio = (later.front_work + work + 2 * transfer) / (1 + more_in_flight)
+
+    is_long = long_ratio > short_ratio
     run_time = np.where(is_long, later.run_time, later.front_work) + work + 2 * transfer
     run_in_flight = np.where(is_long, later.run_in_flight, 1) + more_in_flight
     return run_time, run_in_flight
 
 
 def _best_per_node(
-    graph: StageGraph, stage: int, rows: IntArray, estimates: FloatArray
+    graph: StageGraph, stage: int, front: IntArray, estimates: FloatArray
 ) -> IntArray:
     """Return the suffixes that stay in the beam: the best of each node, then each second best, ...
 
-    `rows` holds the candidate at the front of each suffix.
+    `front` is the index of each suffix's first candidate. A *node* is the GPUs, first layer and
+    extra warm-up of that candidate. The estimate is not a bound, so a node keeps several suffixes.
     """
-    # One integer per node, from its GPUs, its first layer and its extra warm-up.
+    # Encode each node as one integer.
     candidates = graph.stages[stage]
-    start_labels = label(candidates.state[rows], candidates.start[rows])
-    nodes = start_labels * (graph.tables.max_extra_warmup + 1) + candidates.extra_warmup[rows]
+    start_labels = label(candidates.state[front], candidates.start[front])
+    nodes = start_labels * (graph.tables.max_extra_warmup + 1) + candidates.extra_warmup[front]
 
     # Sorted by node and then by estimate, a suffix's rank is its distance from its node's first.
     order = np.lexsort((estimates, nodes))

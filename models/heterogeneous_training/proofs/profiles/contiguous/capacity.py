@@ -6,19 +6,8 @@ and `LayerCapacity` derives from them each stage's *capacity*: the most layers t
 
 A *runner* is a cluster with a TP degree, and a *slot* is the GPUs of one stage on a runner. A stage
 that spans clusters holds no more than on its weakest runner, and takes a fraction of a slot from
-each.
-
-The stages compete for the best slots, which is a transportation problem. To bound it, give each
-slot any dual value >= 0, and let every stage take the runner with its best capacity less that
-value. A real assignment uses each slot at most once, so
-
-    layers <= (value of all slots) + sum over stages of max over runners of (capacity - slot value).
-
-If that is less than the model's layers, no plan beats the cutoff.
-
-There are m micro-batches. A stage's *work* is its forward and backward time for one of them, and
-its *depth* is the number that it holds in flight under 1F1B. The *round trip* is the time of one
-micro-batch through all layers and back.
+each. The stages compete for the best slots, which is a transportation problem. The layers of
+several stages together are therefore bounded by dual solutions of that problem.
 """
 
 import numpy as np
@@ -34,6 +23,8 @@ from planner.models.heterogeneous_training.view import Configuration, View
 
 _PROPAGATION_ROUNDS = 3
 """How often capacities and path lengths tighten each other; a tuning value."""
+_TOLERANCE = 1e-9
+"""Rounding error allowed for in a count of layers or slots."""
 
 
 def _smallest_sums(layer_costs: FloatArray) -> FloatArray:
@@ -48,17 +39,20 @@ class LeastLayerCosts:
     ----------
     runners
         The cluster and the TP degree of each runner, sorted by cluster.
-    first_runners, cluster_of
-        The first runner of each cluster, and for each runner the index of its cluster among these.
+    first_runners
+        The index of each cluster's first runner.
+    cluster_of
+        For each runner, the position of its cluster in `first_runners`.
     all_slots
         The slots of each runner if it has all GPUs of its cluster.
     remaining_work
         The time of both passes through the layers from each one on, each on its fastest runner.
-    work, backward, sync
-        The seconds of both passes, of the backward pass, and of the gradient synchronisation that
-        no pass hides. These and the following are `[runner, n - 1]`.
+    work, backward
+        `[runner, n - 1]`: the seconds of both passes of a micro-batch, and of its backward pass.
+    sync
+        `[runner, n - 1]`: the seconds of the gradient synchronisation that no pass hides.
     activations, free_memory
-        The bytes per micro-batch in flight, and the bytes that are left for them.
+        `[runner, n - 1]`: the bytes per micro-batch in flight, and the bytes left for them.
     """
 
     def __init__(self, view: View, family: Configuration) -> None:
@@ -130,12 +124,47 @@ class LeastLayerCosts:
         in_one_cluster = Place(tensor, (Part(cluster, 0, data),))
         options = [ring.per_byte for ring in network.rings(in_one_cluster)]
 
-        # A stage may also span clusters. A reduction among n >= 2 members sends (n - 1) / n of the
-        # bytes, so at least half of them leave a node. The rings of its TP ranks share the NICs.
+        # A stage may also span clusters, so that its ring crosses nodes. A reduction among n >= 2
+        # members sends (n - 1) / n of the bytes, which is at least half.
         if view.may_mix and len(view.alive) > 1:
             if hop := network.hop((cluster,)):
-                options.append(min(tensor, network.width[cluster]) / hop.rate / 2)
+                rings_sharing_nics = min(tensor, network.width[cluster])
+                options.append(rings_sharing_nics / hop.rate / 2)
         return min(options, default=0.0)
+
+
+def _time_beyond_round_trip(
+    work: FloatArray, backward: FloatArray, in_flight: IntArray, batches: int
+) -> FloatArray:
+    """Return the time that a stage adds to the round trip of one micro-batch, under plain 1F1B.
+
+    Let there be m micro-batches, of which the stage holds w in flight.
+
+    1. By the time the first micro-batch leaves it on the way back, the stage has run w forward
+       passes and one backward pass.
+    2. It then runs w - 1 backward passes, and both passes (`work`) of the other m - w.
+    3. The last micro-batch then goes back through the earlier stages.
+
+    Steps 1 and 3 take at least a round trip, and the result is the time of step 2. For m = 8 and
+    w = 3, it is 5 x `work` + 2 x `backward`.
+    """
+    return np.asarray((batches - in_flight) * work + (in_flight - 1) * backward)
+
+
+def _trial_slot_values(capacity: IntArray) -> IntArray:
+    """Return guesses of the value of a slot as `[guess, runner]`, from `capacity[stage, runner]`.
+
+    Each guess values a slot by the layers that it holds beyond a baseline. The baselines are the
+    capacity of each runner, and 0. Capacities of (8, 5, 3) thus give the guesses (0, 0, 0),
+    (3, 0, 0), (5, 2, 0) and (8, 5, 3). This is done for the first, a middle and the last stage.
+    """
+    runner_count = capacity.shape[1]
+    samples = capacity[[0, len(capacity) // 2, -1]]  # [sampled stage, runner]
+    baselines = samples[:, :, None]  # [sampled stage, baseline, 1]
+
+    beyond_runner = np.maximum(samples[:, None] - baselines, 0).reshape(-1, runner_count)
+    beyond_zero = np.maximum(samples, 0)
+    return np.vstack([beyond_runner, beyond_zero])
 
 
 class LayerCapacity:
@@ -158,23 +187,26 @@ class LayerCapacity:
         layer_counts = np.arange(1, max_count + 1)
         work = costs.work[:, :max_count]
 
-        # `is_allowed` is `[stage, runner, layer count]`. Memory is lowest with the usual warm-up.
+        # `is_allowed` is `[stage, runner, layer count]`. Under 1F1B, a stage holds a micro-batch in
+        # flight for itself and for each later stage, and at least these must fit its memory.
         stage = np.arange(config.stages)
-        depth = np.minimum(config.stages - stage, batches)[:, None, None]
-        fits_memory = depth * costs.activations[:, :max_count] <= costs.free_memory[:, :max_count]
-        is_allowed = fits_memory & (batches * work + costs.sync[:, :max_count] <= cutoff)
+        min_in_flight = np.minimum(config.stages - stage, batches)[:, None, None]
+        activations = min_in_flight * costs.activations[:, :max_count]
+        fits_memory = activations <= costs.free_memory[:, :max_count]
+        fits_time = batches * work + costs.sync[:, :max_count] <= cutoff
+        is_allowed = fits_memory & fits_time
 
-        # A stage of depth w runs w forward passes and one backward pass until the first micro-batch
-        # is back. It then has w - 1 backward passes left, and both passes of the other m - w
-        # micro-batches. That time, `after_trip`, is shortest with the deepest warm-up.
-        max_depth = np.minimum(depth + view.search.extra_warmup, batches)
-        after_trip = (batches - max_depth) * work + (max_depth - 1) * costs.backward[:, :max_count]
+        # The round trip is the time of one micro-batch through all layers and back. A stage adds
+        # least to it with the most micro-batches in flight.
+        max_in_flight = np.minimum(min_in_flight + view.search.extra_warmup, batches)
+        backward = costs.backward[:, :max_count]
+        beyond_round_trip = _time_beyond_round_trip(work, backward, max_in_flight, batches)
 
         # Capacities give lower bounds on the round trip and on the layers before each stage. These
         # lower the capacities in turn.
         model_work = costs.remaining_work[0]
         round_trip = model_work
-        layers_before = stage
+        layers_before = stage  # Each earlier stage has at least one.
         for _ in range(_PROPAGATION_ROUNDS):
             # A stage waits for the first chunk of each earlier stage, forward and backward. These
             # count as 1 / `interleave` of the work upstream.
@@ -182,9 +214,8 @@ class LayerCapacity:
             upstream_wait = upstream_work / config.interleave
             is_allowed &= upstream_wait[:, None, None] + batches * work <= cutoff
 
-            # `after_trip` assumes the order of passes of plain 1F1B.
-            if config.interleave == 1:
-                is_allowed &= round_trip + after_trip <= cutoff
+            if config.interleave == 1:  # Plain 1F1B.
+                is_allowed &= round_trip + beyond_round_trip <= cutoff
 
             # The capacities as `[stage, runner]`, and those of all stages from each one on.
             self._capacity: IntArray = np.where(is_allowed, layer_counts, 0).max(axis=2)
@@ -193,8 +224,7 @@ class LayerCapacity:
             if not self.is_enough:
                 return
 
-            # The layers that a stage and the later ones cannot hold must come before it, and each
-            # earlier stage has at least one.
+            # The layers that a stage and the later ones cannot hold must come before it.
             layers_before = np.clip(view.layers - self._suffix_capacity[:-1], stage, view.layers)
             round_trip = max(round_trip, self._min_round_trip())
 
@@ -211,34 +241,35 @@ class LayerCapacity:
         return float(runner_layers @ layer_time[by_speed])
 
     def _suffix_capacities(self) -> IntArray:
-        """Return the dual bound on the layers of all stages from each one on, followed by 0."""
+        """Return a bound on the layers of all stages from each one on, followed by 0.
+
+        1. Give each slot any value >= 0, which is its dual variable.
+        2. A stage holds at most the value of its slot plus its *surplus*, which is the largest
+           (capacity - slot value) on any runner.
+        3. No slot is used twice, so the layers are at most the value of all slots plus the
+           surpluses of the stages.
+
+        For example, three stages have one slot for 8 layers and five slots for 3. The values 5 and
+        0 give each stage a surplus of 3, so together they hold at most 5 + 3 x 3 layers.
+        """
         costs = self._costs
 
         # A large negative capacity keeps a stage off the runners on which it holds no layer.
         capacity = np.where(self._capacity > 0, self._capacity, -costs.view.layers)
-        runner_count = capacity.shape[1]
 
-        # Any dual values give a bound, so several vectors are tried, as `[vector, runner]`. They
-        # come from the capacities of three sample stages: the first, a middle and the last one. A
-        # slot is worth the layers that it holds beyond a slot of some *marginal* runner. For
-        # example, capacities (8, 5, 3) give the values (0, 0, 0), (3, 0, 0) and (5, 2, 0). The
-        # capacities themselves are a further vector.
-        samples = capacity[[0, len(capacity) // 2, -1]]  # [sample, runner]
-        marginal = samples[:, :, None]  # [sample, marginal runner, 1]
-        over_marginal = np.maximum(samples[:, None] - marginal, 0)
-        slot_values = np.vstack([over_marginal.reshape(-1, runner_count), np.maximum(samples, 0)])
-
-        # The runners of a cluster share its GPUs, which have one dual value: the largest.
-        runner_values = slot_values * costs.all_slots
+        # Step 1, for several guesses at once. The runners of a cluster share its GPUs, so the
+        # cluster takes the highest value that any of them gives it, and divides it over its slots.
+        runner_values = _trial_slot_values(capacity) * costs.all_slots  # [guess, runner]
         cluster_values = np.maximum.reduceat(runner_values, costs.first_runners, axis=1)
         slot_values = cluster_values[:, costs.cluster_of] / costs.all_slots
 
-        # A stage's surplus is its capacity less the slot's value, on its best runner. These arrays
-        # are `[stage, vector]`; the second sums over each stage and all later ones.
-        stage_surplus = (capacity[:, None] - slot_values).max(axis=2)
-        suffix_surplus = stage_surplus[::-1].cumsum(axis=0)[::-1]
+        # Step 2.
+        surplus = (capacity[:, None] - slot_values).max(axis=2)  # [stage, guess]
+
+        # Step 3, for each stage together with all later ones. The lowest bound of any guess counts.
+        suffix_surplus = surplus[::-1].cumsum(axis=0)[::-1]
         bound = (suffix_surplus + cluster_values.sum(axis=1)).min(axis=1)
-        return np.append(np.floor(bound + 1e-9), 0).astype(np.int64)
+        return np.append(np.floor(bound + _TOLERANCE), 0).astype(np.int64)
 
     def max_layers(
         self, stage: int, gpus: FloatArray, seconds: FloatArray
@@ -262,28 +293,43 @@ class LayerCapacity:
         costs = self._costs
         later_stages = self._stages - stage - 1
 
-        # These arrays are `[runner, pipeline]`.
+        # The most layers whose passes take at most `seconds`, as `[runner, pipeline]`.
         within_time = np.array([times.searchsorted(seconds, "right") for times in costs.work])
         stage_layers = np.minimum(within_time, self._capacity[stage, :, None]).max(axis=0)
         if not later_stages:
             return stage_layers, np.zeros_like(stage_layers)
 
+        # Each later stage is given the highest capacity that any of them has on a runner.
         later_capacity = np.minimum(within_time, self._capacity[stage + 1 :].max(axis=0)[:, None])
         slots = np.where(later_capacity > 0, costs.slots(gpus), 0.0)
+        bound = self._layers_of_equal_stages(later_stages, later_capacity, slots)
+        later_layers = np.minimum(bound, self._suffix_capacity[stage + 1])
 
-        # The dual bound: for any threshold, each stage holds at most the threshold, plus the excess
-        # of its slot's capacity over it. At most, the stages collect the excess of all slots. For
-        # example, three stages on one slot for 8 layers and five for 3 hold at most 3 x 3 + 5. The
-        # thresholds tried are 0 and the capacities; `excess` is `[runner, threshold, pipeline]`.
-        thresholds = np.vstack([later_capacity, np.zeros_like(stage_layers)])
-        excess = np.maximum(later_capacity[:, None] - thresholds, 0) * slots[:, None]
-        some_cluster_has_several_runners = len(costs.first_runners) < len(costs.runners)
-        if some_cluster_has_several_runners:
-            # The runners of a cluster share its GPUs, so only the best of them counts.
-            excess = np.maximum.reduceat(excess, costs.first_runners)
-            slots = np.maximum.reduceat(slots, costs.first_runners)
-        bound = (later_stages * thresholds + excess.sum(axis=0)).min(axis=0)
-
-        later_layers = np.minimum((bound + 1e-9).astype(np.int64), self._suffix_capacity[stage + 1])
-        has_enough_slots = slots.sum(axis=0) + 1e-9 >= later_stages
+        has_enough_slots = self._best_per_cluster(slots).sum(axis=0) + _TOLERANCE >= later_stages
         return stage_layers, np.where(has_enough_slots, later_layers, -1)
+
+    def _layers_of_equal_stages(
+        self, stages: int, capacity: IntArray, slots: FloatArray
+    ) -> IntArray:
+        """Return a bound on the layers of some `stages` that have the same capacities.
+
+        `capacity` and `slots` are `[runner, pipeline]`. For any threshold, a stage holds at most
+        the threshold plus the excess of its slot's capacity over it. No slot is used twice, so
+
+            layers <= stages x threshold + excess of all slots.
+
+        The thresholds that are tried are the capacity of each runner, and 0.
+        """
+        thresholds = np.vstack([capacity, np.zeros_like(capacity[0])])  # [threshold, pipeline]
+        slot_excess = np.maximum(capacity[:, None] - thresholds, 0)  # [runner, threshold, pipeline]
+        total_excess = self._best_per_cluster(slot_excess * slots[:, None]).sum(axis=0)
+
+        bound = (stages * thresholds + total_excess).min(axis=0)
+        return np.asarray(bound + _TOLERANCE).astype(np.int64)
+
+    def _best_per_cluster(self, by_runner: FloatArray) -> FloatArray:
+        """Reduce `[runner, ...]` to its maximum in each cluster, whose runners share the GPUs."""
+        costs = self._costs
+        if len(costs.first_runners) == len(costs.runners):  # Each cluster has only one.
+            return by_runner
+        return np.asarray(np.maximum.reduceat(by_runner, costs.first_runners))

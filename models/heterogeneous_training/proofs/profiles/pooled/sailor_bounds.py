@@ -7,11 +7,10 @@ Sailor's simulator gives an iteration the time
 
 The relaxation merges similar clusters into pools, and replaces each cost of a stage by its minimum
 over the clusters of the stage's pool, which gives a lower bound. The *kind* of a stage is its pool,
-TP degree and recomputation. A *label* holds the four terms for a pipeline suffix.
+TP degree and recomputation.
 
-`PrefixBounds` bounds the stages before a suffix, from a list of all possible stages (*options*). It
-divides the plans into *boxes* by two maxima over their stages, which it calls the *peak* and the
-*tail*. Here these are the largest load and the longest gradient sync.
+`SailorTransfers` tabulates the times of sends and gradient syncs by kind. `SailorBounds` applies
+the formula to partial pipelines, which a labelling algorithm builds from the last stage backwards.
 """
 
 import functools
@@ -35,19 +34,42 @@ from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.view import Configuration
 
 _BOXES_PER_AXIS = 6
-"""The number of intervals into which the peak and the tail are each divided; a tuning value."""
+"""The number of intervals into which each range of a box is split; a tuning value."""
 
 
 class _SuffixTimes(NamedTuple):
-    """The label of a pipeline suffix, in seconds."""
+    """The *label* of a pipeline suffix: the terms of Sailor's formula so far, in seconds."""
 
     front_load: FloatArray
     """The load of the suffix's first stage, without its send to the stage before."""
     load_sum: FloatArray
     peak: FloatArray
+    """The largest load."""
     sync: FloatArray
+    """The longest gradient sync."""
     update: FloatArray
-    """The largest load, gradient sync and optimizer step."""
+    """The longest optimizer step."""
+
+
+def _gradient_sizes(pools: Pools) -> FloatArray:
+    """Return the gradient bytes of every range of layers, as `[profile, TP degree, start, end]`.
+
+    A *profile* is a cluster's table of measured layers. Profiles may differ in their parameter
+    counts; those that give the same sizes are listed only once.
+    """
+    view = pools.view
+    layers = np.arange(view.layers + 1)
+
+    sizes_by_profile = {}
+    for cluster in pools.tier:  # Its keys are the clusters that can run the model.
+        by_tensor = [
+            sailor.gradient_size(view, cluster, tensor, layers[:, None], layers)
+            for tensor in view.tensors
+        ]
+        sizes_by_profile[by_tensor[0].tobytes()] = by_tensor
+
+    # A range that ends before it starts has a negative size, which is replaced by 0.
+    return np.asarray(np.maximum(list(sizes_by_profile.values()), 0))
 
 
 class SailorTransfers:
@@ -58,29 +80,13 @@ class SailorTransfers:
         self.sends = functools.cache(self._sends)
         self._cached_ring_times = functools.lru_cache(512)(self._ring_times)
 
-        # A *fit* is the coefficients of a bandwidth curve, between two clusters and TP degrees.
-        # Rings use the fits of TP degree 1. They are `[coefficient, sending cluster, receiving
-        # cluster, 1]`, where the last axis broadcasts over message sizes.
-        self._ring_fits = self._fits([1])[..., 0, :]
-
-        # The gradient bytes of every range of layers, as `[profile, TP degree, start, end]`. They
-        # come from a cluster's *profile*, its table of measured layers. Profiles may differ in
-        # their parameter counts, so one entry is kept for each distinct table of sizes.
-        view = pools.view
-        layers = np.arange(view.layers + 1)
-        sizes_by_profile = {}
-        for cluster in pools.tier:  # Its keys are the clusters that can run the model.
-            by_tensor = [
-                sailor.gradient_size(view, cluster, tensor, layers[:, None], layers)
-                for tensor in view.tensors
-            ]
-            sizes_by_profile[by_tensor[0].tobytes()] = by_tensor
-
-        # A range that ends before it starts has a negative size, which is replaced by 0.
-        all_sizes = np.maximum(list(sizes_by_profile.values()), 0)
+        # Rings use the bandwidth curves of TP degree 1. The coefficients are `[coefficient, sending
+        # cluster, receiving cluster, 1]`, where the last axis broadcasts over message sizes.
+        self._ring_curves = self._curves([1])[..., 0, :]
 
         # Ring times are computed once for each distinct size. `_size_index` locates the size of
         # `[profile, TP degree, start, end]` among them.
+        all_sizes = _gradient_sizes(pools)
         self._sizes, size_index = np.unique(all_sizes, return_inverse=True)
         self._size_index = size_index.reshape(all_sizes.shape)
 
@@ -89,7 +95,8 @@ class SailorTransfers:
         pools = self.pools
         seconds = np.full((len(pools.kinds), len(self._sizes)), np.inf)
         for data in data_degrees:
-            effort.spend(20 + len(self._sizes) * len(pools.view.clusters) ** 2 // 100)
+            estimated_microseconds = 20 + len(self._sizes) * len(pools.view.clusters) ** 2 // 100
+            effort.spend(estimated_microseconds)
             seconds = np.minimum(seconds, self._cached_ring_times(data))
 
         kinds = np.arange(len(pools.kinds))[:, None, None]
@@ -97,7 +104,7 @@ class SailorTransfers:
         by_profile = seconds[kinds, size_index]
         return np.asarray(by_profile.min(axis=0))
 
-    def _fits(self, tensors: list[int]) -> FloatArray:
+    def _curves(self, tensors: list[int]) -> FloatArray:
         """Return the coefficients of Sailor's bandwidth curves.
 
         The axes are `[coefficient, sending cluster, receiving cluster, sending TP, receiving TP]`.
@@ -115,9 +122,9 @@ class SailorTransfers:
         """Return the send time of a layer's output, as `[sending kind, receiving kind, layer]`."""
         # Both arguments broadcast to the axes of `seconds`, which are `[sending cluster, receiving
         # cluster, sending TP, receiving TP, profile, layer]`.
-        fits = self._fits(self.pools.view.tensors)[..., None, None]
+        curves = self._curves(self.pools.view.tensors)[..., None, None]
         sizes = self.pools.outputs(micro_batch)[:, None]  # [sending TP, 1, profile, layer]
-        seconds = sailor.transfer(fits, sizes)
+        seconds = sailor.transfer(curves, sizes)
 
         # The time need not rise with the size, so the minimum over the profiles is taken last.
         profile_axis = 4
@@ -127,11 +134,17 @@ class SailorTransfers:
         """Return the seconds of an all-reduce among `data` replicas, as `[kind, distinct size]`."""
         if data == 1:
             return np.zeros((len(self.pools.kinds), len(self._sizes)))
-        return self.pools.ring_bounds(sailor.reduction(self._ring_fits, self._sizes, data))
+        return self.pools.ring_bounds(sailor.reduction(self._ring_curves, self._sizes, data))
 
 
 class SailorBounds(PrefixBounds):
-    """The bounds of one family of configurations, for an instance with a `sailor_network`."""
+    """The bounds of one family of configurations, for an instance with a `sailor_network`.
+
+    The base class bounds the sum of the loads before a suffix, by shortest paths through all
+    possible stages (`options`). Maxima do not add up along a path, so it divides the plans into
+    *boxes*. A box is a range of the largest load (*peak*) and a range of the longest gradient sync.
+    In `StageOptions` and `Boxes`, the sync is called the `tail`.
+    """
 
     def __init__(
         self,
@@ -148,7 +161,7 @@ class SailorBounds(PrefixBounds):
     def _with_costs(
         self, kind: IntArray, start: IntArray, end: IntArray, allowed_kinds: IntArray
     ) -> StageOptions:
-        """Return the stages with their loads and, as their tails, their gradient sync."""
+        """Return the stages with their gradient syncs, and their loads at the fastest sends."""
         # `fastest_send` is `[kind, layer]`, to the best neighbour. Sailor sizes the send forward by
         # the output of the stage's last layer, and the send back by that of its first.
         fastest_send = self._send[:, allowed_kinds].min(axis=1, initial=np.inf)
@@ -164,34 +177,42 @@ class SailorBounds(PrefixBounds):
 
     def _first_box(self) -> tuple[float, Boxes]:
         """Return a bound on all plans, and one box that contains them."""
+        bound, min_peak, min_sync, self._min_update = self._weighted_mean_bounds()
+
+        # An option's load has the fastest sends; its actual neighbours may make them slower.
+        slowest_send = self._send[np.isfinite(self._send)].max(initial=0)
+        max_peak = self.options.load.max() + 2 * slowest_send
+        max_sync = self.options.tail.max()
+        return bound, Boxes.grid(np.array([min_peak, max_peak]), np.array([min_sync, max_sync]))
+
+    def _weighted_mean_bounds(self) -> tuple[float, float, float, float]:
+        """Return lower bounds on any plan's iteration time, peak, longest sync and longest update.
+
+        1. Each stage takes a share of all GPUs, and the `shares` of a plan add up to at most 1.
+        2. The maximum of any value over the stages is thus at least the sum of share x value. For
+           example, loads of 4 and 8 with shares of 1/2 each give 6.
+        3. Unlike the maximum, that sum is additive, so a shortest path minimises it over all plans.
+        """
         options = self.options
         updates = self.tables.update[options.kind, options.start, options.end]
 
-        # `shares` is each stage's weighted fraction of all GPUs, so those of a plan add up to at
-        # most 1. The largest value of any stage is therefore at least the sum of share x value.
-        # Unlike the maximum, that sum is additive, and a shortest path minimises it.
         weighted = self.shares * [options.load, options.tail, updates]
         weighted_load, weighted_sync, weighted_update = weighted
         total = options.load + (self.batches - 1) * weighted_load + weighted_sync + weighted_update
 
-        # Four shortest paths bound Sailor's whole formula, and each of its three maxima.
-        min_sums = self.min_sums(np.vstack([total, weighted])).tolist()
-        bound, min_peak, min_sync, min_update = min_sums
-        self._min_update = min_update
-
-        # An option's load has the fastest sends; its actual neighbours may make them slower.
-        slowest_send = self._send[np.isfinite(self._send)].max(initial=0)
-        peaks = np.array([min_peak, options.load.max() + 2 * slowest_send])
-        return bound, Boxes.grid(peaks, np.array([min_sync, options.tail.max()]))
+        iteration, peak, sync, update = self.min_sums(np.vstack([total, weighted])).tolist()
+        return iteration, peak, sync, update
 
     def _split(self, hull: Boxes, cutoff: float) -> Boxes:
         """Return a grid over the part of `hull` in which a plan may beat `cutoff`."""
         low_peak, high_peak, low_sync, high_sync = (float(limits[0]) for limits in hull)
         further_batches = self.batches - 1
 
-        # The time that the cutoff leaves for (m - 1) x peak + sync limits both.
+        # A plan beats the cutoff only if (m - 1) x peak + sync < budget. The lower limit of either
+        # term therefore gives an upper limit on the other.
         budget = cutoff - self.min_load_sum - self._min_update
-        high_peak = min(high_peak, (budget - low_sync) / max(further_batches, 1e-30))
+        nonzero_batches = max(further_batches, 1e-30)  # For m = 1, the peak costs nothing.
+        high_peak = min(high_peak, (budget - low_sync) / nonzero_batches)
         high_sync = min(high_sync, budget - further_batches * low_peak)
 
         grid = Boxes.grid(
@@ -216,39 +237,59 @@ class SailorBounds(PrefixBounds):
     def extend_labels(
         self, times: FloatArray, next_kind: IntArray, stages: StageOptions, stage_count: int
     ) -> FloatArray:
-        """Return the labels after prepending `stages`, with the sends across the new boundary."""
+        """Return the labels after one of `stages` is prepended to each suffix.
+
+        The suffixes have the labels `times`, and begin with a stage of `next_kind`. `stage_count`
+        includes the new stage.
+        """
         suffix = _SuffixTimes(*times)
         table_index = stages.kind, stages.start, stages.end
+        forward_send, backward_send = self._boundary_sends(stages, next_kind, stage_count)
 
-        # The new stage sends forward, and the suffix's first stage now sends back.
-        forward_send = backward_send = np.zeros(len(next_kind))
-        if stage_count > 1:
-            # `send_counts` says how often Sailor charges a stage for its sends forward and back.
-            # That is once, except at the ends of the pipeline. In the new suffix, the new stage has
-            # the index 0 and its neighbour 1. The new stage is the pipeline's first only if it
-            # starts at layer 0.
-            count_if_first, _ = sailor.send_counts(0, stage_count)
-            _, backward_count = sailor.send_counts(1, stage_count)
-            forward_count = np.where(stages.start == 0, count_if_first, 1)
-            forward_send = forward_count * self._send[stages.kind, next_kind, stages.end - 1]
-            backward_send = backward_count * self._send[next_kind, stages.kind, stages.end]
+        # The send back completes the load of the old front stage. The new one still lacks its own.
+        old_front_load = suffix.front_load + backward_send
+        new_front_load = self.tables.work[table_index] + forward_send
 
-        load = self.tables.work[table_index] + forward_send
-        next_load = suffix.front_load + backward_send
+        # A second lower bound on the new stage's load has both of its sends, at their fastest.
+        load_at_fastest_sends = stages.load
+        peak = np.max([suffix.peak, old_front_load, new_front_load, load_at_fastest_sends], axis=0)
 
-        # `load` has the actual send forward, but no send back yet. `stages.load` has both sends, at
-        # their fastest. Each is a lower bound on the new stage's load, and either may be larger.
         extended = _SuffixTimes(
-            front_load=load,
-            load_sum=suffix.load_sum + backward_send + load,
-            peak=np.max([suffix.peak, next_load, load, stages.load], axis=0),
+            front_load=new_front_load,
+            load_sum=suffix.load_sum + backward_send + new_front_load,
+            peak=peak,
             sync=np.maximum(suffix.sync, stages.tail),
             update=np.maximum(suffix.update, self.tables.update[table_index]),
         )
         return np.array(extended)
 
+    def _boundary_sends(
+        self, stages: StageOptions, next_kind: IntArray, stage_count: int
+    ) -> tuple[FloatArray, FloatArray]:
+        """Return the seconds of the sends from `stages` to their next stages, and of those back."""
+        if stage_count <= 1:  # There is no next stage.
+            no_send = np.zeros(len(next_kind))
+            return no_send, no_send
+
+        # Sailor charges a send once, but may charge the first and the last stage twice.
+        # `send_counts` gives the counts (forward, back) of a stage at a position in the pipeline.
+        count_if_first, _ = sailor.send_counts(stage=0, stages=stage_count)
+        is_first_stage = stages.start == 0
+        forward_count = np.where(is_first_stage, count_if_first, 1)
+
+        # The count of the next stage depends only on whether it is the last, so its position in
+        # the suffix serves.
+        _, backward_count = sailor.send_counts(stage=1, stages=stage_count)
+
+        forward = forward_count * self._send[stages.kind, next_kind, stages.end - 1]
+        backward = backward_count * self._send[next_kind, stages.kind, stages.end]
+        return forward, backward
+
     def seconds(self, times: FloatArray, prefix_loads: FloatArray, boxes: Boxes) -> FloatArray:
-        """Return Sailor's formula as `[box, label]`; infinite for a label outside the box."""
+        """Return Sailor's formula as `[box, label]`; infinite for a label outside the box.
+
+        `prefix_loads` bounds the sum of the loads of the stages before each suffix.
+        """
         suffix = _SuffixTimes(*times)
         low_peak, high_peak, low_sync, high_sync = (limits[:, None] for limits in boxes)
         is_inside = (suffix.peak <= high_peak * SLACK) & (suffix.sync <= high_sync)
@@ -260,11 +301,13 @@ class SailorBounds(PrefixBounds):
         return np.where(is_inside, seconds, np.inf)
 
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
-        """Return where a smaller sum of loads makes up for all maxima that are larger.
+        """Return where the labels `times` are no worse than `others`, whatever the prefix.
 
-        Whatever the prefix, a larger sync or update adds at most its excess to the iteration. A
-        larger peak adds at most m - 1 times its excess. So does a larger front load, which may
-        become the peak when its send to the prefix is added.
+        That holds if their smaller sum of loads makes up for the maxima in which they are worse:
+
+        - A longer sync or update adds at most its excess to the iteration.
+        - A larger peak adds at most m - 1 times its excess.
+        - So does a larger front load, which may become the peak once its send back is added.
         """
         excess = _SuffixTimes(*np.maximum(times - others, 0))
         steady_state_excess = (self.batches - 1) * np.maximum(excess.front_load, excess.peak)
