@@ -5,8 +5,8 @@ qubits best if their periods divide one another, so a search takes all periods f
 menu of an odd base b has the periods of b 2^i and 3 b 2^i slots; for the base 5 these are 5, 10,
 15, 20, 30, 40, 60 and so on. `Menus` prepares that search in three steps:
 
-1. It samples the protocols of each demand, and calls one useful if it takes at most twice the least
-   qubit time per delivered pair. These give the demand's range of useful periods, in seconds.
+1. It samples the protocols of each demand. The efficient ones, which are called *useful*, give the
+   demand's range of useful periods, in seconds.
 2. Unless the slot is fixed, it chooses one that is short enough to resolve these periods.
 3. For a given base, `Menus.options` takes the menu's periods within a demand's range. For each, it
    returns protocols whose links generate for just long enough to reach the rate in that period.
@@ -19,6 +19,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.periods import divisors_of
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.input.fields import Fields
@@ -29,27 +31,48 @@ from planner.models.entanglement_scheduling.protocols.fitted.options import (
     options_of,
     survey,
 )
+from planner.models.entanglement_scheduling.protocols.fitted.swaps import Survey
 from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
 BASES = (1, 5, 7, 9)
 """The bases of the menus that are tried for all demands."""
+BASE_BITS = 7
+"""Significant bits of a base that is made for one demand, which keeps the error below 1 %."""
+
+# Step 1: the useful periods.
+MIN_RATE_MARGIN = 0.99
+"""Share of the needed success probability at which a sampled protocol counts as reaching the rate.
+It is below 1 because a better protocol may lie between two samples."""
+MAX_INEFFICIENCY = 2
+"""A useful protocol takes at most this multiple of the least qubit time per delivered pair."""
+WINDOW_PERIODS = 6
+"""Fewest periods in the time window within which a demand must get its pairs. A window that begins
+in the middle of a period loses that period, so it should contain several."""
+
+# Step 2: the slot.
 PERIOD_SLOTS = 200
 """Fewest slots wanted in each demand's longest useful period."""
 PROTOCOL_SLOTS = 4
 """Fewest slots wanted in each demand's longest useful protocol."""
 TYPICAL_PROTOCOL_SLOTS = 25
 """Fewest slots wanted in the median of those protocols."""
+PROTOCOLS_PER_HYPERPERIOD = 6
+"""The limit on the hyperperiod must hold each demand's shortest protocol this many times."""
+SEQUENCE_MIN_SLOT = 1e-6
+"""The shortest slot that the simulator SeQUeNCe runs, in seconds."""
+
+# Step 3: the periods to try.
+SPREAD = 16
+"""Cap on a demand's periods, as a multiple of `Menus.fast`."""
+MIN_CAP_PROTOCOLS = 4
+"""That cap is at least this multiple of the demand's shortest protocol."""
+LOWER_MARGIN, UPPER_MARGIN = 0.8, 1.25
+"""Factors by which the range of periods to try extends beyond the useful ones."""
+OWN_PERIOD_RATIO, SHARED_PERIOD_RATIO = 6, 3
+"""Factors by which a period must be too short in order to be omitted; see `_min_period`."""
 SHORT_PERIOD = 32
 """Periods of up to this many slots are tried even if they are no multiple of the base, since
 rounding matters most there. They must still divide the menu's longest period."""
-SPREAD = 16
-"""A demand's periods are limited to about this multiple of the period of a typical fast demand,
-`Menus.fast`. A demand with a low rate thus makes short attempts often, instead of a rare long one.
-"""
-WINDOW_PERIODS = 6
-"""Fewest periods in the time window of a rate guarantee, which asks that every such window brings
-its pairs with a given probability. A window that begins in the middle of a period loses that
-period, so it should contain several."""
 DENSE_PERIODS = 6
 """A demand tries this many of its longest periods, and every second one of the rest."""
 
@@ -57,14 +80,14 @@ DENSE_PERIODS = 6
 class PeriodRange(NamedTuple):
     """The periods that serve a demand if it is alone in the network, in seconds."""
 
-    shortest: float
-    """The length of the shortest protocol that reaches the rate."""
-    longest: float
-    """The longest period in which a useful protocol reaches the rate."""
-    safest: float
-    """A period for the protocol that exceeds the rate by most."""
+    shortest_protocol: float
+    """The length of the shortest protocol that reaches the rate, which no period can undercut."""
     longest_protocol: float
     """The length of the longest useful protocol."""
+    longest_period: float
+    """The longest period in which a useful protocol reaches the rate."""
+    safest_period: float
+    """A period for the protocol that exceeds the rate by most."""
     samples: int
     """Number of sampled protocols that reach the rate."""
 
@@ -87,16 +110,16 @@ class Menus:
         The useful periods by demand. Demands that no sampled protocol serves are left out.
     samples
         Number of sampled protocols that serve their demand.
-    fastest, fast
-        The minimum and the lower quartile of the demands' longest useful periods, in seconds.
+    fast
+        The longest useful period of a typical fast demand, in seconds.
 
     """
 
     def __init__(self, instance: Fields, demands: Iterable[int], refinement: int = 1) -> None:
         hardware = instance.hardware
         is_slot_free = has_free_slot(instance)
-        # If the slot is fixed, it is the shorter of the input's `slot` and its optional
-        # `fine_slot`.
+
+        # A fixed slot is the shorter of the input's `slot` and its optional `fine_slot`.
         slot = min(hardware.slot, hardware.fine_slot or hardware.slot)
 
         # If the slot is still to be chosen, sample in the shortest one, which rounds least.
@@ -112,22 +135,29 @@ class Menus:
             slot = _slot_for(instance, list(self.ranges.values()), refinement)
         self.view = _view_at(instance, slot)
 
-        # Sort the demands from fast to slow. `fast` is the period at which they reach a quarter of
-        # their total value in the objective, so one minor demand cannot shorten all periods.
-        order = sorted(self.ranges, key=lambda demand: self.ranges[demand].longest)
-        cumulative_value = demand_values(self.view)[order].cumsum()
+        self.fast = self._typical_fast_period() if self.ranges else slot
+        self._period_of_fastest_demand = min(
+            (useful.longest_period for useful in self.ranges.values()), default=slot
+        )
+
+    def _typical_fast_period(self) -> float:
+        """Return the lower quartile of the demands' longest useful periods.
+
+        Demands are weighted by their value in the objective, so that one minor demand cannot
+        shorten the periods of all others.
+        """
+        fast_to_slow = sorted(self.ranges, key=lambda demand: self.ranges[demand].longest_period)
+        cumulative_value = demand_values(self.view)[fast_to_slow].cumsum()
         quartile = np.searchsorted(cumulative_value, cumulative_value.max(initial=0) / 4)
-        periods = [self.ranges[demand].longest for demand in order] or [slot]
-        self.fastest = periods[0]
-        self.fast = periods[quartile]
+        return self.ranges[fast_to_slow[quartile]].longest_period
 
     def own_base(self, demand: int) -> int:
         """Return a base whose menu comes within 1 % of a demand's safest period."""
-        slots = self.ranges[demand].safest / self.view.slot
+        slots = self.ranges[demand].safest_period / self.view.slot
 
-        # Round to seven significant bits, and then divide out the remaining factors of two. For
-        # example, 1001 slots round to 125 * 8, which gives the base 125.
-        halvings = max(0, int(slots).bit_length() - 7)
+        # Round to `BASE_BITS` bits, and then divide out the remaining factors of two. For example,
+        # 1001 slots round to 125 * 8, which gives the base 125.
+        halvings = max(0, int(slots).bit_length() - BASE_BITS)
         rounded = max(1, round(slots / (1 << halvings)))
         lowest_set_bit = rounded & -rounded
         return rounded // lowest_set_bit
@@ -136,34 +166,42 @@ class Menus:
         """Return the ways to serve a demand in its useful periods from the menu of `base`."""
         view = self.view
         useful = self.ranges[demand]
-
-        # The cycle is the menu's longest period, which all others divide: 3 * base, doubled as
-        # often as the limit on the hyperperiod allows. For the base 5 and a limit of 100 slots, it
-        # is 60.
-        limit = view.instance.limits.hyperperiod
-        cycle = 3 * base if 3 * base <= limit else min(base, limit)
-        doublings = (limit // cycle).bit_length() - 1
-        cycle <<= doublings
-
-        # The upper end of the range to try, in seconds, lies 25 % beyond the longest useful period.
-        # `SPREAD` caps that period, but never below four times the demand's shortest protocol.
-        spread_limit = max(SPREAD * self.fast, 4 * useful.shortest)
-        longest = 1.25 * min(useful.longest, spread_limit)
-        longest = min(longest, cycle * view.slot)
-
-        # The lower end lies 20 % below the shortest protocol. It is raised to omit the periods that
-        # are far below both this demand's upper end and the fastest demand's longest period.
-        short_for_both = min(longest / 6, self.fastest / 3)
-        shortest = max(0.8 * useful.shortest, short_for_both)
+        cycle = _longest_on_menu(base, view.instance.limits.hyperperiod)
+        max_seconds = min(self._max_period(useful), cycle * view.slot)
+        min_seconds = self._min_period(useful, max_seconds)
 
         periods = []
         for period in divisors_of(cycle):
             is_on_menu = period % base == 0 or period <= SHORT_PERIOD
-            if is_on_menu and shortest <= period * view.slot <= longest:
+            if is_on_menu and min_seconds <= period * view.slot <= max_seconds:
                 periods.append(period)
 
         periods = periods[:-DENSE_PERIODS:2] + periods[-DENSE_PERIODS:]
         return options_of(view.network, view.demands[demand], view.instance.protocols, periods)
+
+    def _max_period(self, useful: PeriodRange) -> float:
+        """Return the longest period for a demand to try, in seconds."""
+        # The cap makes a slow demand run short attempts often, instead of a rare long one.
+        cap = max(SPREAD * self.fast, MIN_CAP_PROTOCOLS * useful.shortest_protocol)
+        return UPPER_MARGIN * min(useful.longest_period, cap)
+
+    def _min_period(self, useful: PeriodRange, max_seconds: float) -> float:
+        """Return the shortest period for a demand to try, given the longest, in seconds."""
+        # A period is omitted if it is far too short both for this demand and for the fastest one.
+        short_for_this = max_seconds / OWN_PERIOD_RATIO
+        short_for_fastest = self._period_of_fastest_demand / SHARED_PERIOD_RATIO
+        short_for_both = min(short_for_this, short_for_fastest)
+        return max(LOWER_MARGIN * useful.shortest_protocol, short_for_both)
+
+
+def _longest_on_menu(base: int, max_slots: int) -> int:
+    """Return the longest period of a menu, which all others divide.
+
+    It is 3 * base, doubled as often as `max_slots` allows: 60 for the base 5 and 100 slots.
+    """
+    undoubled = 3 * base if 3 * base <= max_slots else min(base, max_slots)
+    doublings = (max_slots // undoubled).bit_length() - 1
+    return undoubled << doublings
 
 
 def _view_at(instance: Fields, slot: float) -> View:
@@ -181,62 +219,79 @@ def _range_of(view: View, index: int) -> PeriodRange | None:
     demand = view.demands[index]
     sampled = survey(view.network, demand, view.instance.protocols)
 
-    # The arrays of `sampled` have one entry per protocol. A protocol delivers most if it runs back
-    # to back, so that its period is its length, in as many lanes as the qubits allow.
-    # `least_success` is the success probability that the rate needs in that case, and `margin` is
-    # the protocol's own probability divided by it. A margin of 1 thus meets the rate. A better
-    # protocol may lie between two samples, so 0.99 is accepted too.
-    slots = np.rint(sampled.length / view.slot).astype(np.int64)
-    margin = sampled.success / demand.request.least_success(slots, sampled.lanes.astype(np.int64))
-    reaches_rate = margin >= 0.99
+    # The arrays have one entry per protocol.
+    margin = _rate_margins(demand, sampled, view.slot)
+    reaches_rate = margin >= MIN_RATE_MARGIN
     if not reaches_rate.any():
         return None
 
-    # Find the period of each of these protocols. One lane with the success probability s meets the
-    # rate R in periods of up to s / R, and m lanes in periods m times as long. A period must hold
-    # the whole protocol, so take the fewest lanes for which it does, but no more than fit.
-    length = sampled.length[reaches_rate]
-    one_lane_period = sampled.success[reaches_rate] / demand.requested_rate
-    lanes = np.minimum(np.ceil(length / one_lane_period), sampled.lanes[reaches_rate])
-    period = one_lane_period * lanes
-    if demand.request.window is not None:
-        longest_for_guarantee = np.maximum(length, demand.request.window / WINDOW_PERIODS)
-        period = np.minimum(period, longest_for_guarantee)
+    # From here on, only the protocols that reach the rate count.
+    serving = Survey._make(column[reaches_rate] for column in sampled)
+    qubit_time_per_pair = serving.load / serving.success
+    is_useful = qubit_time_per_pair <= MAX_INEFFICIENCY * qubit_time_per_pair.min()
 
-    qubit_time_per_pair = (sampled.load / sampled.success)[reaches_rate]
-    is_useful = qubit_time_per_pair <= 2 * qubit_time_per_pair.min()
-
-    # A protocol works in periods from its length to about `margin` times that. The geometric mean
-    # is equally far from both ends.
-    safest = sampled.length[margin.argmax()] * np.sqrt(margin.max())
+    # A protocol with the margin k works in periods from its length to about k times its length. The
+    # geometric mean is equally far from both ends.
+    safest_period = sampled.length[margin.argmax()] * np.sqrt(margin.max())
     return PeriodRange(
-        shortest=length.min(),
-        longest=period[is_useful].max(),
-        safest=safest,
-        longest_protocol=length[is_useful].max(),
-        samples=len(length),
+        shortest_protocol=serving.length.min(),
+        longest_protocol=serving.length[is_useful].max(),
+        longest_period=_longest_periods(demand, serving)[is_useful].max(),
+        safest_period=safest_period,
+        samples=len(serving.length),
     )
+
+
+def _rate_margins(demand: DemandSpec, protocols: Survey, slot: float) -> FloatArray:
+    """Return each protocol's success probability over the least at which it could reach the rate.
+
+    A protocol delivers most if it runs back to back, in as many lanes as the qubits allow.
+    """
+    back_to_back_period = np.rint(protocols.length / slot).astype(np.int64)
+    all_lanes = protocols.lanes.astype(np.int64)
+    needed_success = demand.request.least_success(back_to_back_period, all_lanes)
+    return np.asarray(protocols.success / needed_success)
+
+
+def _longest_periods(demand: DemandSpec, protocols: Survey) -> FloatArray:
+    """Return the longest period in which each protocol reaches the rate with the fewest lanes.
+
+    For example, a success probability of 0.5 gives 10 pairs per second in periods of up to 50 ms
+    per lane. A protocol of 80 ms needs two lanes to fit into its period, which is then 100 ms.
+    """
+    period_per_lane = protocols.success / demand.requested_rate
+    lanes = np.minimum(np.ceil(protocols.length / period_per_lane), protocols.lanes)
+    period: FloatArray = period_per_lane * lanes
+    if demand.request.window is None:
+        return period
+
+    longest_for_window = np.maximum(protocols.length, demand.request.window / WINDOW_PERIODS)
+    return np.asarray(np.minimum(period, longest_for_window))
 
 
 def _slot_for(instance: Fields, ranges: list[PeriodRange], refinement: int) -> float:
     """Return the longest slot of 1, 2 or 5 times a power of ten that resolves the demands."""
     protocol_lengths = [useful.longest_protocol for useful in ranges]
     wanted = min(
-        min(useful.longest for useful in ranges) / PERIOD_SLOTS,
+        min(useful.longest_period for useful in ranges) / PERIOD_SLOTS,
         min(protocol_lengths) / PROTOCOL_SLOTS,
         float(np.median(protocol_lengths)) / TYPICAL_PROTOCOL_SLOTS,
     )
+    return round_slot(wanted / refinement, _min_slot(instance, ranges))
 
-    # Durations are limited in slots, so the slot must not be too short. The limit on the
-    # hyperperiod must hold each demand's shortest protocol six times, and a swap or a distillation
-    # must fit into `MAX_PERIOD` slots.
+
+def _min_slot(instance: Fields, ranges: list[PeriodRange]) -> float:
+    """Return the shortest slot that may be chosen, in seconds."""
     hardware = instance.hardware
-    shortest_allowed = max(
-        6 * max(useful.shortest for useful in ranges) / instance.limits.hyperperiod,
-        max(hardware.swap, hardware.distillation) / MAX_PERIOD,
-        min(1e-6, hardware.fine_slot or 0),  # SeQUeNCe runs no slot below a microsecond.
-    )
-    return round_slot(wanted / refinement, shortest_allowed)
+
+    # The hyperperiod and the duration of an operation are limited in slots.
+    min_hyperperiod = PROTOCOLS_PER_HYPERPERIOD * max(useful.shortest_protocol for useful in ranges)
+    for_hyperperiod = min_hyperperiod / instance.limits.hyperperiod
+    for_operations = max(hardware.swap, hardware.distillation) / MAX_PERIOD
+
+    # The slot stays long enough for SeQUeNCe, unless the instance's `fine_slot` is shorter still.
+    for_simulator = min(SEQUENCE_MIN_SLOT, hardware.fine_slot or 0)
+    return max(for_hyperperiod, for_operations, for_simulator)
 
 
 def serves_alone(instance: Fields) -> bool:

@@ -1,8 +1,8 @@
 """Weak-duality bounds on the spectral objectives, computed from the data of a certificate.
 
-The graph has n nodes and m edges. L is the Laplacian of the rates, and lambda_2 its second smallest
-eigenvalue. Edge k has the incidence vector b_k and the cost c_k. With G_ek = b_e^T L^+ b_k, its
-effective resistance is R_k = G_kk, and R_max is the largest of these. The objectives are:
+The graph has n nodes and m edges. Edge k has the incidence vector b_k, the cost c_k and the rate
+w_k. L is the Laplacian of the rates, lambda_2 its second smallest eigenvalue, and R_max the largest
+effective resistance R_k = b_k^T L^+ b_k of any edge. The objectives are:
 
 - `mixing_bound`: maximise lambda_2.
 - `messages_bound`: minimise the messages, total cost * sqrt(R_max / lambda_2).
@@ -10,30 +10,10 @@ effective resistance is R_k = G_kk, and R_max is the largest of these. The objec
 - `resistance_bound`: minimise the total resistance, n tr L^+.
 - `radius_bound`: minimise the convergence factor of synchronous averaging.
 
-Every objective of rates is bounded in two steps. First, data from the certificate bound it in terms
-of a linear function of the rates. Second, `linear_bound` bounds that function over all rates within
-the budgets, from the Lagrange multipliers of the budgets, `duals`. Any data give a valid bound, and
-an optimal dual solution gives a tight one. Only the usable edges count, which are those that the
-instance does not forbid. `upper` and `lower` round a bound outwards; their second argument is an
-allowance for the number of floating-point operations.
-
-For lambda_2, the certificate places the nodes at `points` (n, r). Let X be the Gram matrix of the
-centred points. The stretch h_k = b_k^T X b_k / tr X of edge k is its squared length, relative to
-the spread of all points (Sun, Boyd, Xiao and Diaconis 2006).
-
-For R_max, the certificate gives a weight `theta` (m,) to the resistance of each edge, and reference
-rates at which the resistances are linearised. The number `beta` balances the two parts.
-
-The bounds on messages and gradient rate share one inequality. Let theta sum to 1, and take G at the
-reference rates. Define the mean resistance rho = sum_e theta_e G_ee, and the sensitivity
-s_k = sum_e theta_e G_ek^2, which is minus the derivative of rho by rate k. Any rates w satisfy
-
-    sum_k w_k h_k >= lambda_2(w)         (Rayleigh quotient),
-    sum_k w_k s_k >= rho^2 / R_max(w)    (Dirichlet's principle and Jensen's inequality).
-
-Adding beta^2 times the second line to the first, and using the AM-GM inequality, gives
-
-    sum_k w_k (h_k + beta^2 s_k) >= 2 beta rho sqrt(lambda_2(w) / R_max(w)).    (*)
+The certificate's data bound an objective in terms of a linear function of the rates. `linear_bound`
+then bounds that function within the budgets, from their Lagrange multipliers (`duals`). Any data
+give a valid bound, and an optimal dual solution gives a tight one. `upper` and `lower` round a
+bound outwards, allowing for a given number of floating-point operations.
 """
 
 import math
@@ -78,11 +58,12 @@ def squared_lengths(points: FloatArray, ends: IntArray) -> FloatArray:
 
 
 def stretches(view: NetworkView, points: FloatArray) -> FloatArray | None:
-    """Return |x_i - x_j|^2 / sum |x_i|^2 of each edge, or `None` if the points coincide.
+    """Return the *stretch* h_k of each edge k = (i, j), or `None` if the points coincide.
 
-    The points are centred first. By the Rayleigh quotient, lambda_2 <= sum_e rate_e stretch_e.
+    A certificate places each node i at a point x_i, a row of `points` (n, r). After centring them,
+    h_k = |x_i - x_j|^2 / (sum of |x|^2 over all nodes). By the Rayleigh quotient, any rates satisfy
+    lambda_2 <= sum_k w_k h_k (Sun, Boyd, Xiao and Diaconis 2006).
     """
-    # `centred` also divides the points by their largest coordinate, which it returns as `scale`.
     normalised = centred(points)
     if normalised is None:
         return None
@@ -101,11 +82,11 @@ def mixing_bound(view: NetworkView, points: FloatArray, duals: BudgetDuals) -> f
         return None
     (scaled,) = normalised.embeddings
 
-    # The points were divided by `scale`, and so their squared lengths by its square. The duals must
-    # be divided likewise. Dividing twice avoids an overflow of the square.
+    # `centred` has divided the points by `scale`, and so their squared lengths by its square. The
+    # duals must be divided likewise. Dividing twice avoids an overflow of the square.
     scaled_duals = duals.times(1 / normalised.scale).times(1 / normalised.scale)
 
-    # lambda_2 <= sum_e rate_e |x_i - x_j|^2 / sum_i |x_i|^2. The numerator is linear in the rates.
+    # lambda_2 <= sum_k w_k |x_i - x_j|^2 / sum_i |x_i|^2. The numerator is linear in the rates.
     numerator = linear_bound(view, squared_lengths(scaled, view.ends), scaled_duals)
     if numerator is None:
         return None
@@ -127,6 +108,7 @@ def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None
     if stretch is None:
         return None
 
+    # The usable edges are those that the instance does not forbid.
     cost = view.cost[view.usable]
     usable_stretch = stretch[view.usable]
     a = minimax_scale(falling=usable_stretch / cost, rising=1 / cost)
@@ -136,16 +118,27 @@ def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None
 
 @dataclass(frozen=True, slots=True)
 class LagrangianTerms:
-    """The terms h, s and rho of the inequality (*), with X scaled to trace 1 and theta to sum 1."""
+    """The terms of a linear inequality (*) that bounds lambda_2 / R_max, for any rates w.
+
+    The certificate gives reference rates, and weights theta_e >= 0 of the edges, scaled to sum 1.
+    At those rates, let rho = sum_e theta_e R_e be the mean resistance, and let the *sensitivity*
+    s_k be minus the derivative of rho by the rate of edge k. Then:
+
+    1. sum_k w_k h_k >= lambda_2(w), by the Rayleigh quotient.
+    2. sum_k w_k s_k >= rho^2 / R_max(w), by Dirichlet's principle and Jensen's inequality.
+    3. For any beta > 0, add beta^2 times line 2 to line 1. The AM-GM inequality gives
+
+           sum_k w_k (h_k + beta^2 s_k) >= 2 beta rho sqrt(lambda_2(w) / R_max(w)).    (*)
+    """
 
     stretch: FloatArray
-    """b_k^T X b_k, shape (m,)."""
+    """h_k, shape (m,)."""
     sensitivity: FloatArray
-    """sum_e theta_e G_ek^2 at reference rates whose largest is 1, shape (m,)."""
+    """s_k = sum_e theta_e (b_e^T L^+ b_k)^2 at the normalised reference rates, shape (m,)."""
     resistance: float
-    """sum_e theta_e G_ee at those rates."""
+    """rho at the normalised reference rates."""
     rate: float
-    """The largest reference rate. Dividing by it converts G to the reference rates as given."""
+    """The largest reference rate, by which all of them were divided to normalise them."""
 
 
 def lagrangian_terms(
@@ -220,19 +213,24 @@ def unscaled_terms(
     return UnscaledTerms(terms.stretch, sensitivity, terms.resistance / terms.rate)
 
 
+def _inequality_sides(terms: LagrangianTerms, beta: float) -> tuple[FloatArray, float]:
+    """Return the coefficients h_k + beta^2 s_k on the left of (*), and 2 beta rho on its right."""
+    # Dividing the reference rates by `terms.rate` has multiplied rho by that number, and s by its
+    # square. Dividing beta by it undoes both factors.
+    scaled_beta = beta / terms.rate
+    coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
+    return coefficient, 2 * scaled_beta * terms.resistance
+
+
 def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> float:
     """Return a lower bound on the messages of every plan that keeps all edges.
 
-    The left side of (*) in the module docstring is at most the total cost times the largest
-    (h_k + beta^2 s_k) / c_k. The messages are thus at least 2 beta rho over that maximum.
+    The left side of (*) is at most the total cost times the largest coefficient per unit of cost.
+    The messages are thus at least 2 beta rho over that maximum.
     """
-    # Resistances are inversely proportional to the rates. As `terms` was computed at the reference
-    # rates divided by `terms.rate`, it holds rho times that number, and s times its square. They
-    # occur only as beta rho and beta^2 s, so dividing beta by that number undoes both factors.
-    scaled_beta = beta / terms.rate
-    coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
+    coefficient, two_beta_rho = _inequality_sides(terms, beta)
     max_per_cost = float((coefficient / view.cost)[view.usable].max())
-    return 2 * scaled_beta * terms.resistance / max_per_cost * (1 - INVERSE_ERROR)
+    return two_beta_rho / max_per_cost * (1 - INVERSE_ERROR)
 
 
 def gradient_bound(
@@ -240,22 +238,21 @@ def gradient_bound(
 ) -> float | None:
     """Return an upper bound on sqrt(lambda_2 / R_max) of plans that keep all edges.
 
-    Within the budgets, the left side of (*) in the module docstring is at most `linear_bound`. The
-    objective is thus at most that over 2 beta rho. `None` if the duals cannot be made feasible.
+    Within the budgets, the left side of (*) is at most `linear_bound`. The objective is thus at
+    most that over 2 beta rho. `None` if the duals cannot be made feasible.
     """
-    scaled_beta = beta / terms.rate
-    coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
-    maximum = linear_bound(view, coefficient, duals)
-    if maximum is None:
+    coefficient, two_beta_rho = _inequality_sides(terms, beta)
+    max_left_side = linear_bound(view, coefficient, duals)
+    if max_left_side is None:
         return None
-    return maximum / (2 * scaled_beta * terms.resistance) * (1 + INVERSE_ERROR)
+    return max_left_side / two_beta_rho * (1 + INVERSE_ERROR)
 
 
 def foster_gradient_bound(view: NetworkView, points: FloatArray) -> float | None:
     """Return an upper bound on sqrt(lambda_2 / R_max) of every plan, also of those that drop edges.
 
     By Foster's theorem, the squared objective is at most lambda_2 (sum of rates) / (n - 1). The
-    root of this numerator is at most sum_k rate_k (a + h_k / a) / 2 for every a > 0. Returns `None`
+    root of this numerator is at most sum_k w_k (a + h_k / a) / 2 for every a > 0. Returns `None`
     if the points coincide, or if `linear_bound` finds no bound on that sum.
     """
     stretch = stretches(view, points)
@@ -277,9 +274,11 @@ def foster_gradient_bound(view: NetworkView, points: FloatArray) -> float | None
 def resistance_bound(view: NetworkView, rate: FloatArray, duals: BudgetDuals) -> float | None:
     """Return a lower bound on n tr L^+ of every plan within the limits, or `None` on failure.
 
-    The function is convex and homogeneous of degree -1. Let it have the value T and the gradient
-    -n |L^+ b_k|^2 at the reference `rate`. Then its value at any rates w is at least
-    T^2 / sum_k w_k n |L^+ b_k|^2 (Ghosh, Boyd, Saberi 2008).
+    1. Let t = tr L^+ at the reference `rate`, and let g_k = |L^+ b_k|^2 be minus its derivative by
+       the rate of edge k.
+    2. The trace is convex and homogeneous of degree -1. So at any rates w, it is at least
+       t / sum_k w_k (g_k / t) (Ghosh, Boyd, Saberi 2008).
+    3. That sum is linear in w, and is at most `linear_bound`.
     """
     usable = view.usable
     ends = view.ends[usable]
@@ -289,16 +288,15 @@ def resistance_bound(view: NetworkView, rate: FloatArray, duals: BudgetDuals) ->
     if not resistances_tractable(view.nodes, ends, rate[usable]):
         return None
 
-    sensitivity = np.zeros(view.edges)
-    trace, sensitivity[usable] = trace_sensitivities(view.nodes, ends, rate[usable] / rate_scale)
+    # Step 1, at the reference divided by `rate_scale`; `trace_fall` is g.
+    trace_fall = np.zeros(view.edges)
+    trace, trace_fall[usable] = trace_sensitivities(view.nodes, ends, rate[usable] / rate_scale)
 
-    # With T = n * trace, the bound above is T / sum_k w_k (sensitivity_k / trace), whatever the
-    # scale of the reference. Dividing the reference by `rate_scale` has multiplied the coefficients
-    # sensitivity / trace by that number, so their duals are multiplied too.
-    maximum = linear_bound(view, sensitivity / trace, duals.times(rate_scale))
-    if maximum is None or maximum <= 0:
+    # That division has multiplied g / t by `rate_scale`, so the duals must be multiplied too.
+    max_sum = linear_bound(view, trace_fall / trace, duals.times(rate_scale))
+    if max_sum is None or max_sum <= 0:
         return None
-    return view.nodes * trace / maximum * (1 - INVERSE_ERROR)
+    return view.nodes * trace / max_sum * (1 - INVERSE_ERROR)
 
 
 def radius_bound(
@@ -306,14 +304,13 @@ def radius_bound(
 ) -> float | None:
     """Return a lower bound on the spectral radius of I - L(w) - 11^T / n over the weights w.
 
-    P and N are the centred embeddings `positive` and `negative`. With Z = P P^T - N N^T,
+    P and N are the centred embeddings `positive` and `negative`. With Z = P P^T - N N^T, and the
+    coefficients z_k = b_k^T Z b_k,
 
-        radius * (tr P P^T + tr N N^T) >= <Z, I - L(w)> = tr Z - sum_e w_e b_e^T Z b_e.
+        radius * (tr P P^T + tr N N^T) >= <Z, I - L(w)> = tr Z - sum_k w_k z_k.
 
-    An upper bound on the last sum therefore gives a lower bound on the radius.
-
-    For Markov chains, `node_dual` (n,) holds the duals of L_ii <= 1, which bound that sum. For
-    unrestricted weights it is empty. Returns `None` for embeddings of the wrong shape or scale.
+    An upper bound on the last sum therefore gives a lower bound on the radius. `node_dual` is empty
+    unless the weights must form a Markov chain. `None` for embeddings of the wrong shape or scale.
     """
     # A matrix without positive or without negative eigenvalues leaves no columns on that side.
     sides = [side if side.size else np.zeros((view.nodes, 1)) for side in (positive, negative)]
@@ -329,30 +326,59 @@ def radius_bound(
     coefficient = squared_lengths(plus, view.ends) - squared_lengths(minus, view.ends)
     coefficient = np.where(view.usable, coefficient, 0.0)
 
-    # `coefficient` is b_e^T Z b_e. Bound sum_e w_e coefficient_e from above by `dual_value`.
     if len(node_dual):
-        # Raise the duals y until y_i + y_j >= coefficient_e on every edge. A Markov chain has
-        # w >= 0 and L_ii <= 1, so then sum_e w_e coefficient_e <= sum_i y_i L_ii <= sum_i y_i.
-        feasible_dual = np.maximum(node_dual / normalised.scale / normalised.scale, 0.0)
-        i, j = view.ends.T
-        np.maximum.at(feasible_dual, i, coefficient - feasible_dual[j])
-        dual_value = float(feasible_dual.sum())
+        # The duals are scaled like the squared lengths.
+        scaled_dual = node_dual / normalised.scale / normalised.scale
+        max_sum = _max_sum_of_markov_chain(view, coefficient, scaled_dual)
     else:
-        # The matrix has the entry w_e - 1 / n for edge e, and no entry exceeds the radius. The best
-        # radius is at most 1, so the best weights have |w_e| <= 1 + 1 / n.
-        dual_value = float(np.abs(coefficient).sum()) * (1 + 1 / view.nodes)
+        max_sum = _max_sum_of_free_weights(view, coefficient)
 
-    radius = (plus_trace - minus_trace - dual_value) / (plus_trace + minus_trace)
+    radius = (plus_trace - minus_trace - max_sum) / (plus_trace + minus_trace)
     radius = max(lower(radius, positive.size + negative.size + view.edges), 0.0)
     if view.min_eigenvalue is None:
         return radius
+    return max(radius, _radius_under_eigenvalue_limit(radius, view.min_eigenvalue, view.nodes))
 
-    # Weights whose Laplacian has q = lambda_2 / lambda_max can be scaled to a radius of
-    # (1 - q) / (1 + q). The bound so far thus implies q <= (1 - radius) / (1 + radius). The limit
-    # on the eigenvalues of I - L means lambda_max <= 1 - min_eigenvalue. Multiplying these two
-    # limits bounds lambda_2 = q lambda_max from above, and every radius is at least 1 - lambda_2.
-    spectral_gap = (1 - view.min_eigenvalue) * (1 - radius) / (1 + radius)
-    return max(radius, 1 - upper(spectral_gap, 4 * view.nodes))
+
+def _max_sum_of_markov_chain(
+    view: NetworkView, coefficient: FloatArray, node_dual: FloatArray
+) -> float:
+    """Return an upper bound on sum_k w_k z_k if w >= 0 and each node's weights sum to at most 1.
+
+    Raise the duals y >= 0 of the nodes until y_i + y_j >= z_k on every edge k = (i, j). Then
+    sum_k w_k z_k <= sum_i y_i (sum of the weights at node i) <= sum_i y_i.
+    """
+    feasible_dual = np.maximum(node_dual, 0.0)
+    i, j = view.ends.T
+    np.maximum.at(feasible_dual, i, coefficient - feasible_dual[j])
+    return float(feasible_dual.sum())
+
+
+def _max_sum_of_free_weights(view: NetworkView, coefficient: FloatArray) -> float:
+    """Return an upper bound on sum_k w_k z_k at the best weights, which may have either sign.
+
+    1. The matrix I - L(w) - 11^T / n has the entry w_k - 1 / n for edge k.
+    2. No entry exceeds the radius in magnitude, and the best radius is at most 1.
+    3. So the best weights have |w_k| <= 1 + 1 / n.
+    """
+    return float(np.abs(coefficient).sum()) * (1 + 1 / view.nodes)
+
+
+def _radius_under_eigenvalue_limit(radius: float, min_eigenvalue: float, nodes: int) -> float:
+    """Return another bound on the radius, if no eigenvalue of I - L is below `min_eigenvalue`.
+
+    `radius` is a lower bound that holds without this limit.
+
+    1. Weights with q = lambda_2 / lambda_max can be scaled to a radius of (1 - q) / (1 + q). That
+       is at least `radius`, so q <= (1 - radius) / (1 + radius).
+    2. The limit means that lambda_max <= 1 - min_eigenvalue.
+    3. The product of these two bounds is a bound on lambda_2 = q lambda_max.
+    4. Every radius is at least 1 - lambda_2.
+
+    For example, a `radius` of 1/2 and a `min_eigenvalue` of 0 give lambda_2 <= 1/3, and so 2/3.
+    """
+    max_lambda_2 = (1 - min_eigenvalue) * (1 - radius) / (1 + radius)
+    return 1 - upper(max_lambda_2, 4 * nodes)
 
 
 def minimax_scale(falling: FloatArray, rising: FloatArray) -> float:

@@ -8,10 +8,6 @@ The program has variables only for the usable edges (`sdp.used`), in multiples o
 matrices are written in `sdp.basis`, a basis of the vectors with sum zero. L is the Laplacian of the
 rates, lambda_2 its second smallest eigenvalue, L^+ its pseudo-inverse, and b_e the incidence vector
 of edge e.
-
-A certificate for rates bounds the objective through a linear function of the rates, and bounds that
-function by the duals of the budgets. The duals must therefore have the scale of its coefficients,
-which `proofs.bounds` defines for each objective.
 """
 
 from typing import Any
@@ -83,42 +79,61 @@ def certificate(sdp: GossipSdp) -> Proof | None:
     view = sdp.view
     if view.objective in SYNCHRONOUS:
         return _radius_certificate(sdp)
-
-    # Resistances are linearised at reference rates, for which the solver's own rates are taken.
-    reference = np.zeros(view.edges)
-    reference[sdp.used] = np.maximum(rates(sdp)[sdp.used], MIN_REFERENCE_RATE * sdp.unit)
     if view.objective == "total_resistance":
-        # The program's duals measure the fall of tr L^+. The certificate's coefficients are that
-        # fall as a fraction of tr L^+, so the duals are divided by the trace.
-        trace = float(np.trace(np.linalg.inv(sdp.laplacian.value)))
-        return ReferenceCertificate(value=0.0, reference=reference, **_budget_duals(sdp, 1 / trace))
+        return _total_resistance_certificate(sdp)
 
     # The multiplier of the constraint on lambda_2 is the Gram matrix of one point per node.
     gram = sdp.basis @ _dual(sdp, "connectivity") @ sdp.basis.T
     points = gram_factor((gram + gram.T) / 2)
     if view.objective == "fastest_mixing":
-        # The coefficients are the squared lengths of the edges among these points. The program's
-        # objective is lambda_2 / unit, so its duals are multiplied by the unit.
-        return EmbeddingCertificate(value=0.0, points=points, **_budget_duals(sdp, sdp.unit))
-    return _messages_certificate(sdp, points, float(np.trace(gram)), reference)
+        return _mixing_certificate(sdp, points)
+    if view.objective == "gradient_rate":
+        return _gradient_certificate(sdp, points, float(np.trace(gram)))
+    return _messages_certificate(sdp, points)
 
 
-def _messages_certificate(
-    sdp: GossipSdp, points: FloatArray, gram_trace: float, reference: FloatArray
-) -> MessagesCertificate | None:
-    """Return the certificate of an objective that limits the effective resistances R_e.
+def _budget_duals(sdp: GossipSdp, scale: float) -> Any:
+    """Return the duals of the budgets, multiplied by `scale`, as the fields of a certificate.
 
-    The certificate has a weight theta_e for each edge's resistance, and a factor beta that balances
-    the resistances against lambda_2. `gram_trace` is the trace of the Gram matrix of `points`.
+    A certificate uses them to bound a linear function sum_e rate_e coefficient_e, so they must have
+    the same scale as its coefficients. These depend on the objective.
+    """
+    rows = [(name, worker) for name in BUDGETS for worker in sdp.named(name)]
+    dual = np.array([float(_dual(sdp, name, worker)) for name, worker in rows])
+    return dual_fields(sdp.view, rows, dual * scale)
+
+
+def _reference_rates(sdp: GossipSdp) -> FloatArray:
+    """Return the rates at which a certificate linearises the resistances: the solver's own."""
+    reference = np.zeros(sdp.view.edges)
+    reference[sdp.used] = np.maximum(rates(sdp)[sdp.used], MIN_REFERENCE_RATE * sdp.unit)
+    return reference
+
+
+def _total_resistance_certificate(sdp: GossipSdp) -> ReferenceCertificate:
+    """Return the certificate whose coefficients are the relative fall of tr L^+ by each rate."""
+    # The program's duals measure the absolute fall, so they are divided by the trace.
+    trace = float(np.trace(np.linalg.inv(sdp.laplacian.value)))
+    duals = _budget_duals(sdp, 1 / trace)
+    return ReferenceCertificate(value=0.0, reference=_reference_rates(sdp), **duals)
+
+
+def _mixing_certificate(sdp: GossipSdp, points: FloatArray) -> EmbeddingCertificate:
+    """Return the certificate whose coefficients are the edges' squared lengths among `points`."""
+    # The program's objective is lambda_2 / unit, so its duals are multiplied by the unit.
+    return EmbeddingCertificate(value=0.0, points=points, **_budget_duals(sdp, sdp.unit))
+
+
+def _resistance_weights(sdp: GossipSdp) -> FloatArray:
+    """Return the multiplier theta_e of the limit on each edge's effective resistance R_e.
 
     The program limits R_e to 1 / a by the matrix inequality L >= a b_e b_e^T, whose multiplier is a
-    matrix Y_e. The weight is recovered from it in three steps:
+    matrix Y_e. The number theta_e is recovered from it in three steps:
 
     1. If the inequality is tight, L - a b_e b_e^T has the null vector v = L^+ b_e.
     2. By complementary slackness, Y_e is then a multiple theta_e v v^T.
     3. Since b_e^T v = R_e, it follows that theta_e = b_e^T Y_e b_e / R_e^2.
     """
-    view, used = sdp.view, sdp.used
     inverse = np.linalg.inv(sdp.laplacian.value * sdp.unit)
     incidence = sdp.projected_incidence
     resistance = np.einsum("ie,ij,je->e", incidence, inverse, incidence)  # R_e = b_e^T L^+ b_e
@@ -126,38 +141,59 @@ def _messages_certificate(
     quadratic_forms = []
     for b, constraint in zip(incidence.T, sdp.named("resistance").values(), strict=True):
         quadratic_forms.append(max(float(b @ constraint.dual_value @ b), 0.0))
-    theta = np.zeros(view.edges)
-    theta[used] = np.array(quadratic_forms) / resistance**2
 
-    if view.objective == "gradient_rate":
-        # Verification divides the Gram matrix by its trace, and theta by its sum. It then weights
-        # theta by beta^2, so beta^2 = sum / trace keeps their ratio. In effect both are divided by
-        # the trace, and so the duals of the budgets must be too, besides the factor `unit` that
-        # converts the program's objective.
-        beta = float(np.sqrt(theta.sum() / gram_trace))
-        duals = _budget_duals(sdp, sdp.unit / gram_trace)
-    else:
-        # `fewest_messages` has no budgets, and any beta > 0 gives a valid bound. An edge's stretch
-        # is its squared length among the points, and its sensitivity is the fall of
-        # sum_e theta_e R_e per unit of its rate. The bound is inversely proportional to the largest
-        # (stretch / beta + beta sensitivity) / cost of any edge, which `minimax_scale` minimises.
-        terms = unscaled_terms(view, points, theta, reference)
-        if terms is None:
-            return None
-        stretch_per_cost = terms.stretch / view.cost
-        sensitivity_per_cost = terms.sensitivity / view.cost
-        beta = minimax_scale(stretch_per_cost[used], sensitivity_per_cost[used])
-        duals = {}
+    theta = np.zeros(sdp.view.edges)
+    theta[sdp.used] = np.array(quadratic_forms) / resistance**2
+    return theta
+
+
+def _gradient_certificate(
+    sdp: GossipSdp, points: FloatArray, gram_trace: float
+) -> MessagesCertificate:
+    """Return the certificate of `gradient_rate`; `gram_trace` is the sum of the squared `points`.
+
+    Let d_e be an edge's squared length among the points, and f_e the fall of the theta-weighted sum
+    of all resistances per unit of its rate. The program's duals suit the coefficients d_e + f_e,
+    but the certificate's coefficients are
+
+        d_e / gram_trace + beta^2 f_e / sum(theta).
+
+    With beta^2 = sum(theta) / gram_trace, these are (d_e + f_e) / gram_trace.
+    """
+    theta = _resistance_weights(sdp)
+    beta = float(np.sqrt(theta.sum() / gram_trace))
+
+    # The duals are divided by the trace too. The program's objective is in multiples of the unit.
+    duals = _budget_duals(sdp, sdp.unit / gram_trace)
     return MessagesCertificate(
-        value=0.0, points=points, theta=theta, reference=reference, beta=beta, **duals
+        value=0.0, points=points, theta=theta, reference=_reference_rates(sdp), beta=beta, **duals
     )
 
 
-def _budget_duals(sdp: GossipSdp, scale: float) -> Any:
-    """Return the duals of the budgets, multiplied by `scale`, as the fields of a certificate."""
-    rows = [(name, worker) for name in BUDGETS for worker in sdp.named(name)]
-    dual = np.array([float(_dual(sdp, name, worker)) for name, worker in rows])
-    return dual_fields(sdp.view, rows, dual * scale)
+def _messages_certificate(sdp: GossipSdp, points: FloatArray) -> MessagesCertificate | None:
+    """Return the certificate of `fewest_messages`, which has no budgets and so needs no duals.
+
+    An edge's *stretch* is its normalised squared length among the points. Its *sensitivity* is the
+    fall of the theta-weighted mean resistance per unit of its rate. Every beta > 0 gives a valid
+    bound, in inverse proportion to
+
+        max over the edges of (stretch / beta + beta sensitivity) / cost.
+
+    `minimax_scale` finds the beta that minimises this maximum.
+    """
+    view, used = sdp.view, sdp.used
+    theta = _resistance_weights(sdp)
+    reference = _reference_rates(sdp)
+    terms = unscaled_terms(view, points, theta, reference)
+    if terms is None:
+        return None
+
+    stretch_per_cost = terms.stretch / view.cost
+    sensitivity_per_cost = terms.sensitivity / view.cost
+    beta = minimax_scale(stretch_per_cost[used], sensitivity_per_cost[used])
+    return MessagesCertificate(
+        value=0.0, points=points, theta=theta, reference=reference, beta=beta
+    )
 
 
 def _radius_certificate(sdp: GossipSdp) -> RadiusCertificate:
