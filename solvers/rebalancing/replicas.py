@@ -8,6 +8,8 @@ the same replica counts by reassigning one slot at a time, so that few weights h
 The module also has the helpers that count the replicas in a placement.
 """
 
+from typing import NamedTuple
+
 import numpy as np
 
 from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
@@ -67,8 +69,7 @@ def apportion(
 
     In each round and layer, the expert with the highest load per replica (the *taker*) gets one
     more slot. That slot comes from the expert (the *donor*) whose remaining replicas would be the
-    lightest. No GPU receives an expert that it already has. If the taker cannot enter any slot that
-    may be freed, it takes a slot of another GPU, whose expert moves into the freed slot instead.
+    lightest. No GPU receives an expert that it already has.
 
     Parameters
     ----------
@@ -88,117 +89,165 @@ def apportion(
     small_replica
         Replicas up to this fraction of a GPU's mean load are not split further.
     """
-    layer_count, gpus, slots_per_gpu = placed.shape
-    experts = allowed.shape[2]
-    load = forecast.mean + RISK * np.sqrt(forecast.variance)  # [L, E]
+    state = _Apportionment(forecast, placed, allowed, gpu_moves)
+    _, gpus, _ = placed.shape
     mean_gpu_load = forecast.mean.sum(axis=1) / gpus  # [L]
     min_gain = hysteresis * mean_gpu_load
-
-    # The rounds update the expert in each slot and, for each expert [L, E], its number of replicas,
-    # its load per replica, and what that load would be after it has donated a slot.
-    slots = placed.reshape(layer_count, -1).copy()  # [L, G c]
-    counts = tally(slots, experts)
-    replica_load = load / counts
-    load_if_donor = _replica_load_with_one_fewer(load, counts)
-
-    # They also update which experts each GPU may still receive, and in how many slots.
-    may_receive = allowed & ~holds(placed, experts)  # [L, G, E]
-    gpu_moves_left = np.full((layer_count, gpus), np.inf)
-    if gpu_moves is not None:
-        gpu_moves_left = gpu_moves.astype(float)
-
-    # Among slots that are otherwise equal, the one whose GPU has the least other load is chosen.
-    slot_load = replica_load[np.arange(layer_count)[:, None, None], placed]
-    other_load = slot_load.sum(axis=2, keepdims=True) - slot_load
-    tie_break = TIE_BREAK * other_load.reshape(slots.shape)
+    small_load = small_replica * mean_gpu_load
 
     while max_moves >= 1:
         # A layer continues while its heaviest replica is not small, and outweighs by `min_gain`
         # the replicas that the best donor would be left with.
-        threshold = np.maximum(load_if_donor.min(axis=1) + min_gain, small_replica * mean_gpu_load)
-        layers = np.flatnonzero(replica_load.max(axis=1) > threshold)
+        threshold = np.maximum(state.load_if_donor.min(axis=1) + min_gain, small_load)
+        layers = np.flatnonzero(state.replica_load.max(axis=1) > threshold)
         if not len(layers):
             break
 
-        # For the n layers that continue, `donor_load` [n, G c] is the load per replica that a
-        # slot's expert would have without that slot.
-        taker = replica_load[layers].argmax(axis=1)  # [n]
-        flat_expert_of_slot = slots[layers] + experts * layers[:, None]  # Indexes [L, E].
-        donor_load = load_if_donor.take(flat_expert_of_slot)
+        taker = state.replica_load[layers].argmax(axis=1)
+        options = state.slot_options(layers, taker, min_gain[layers])
 
-        # A slot can be freed if that load stays `min_gain` below the taker's, and its GPU is
-        # allowed for the taker. A slot can host the taker if its GPU is allowed and does not have
-        # the taker yet. In both cases, the GPU must have a move left.
-        has_moves = gpu_moves_left[layers] > 0  # [n, G]
-        can_free = donor_load < (replica_load[layers, taker] - min_gain[layers])[:, None]
-        can_free &= (allowed[layers, :, taker] & has_moves).repeat(slots_per_gpu, axis=1)
-        can_host = (may_receive[layers, :, taker] & has_moves).repeat(slots_per_gpu, axis=1)
-
-        # A zero load takes the taker out of later rounds. It is recomputed below if a slot is
-        # found, so only a taker without a slot is not tried again.
-        replica_load[layers, taker] = 0
-        if not can_free.any():
+        # A taker that gets no slot is not tried again. `reassign` restores the loads of the others.
+        state.replica_load[layers, taker] = 0
+        if not options.can_free.any():
             continue
-        freed, target, moves = _choose_slots(
-            slots[layers], donor_load, tie_break[layers], can_free, can_host, may_receive, layers
-        )
+        freed, target, moves = state.choose_slots(layers, options)
 
-        # The layers use up `max_moves` in their order. Drop those that make no reassignment.
+        # The layers use up `max_moves` in their order.
         is_made = (moves > 0) & (moves.cumsum() <= max_moves)
         max_moves -= moves[is_made].sum()
-        layers, taker, freed, target = (array[is_made] for array in (layers, taker, freed, target))
+        state.reassign(layers[is_made], taker[is_made], freed[is_made], target[is_made])
 
+    return state.slots.reshape(placed.shape)
+
+
+class _SlotOptions(NamedTuple):
+    """How each slot could serve the taker of its layer. The arrays are [n, G c], for n layers."""
+
+    donor_load: FloatArray
+    """The load per replica that the slot's expert would have without the slot."""
+    can_free: BoolArray
+    """Whether that expert may give up the slot."""
+    can_host: BoolArray
+    """Whether the taker may enter the slot."""
+
+
+class _Apportionment:
+    """A placement whose slots are being reassigned, in many layers at once.
+
+    Attributes
+    ----------
+    slots
+        [L, G c] expert in each slot.
+    load, counts, replica_load
+        [L, E] load of each expert, its number of replicas, and its load per replica.
+    load_if_donor
+        [L, E] load per replica that an expert would have after donating a slot.
+    may_receive
+        [L, G, E]: whether a GPU is allowed for an expert, and has not had it yet.
+    gpu_moves_left
+        [L, G] slots that may still change on each GPU.
+    tie_break
+        [L, G c] small cost of each slot, which favours the GPUs with the least other load.
+    """
+
+    def __init__(
+        self, forecast: Forecast, placed: IntArray, allowed: BoolArray, gpu_moves: IntArray | None
+    ) -> None:
+        layer_count, gpus, self.slots_per_gpu = placed.shape
+        self.experts = allowed.shape[2]
+        self.slots = placed.reshape(layer_count, -1).copy()
+
+        self.load = forecast.mean + RISK * np.sqrt(forecast.variance)
+        self.counts = tally(self.slots, self.experts)
+        self.replica_load = self.load / self.counts
+        self.load_if_donor = _replica_load_with_one_fewer(self.load, self.counts)
+
+        self.allowed = allowed
+        self.may_receive = allowed & ~holds(placed, self.experts)
+        self.gpu_moves_left = np.full((layer_count, gpus), np.inf)
+        if gpu_moves is not None:
+            self.gpu_moves_left = gpu_moves.astype(float)
+
+        slot_load = self.replica_load[np.arange(layer_count)[:, None, None], placed]
+        other_load = slot_load.sum(axis=2, keepdims=True) - slot_load
+        self.tie_break = TIE_BREAK * other_load.reshape(self.slots.shape)
+
+    def slot_options(self, layers: IntArray, taker: IntArray, min_gain: FloatArray) -> _SlotOptions:
+        """Return the options of some layers, given each one's taker and least gain."""
+        flat_expert_of_slot = self.slots[layers] + self.experts * layers[:, None]  # Indexes [L, E].
+        donor_load = self.load_if_donor.take(flat_expert_of_slot)
+        is_worthwhile = donor_load < (self.replica_load[layers, taker] - min_gain)[:, None]
+
+        # These masks are [n, G]. A GPU that has the taker already can free a slot, but not host it.
+        has_moves = self.gpu_moves_left[layers] > 0
+        gpu_can_free = self.allowed[layers, :, taker] & has_moves
+        gpu_can_host = self.may_receive[layers, :, taker] & has_moves
+
+        return _SlotOptions(
+            donor_load=donor_load,
+            can_free=is_worthwhile & gpu_can_free.repeat(self.slots_per_gpu, axis=1),
+            can_host=gpu_can_host.repeat(self.slots_per_gpu, axis=1),
+        )
+
+    def choose_slots(
+        self, layers: IntArray, options: _SlotOptions
+    ) -> tuple[IntArray, IntArray, IntArray]:
+        """Return for each layer the donor's slot, the taker's slot, and the moves that this takes.
+
+        If possible, the taker goes directly into the freed slot, in one move. Otherwise an ejection
+        chain takes two moves. The moves are 0 if neither is possible.
+        """
+        cost = options.donor_load + self.tie_break[layers]
+        direct_slot, is_direct = _cheapest_slot(cost, options.can_free & options.can_host)
+        moves = np.where(is_direct, 1, 0)
+        if not options.can_free[~is_direct].any():  # The remaining layers have no slot to free.
+            return direct_slot, direct_slot, moves
+
+        chain_freed, chain_target, has_chain = self._ejection_chains(layers, options, cost)
+        moves[~is_direct & has_chain] = 2
+        freed = np.where(is_direct, direct_slot, chain_freed)
+        target = np.where(is_direct, direct_slot, chain_target)
+        return freed, target, moves
+
+    def _ejection_chains(
+        self, layers: IntArray, options: _SlotOptions, cost: FloatArray
+    ) -> tuple[IntArray, IntArray, BoolArray]:
+        """Return for each layer a slot to free, another for the taker, and whether both exist.
+
+        Engines start with all redundant slots on a few GPUs, which soon hold the taker. It then
+        takes a slot of another GPU, whose expert moves into the freed slot.
+        """
+        freed, has_freed = _cheapest_slot(cost, options.can_free)
+
+        freed_gpu = freed[:, None] // self.slots_per_gpu
+        expert_can_move = self.may_receive[layers[:, None], freed_gpu, self.slots[layers]]
+        can_displace = options.can_host & expert_can_move
+        target, has_target = _cheapest_slot(self.tie_break[layers], can_displace)
+        return freed, target, has_freed & has_target
+
+    def reassign(
+        self, layers: IntArray, taker: IntArray, freed: IntArray, target: IntArray
+    ) -> None:
+        """In each layer, take the slot `freed` from its expert, and give the taker `target`."""
+        slots, counts = self.slots, self.counts
         donor = slots[layers, freed]
         counts[layers, taker] += 1
         counts[layers, donor] -= 1
-        both = (layers, np.array([taker, donor]))  # Indexes [L, E] at the two experts of a layer.
-        replica_load[both] = load[both] / counts[both]
-        load_if_donor[both] = _replica_load_with_one_fewer(load[both], counts[both])
 
-        # The taker gets `target`. Unless that is the freed slot, its old expert moves to `freed`.
+        changed = (layers, np.array([taker, donor]))  # Indexes [L, E] at both experts of a layer.
+        load, count = self.load[changed], counts[changed]
+        self.replica_load[changed] = load / count
+        self.load_if_donor[changed] = _replica_load_with_one_fewer(load, count)
+
+        # In a direct move the two slots are the same, so the first assignment changes nothing.
         slots[layers, freed] = slots[layers, target]
         slots[layers, target] = taker
+
         changed_slots = np.array([freed, target])
-        changed_gpus = changed_slots // slots_per_gpu
-        may_receive[layers, changed_gpus, slots[layers, changed_slots]] = False
+        changed_gpus = changed_slots // self.slots_per_gpu
+        self.may_receive[layers, changed_gpus, slots[layers, changed_slots]] = False
         # A direct move lists its GPU twice, but numpy subtracts only once at a repeated index.
-        gpu_moves_left[layers, changed_gpus] -= 1
-
-    return slots.reshape(placed.shape)
-
-
-def _choose_slots(
-    slots: IntArray,
-    donor_load: FloatArray,
-    tie_break: FloatArray,
-    can_free: BoolArray,
-    can_host: BoolArray,
-    may_receive: BoolArray,
-    layers: IntArray,
-) -> tuple[IntArray, IntArray, IntArray]:
-    """Return, for n `layers`, the donor's slot, the taker's slot, and the moves that this takes.
-
-    The moves are 1 if the two slots are the same, 2 if they differ, and 0 if no slots qualify.
-    The arguments up to `can_host` are [n, G c], by slot, and `may_receive` is [L, G, E].
-    """
-    # If possible, the taker goes directly into the freed slot.
-    cost = donor_load + tie_break
-    freed, is_direct = _cheapest_slot(cost, can_free & can_host)
-    moves = np.where(is_direct, 1, 0)
-    if not can_free[~is_direct].any():  # The remaining layers have no slot to free.
-        return freed, freed, moves
-
-    # Engines start with all redundant slots on a few GPUs, which soon hold the taker. It then
-    # displaces an expert of another GPU into the freed slot: an ejection chain of two moves.
-    slots_per_gpu = slots.shape[1] // may_receive.shape[1]
-    chain_freed, has_freed = _cheapest_slot(cost, can_free)
-    freed_gpu = chain_freed[:, None] // slots_per_gpu
-    # The taker can displace an expert only if the GPU of the freed slot may receive that expert.
-    can_displace = can_host & may_receive[layers[:, None], freed_gpu, slots]
-    chain_target, has_target = _cheapest_slot(tie_break, can_displace)
-
-    moves[~is_direct & has_freed & has_target] = 2
-    return np.where(is_direct, freed, chain_freed), np.where(is_direct, freed, chain_target), moves
+        self.gpu_moves_left[layers, changed_gpus] -= 1
 
 
 def _replica_load_with_one_fewer(load: FloatArray, counts: IntArray) -> FloatArray:

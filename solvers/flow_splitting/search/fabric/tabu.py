@@ -7,9 +7,7 @@ is tabu) for a few iterations. When moves are compared, each link's term has a w
 while the link stays overloaded.
 
 A route is the number of a path, and has one link in each tier. A tier is one layer of links in one
-direction, such as all uplinks of the leaves. The neighbours of a link's subflows are the subflows
-on the other links of the same leaf, pod or host in that tier; they are the partners for swaps.
-`FIT_FACTOR` is just above 1, and allows for rounding errors in comparisons.
+direction, such as all uplinks of the leaves.
 """
 
 from collections.abc import Iterator
@@ -25,12 +23,14 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 # The constants below are tuning values.
 PATIENCE = 400
 """Iterations without progress after which a search ends."""
+PATIENCE_PER_SUBFLOW, PATIENCE_PER_SUBFLOW_WITH_SWAPS = 20, 2
+"""A small instance gets only this many per subflow. An iteration with swaps sees more of it."""
 PROGRESS_FACTOR = 0.999
 """An iteration makes progress if it lowers the cost by this factor."""
 MAX_CANDIDATES = 24
 """Most subflows of an overloaded link that are tried for a move."""
 MAX_PARTNERS = 512
-"""Most neighbours that are tried as partners for a swap."""
+"""Most subflows that are tried as partners for a swap."""
 PENALTY = 5
 """Increase of a link's weight when no move of an unsplittable flow relieves it."""
 MIN_TABU_TENURE, TABU_TENURE_RANGE = 2, 4
@@ -58,30 +58,37 @@ def minimise_time(
     lowering the highest. So once the bound is missed, searches aim closer to the best time found.
     """
     best_time = routes.time(subflows)
-
-    # A move takes a flow's size off a link, and a swap the difference of two sizes. The smallest
-    # such shift, on the fastest link, is the least time that a single move or swap can gain.
-    min_shift = np.diff(np.unique(subflows.size), prepend=0.0).min(initial=np.inf)
-    max_rate = max(tier.max() for tier in routes.tiers)
-    min_gain = min_shift / max_rate
+    min_gain = _least_gain(routes, subflows)
 
     for gap_share in GAP_SHARES:
+        # `FIT_FACTOR` is just above 1, and allows for rounding errors in comparisons.
         while best_time > lower_bound * FIT_FACTOR and run.stopping() is None:
             wanted_gain = gap_share * (best_time - lower_bound)
-            target = best_time - wanted_gain
-            candidate = tabu_search(routes, subflows, target, run, unsplittable=True)
-
+            candidate = tabu_search(
+                routes, subflows, best_time - wanted_gain, run, unsplittable=True
+            )
             candidate_time = routes.time(candidate)
-            if candidate_time * FIT_FACTOR >= best_time:
-                if wanted_gain <= min_gain * FIT_FACTOR:
-                    # This target asked for no more than the least gain of a move, so a closer
-                    # one would be no easier to meet.
-                    return
-                break
+
+            has_failed = candidate_time * FIT_FACTOR >= best_time
+            if has_failed and wanted_gain <= min_gain * FIT_FACTOR:
+                return  # No move gains less than was wanted, so a closer target is no easier.
+            if has_failed:
+                break  # Aim at the next, smaller share of the gap.
 
             subflows = candidate
             best_time = candidate_time
             yield subflows
+
+
+def _least_gain(routes: Routes, subflows: Routed) -> float:
+    """Return the least time by which a move or a swap can relieve a link.
+
+    A move takes a flow's size off a link, and a swap the difference of two sizes. Sizes of 4, 7 and
+    9 thus shift at least 2, which saves least time on the fastest link.
+    """
+    min_shift = np.diff(np.unique(subflows.size), prepend=0.0).min(initial=np.inf)
+    max_rate = max(tier.max() for tier in routes.tiers)
+    return float(min_shift / max_rate)
 
 
 def tabu_search(
@@ -108,9 +115,8 @@ def tabu_search(
     distinct_paths
         Whether to keep the subflows of a flow on different paths. They must be sorted by flow.
     unsplittable
-        Whether the subflows are unsplittable flows. Each may then also swap routes with a smaller
-        flow, and takes no route that it alone overloads. Where every move harms, the weight of the
-        overloaded link rises, and a move is made only after `MAX_IDLE_ITERATIONS` such iterations.
+        Whether the subflows are unsplittable flows. The search then also swaps the routes of two
+        flows, and raises the weights of the links that it cannot relieve.
 
     Returns
     -------
@@ -125,24 +131,20 @@ def tabu_search(
         tabu_until[~movable] = np.inf
 
     best_route = placement.route.copy()
-    best_peak_and_cost = (np.inf, np.inf)
+    best_peak = best_cost = np.inf
     cost_at_last_progress = np.inf
     iteration = last_progress = last_move = 0
 
-    # An iteration that also tries swaps sees more of a small instance, so fewer are needed.
-    iterations_per_subflow = 2 if unsplittable else 20
-    patience = min(PATIENCE, iterations_per_subflow * len(subflows.flow))
-
+    patience = _patience(len(subflows.flow), with_swaps=unsplittable)
     while iteration - last_progress < patience and run.stopping() is None:
         iteration += 1
         overloaded = np.flatnonzero(utilisation > FIT_FACTOR)
         cost = float(_squared_overload(utilisation[overloaded]).sum())
         peak = round(float(utilisation.max()), 10)  # Rounding errors must not decide a tie.
 
-        # The best routing has the lowest peak utilisation. At an equal peak, a routing must lower
-        # the cost by more than rounding error.
-        if (peak, cost * FIT_FACTOR) < best_peak_and_cost:
-            best_peak_and_cost = (peak, cost)
+        # The best routing has the lowest peak utilisation, and at an equal peak the lowest cost.
+        if peak < best_peak or (peak == best_peak and cost * FIT_FACTOR < best_cost):
+            best_peak, best_cost = peak, cost
             best_route = placement.route.copy()
         if not len(overloaded):
             break
@@ -150,6 +152,7 @@ def tabu_search(
             cost_at_last_progress = cost
             last_progress = iteration
 
+        # Choose a link, and the subflows on it and beside it that are not tabu.
         link = _choose_link(overloaded, utilisation, iteration, rng)
         on_link, neighbours = placement.subflows_near(link)
         candidates = rng.permutation(on_link[tabu_until[on_link] <= iteration])[:MAX_CANDIDATES]
@@ -160,24 +163,27 @@ def tabu_search(
             last_move = iteration
             continue
 
-        # `change` has a row per candidate, and a column per route and then per swap partner.
+        # `change` is the change in cost of each move, by [candidate, route].
         tie_weight = TIE_NOISE * cost
         change = placement.move_costs(candidates, link, tie_weight, rng)
-        partners = _NO_SUBFLOWS
         if distinct_paths:
             placement.forbid_routes_of_siblings(candidates, change)
+
+        partners = _NO_SUBFLOWS
         if unsplittable:
             change, partners = placement.with_swaps(change, candidates, neighbours, tie_weight, rng)
 
         best_change = change.min(initial=np.inf)
         if unsplittable and best_change >= 0:
-            # With fixed weights the search circles among the links that are cheap to overload.
+            # Nothing relieves the link. With fixed weights, the search would now circle among the
+            # links that are cheap to overload.
             placement.weight[link] += PENALTY
 
-        # Make no move if all are forbidden. A harmful one waits for a few iterations, in which the
-        # rising weights may make another move worthwhile.
-        is_harmful = unsplittable and best_change > NEUTRAL * cost
-        if np.isinf(best_change) or (is_harmful and iteration - last_move < MAX_IDLE_ITERATIONS):
+            # A harmful move waits, since the rising weights may make another one worthwhile.
+            is_harmful = best_change > NEUTRAL * cost
+            if is_harmful and iteration - last_move < MAX_IDLE_ITERATIONS:
+                continue
+        if np.isinf(best_change):  # All moves are forbidden.
             continue
 
         last_move = iteration
@@ -185,6 +191,12 @@ def tabu_search(
             tabu_until[subflow] = iteration + MIN_TABU_TENURE + rng.integers(TABU_TENURE_RANGE)
 
     return subflows._replace(route=best_route)
+
+
+def _patience(subflow_count: int, *, with_swaps: bool) -> int:
+    """Return the number of iterations without progress after which a search ends."""
+    per_subflow = PATIENCE_PER_SUBFLOW_WITH_SWAPS if with_swaps else PATIENCE_PER_SUBFLOW
+    return min(PATIENCE, per_subflow * subflow_count)
 
 
 def _choose_link(
@@ -215,14 +227,19 @@ class _Placement:
         """Weight[link] of its squared overload."""
 
     def subflows_near(self, link: int) -> tuple[IntArray, IntArray]:
-        """Return the subflows on a link, and their neighbours."""
+        """Return the subflows on a link, and their *neighbours*, which are the partners for swaps.
+
+        The neighbours are on the other links of the same node (a leaf, pod or host) in that tier.
+        """
         tier = self._tier(link)
         links = self._links[tier]
 
-        # The links of one leaf, pod or host have consecutive numbers. `tiers[tier]` holds the rates
-        # by [node, ...], and `first[tier]` is the number of the tier's first link.
-        links_per_node = self._routes.tiers[tier][0].size
-        first_link = link - (link - self._routes.first[tier]) % links_per_node
+        # Within a tier, the links are numbered node by node.
+        first_of_tier = self._routes.first[tier]
+        rates_by_node = self._routes.tiers[tier]
+        links_per_node = rates_by_node[0].size
+        first_link = link - (link - first_of_tier) % links_per_node
+
         at_node = np.flatnonzero((links >= first_link) & (links < first_link + links_per_node))
         return at_node[links[at_node] == link], at_node[links[at_node] != link]
 
@@ -291,9 +308,10 @@ class _Placement:
         swap_change[size[subflows, None] <= size[partners]] = np.inf
         swap_change[is_too_slow[:, self.route[partners]]] = np.inf
 
-        # `move_costs` breaks ties by the sum of the utilisations along the new route. A swap gets
-        # the sum of a route whose links are all full, which is the number of tiers.
-        swap_change += tie_weight * (len(self._routes.tiers) + rng.random(swap_change.shape))
+        # Ties are broken as for moves, by the sum of the utilisations along the new route. A swap
+        # counts as if all of those links were exactly full.
+        utilisation_sum = len(self._routes.tiers)
+        swap_change += tie_weight * (utilisation_sum + rng.random(swap_change.shape))
         return np.hstack([move_change, swap_change]), partners
 
     def apply_cheapest(
@@ -318,48 +336,53 @@ class _Placement:
         One swap shifts the difference of two sizes, which is too coarse to remove an overload of a
         few millionths. Sums of two differences are much denser. `subflows` are on the link.
         """
-        utilisation = self.utilisation
-        tier = self._tier(link)
-        neighbour_links = self._links[tier, neighbours]
-        is_emptier = utilisation[neighbour_links] * FIT_FACTOR < utilisation[link]
-        emptier_links = np.unique(neighbour_links[is_emptier])
-        if not len(emptier_links):
+        other_link = self._choose_emptier_link(link, neighbours, rng)
+        if other_link is None:
             return False
+        tier = self._tier(link)
+        partners = neighbours[self._links[tier, neighbours] == other_link][:MAX_PARTNERS]
 
-        # The emptiest link gains most. Half the time a random one is tried, in case no swaps fit.
-        if rng.integers(2):
-            other_link = emptier_links[utilisation[emptier_links].argmin()]
-        else:
-            other_link = rng.choice(emptier_links)
-        partners = neighbours[neighbour_links == other_link][:MAX_PARTNERS]
-
-        # Only swaps that, taken alone, raise the cost in no other tier are considered. Swap i
-        # exchanges the routes of subflows[row[i]] and partners[column[i]].
+        # List the swaps that, taken alone, raise the cost in no other tier. Swap i exchanges the
+        # routes of outgoing[i] and incoming[i].
         change = self.swap_costs(subflows, partners)
         is_harmless = (np.delete(change, tier, axis=0) <= 0).all(axis=0)
         row, column = np.nonzero(is_harmless & np.isfinite(change[tier]))
-        if len(row) < 2:
+        outgoing, incoming = subflows[row], partners[column]
+        if len(outgoing) < 2:
             return False
 
         # Shifting `balancing_shift` bytes would give both links the same utilisation.
-        shift = self._size[subflows[row]] - self._size[partners[column]]
-        difference = utilisation[link] - utilisation[other_link]
+        difference = self.utilisation[link] - self.utilisation[other_link]
         balancing_shift = difference / (self._scale[link] + self._scale[other_link])
 
-        # Pair each swap with the smallest second swap that brings their total up to that amount.
-        order = np.argsort(shift)
-        position = np.searchsorted(shift[order], balancing_shift - shift)
-        second = order[position.clip(max=len(order) - 1)]  # The second swap, by first swap.
+        # Give each swap the second one that completes that shift. The two must not share a subflow.
+        shift = self._size[outgoing] - self._size[incoming]
+        second = _complements(shift, balancing_shift)
         imbalance = np.abs(shift + shift[second] - balancing_shift)
-        shares_a_subflow = (row == row[second]) | (column == column[second])
-        imbalance[shares_a_subflow] = np.inf
+        imbalance[(outgoing == outgoing[second]) | (incoming == incoming[second])] = np.inf
 
         first = int(imbalance.argmin())
         if imbalance[first] >= balancing_shift:  # No closer to balance than without any swap.
             return False
         for swap in (first, second[first]):
-            self.swap(subflows[row[swap]], partners[column[swap]])
+            self.swap(outgoing[swap], incoming[swap])
         return True
+
+    def _choose_emptier_link(
+        self, link: int, neighbours: IntArray, rng: np.random.Generator
+    ) -> int | None:
+        """Return a link of the `neighbours` that is less utilised than `link`, or `None`."""
+        utilisation = self.utilisation
+        neighbour_links = self._links[self._tier(link), neighbours]
+        is_emptier = utilisation[neighbour_links] * FIT_FACTOR < utilisation[link]
+        emptier_links = np.unique(neighbour_links[is_emptier])
+        if not len(emptier_links):
+            return None
+
+        # The emptiest link gains most. Half the time a random one is tried, in case no swaps fit.
+        if rng.integers(2):
+            return int(emptier_links[utilisation[emptier_links].argmin()])
+        return int(rng.choice(emptier_links))
 
     def _overloads_alone(self, subflows: IntArray) -> NDArray[np.bool_]:
         """Return by [subflow, route] whether the subflow overloads even the empty route."""
@@ -399,6 +422,16 @@ class _Placement:
         self.utilisation[new_links] += self._size[subflow] * self._scale[new_links]
         self._links[:, [subflow]] = new_links
         self.route[subflow] = route
+
+
+def _complements(values: FloatArray, total: float) -> IntArray:
+    """Return for each value the index of the smallest one that brings their sum up to `total`.
+
+    If none does, it is that of the largest. Values of [1, 4, 6] and a total of 8 give [2, 1, 1].
+    """
+    order = np.argsort(values)
+    position = np.searchsorted(values[order], total - values)
+    return np.asarray(order[position.clip(max=len(order) - 1)])
 
 
 def _squared_overload(utilisation: FloatArray) -> FloatArray:

@@ -4,23 +4,15 @@ A switch has one next hop per target, in all steps of the workload. The objectiv
 the steps of their repeats times the time of their busiest link. Since the routes couple the steps,
 all steps are searched together.
 
-The traffic of all steps from one leaf to one target is called a group, and takes one route. A route
-is the number of a path: a spine, with one of the parallel links (lanes) up to it and one down from
-it. Groups with the same target that meet at a switch must leave it on the same link. The links of a
-route are indexed by tier, where tier 0 is the uplink and tier 1 the downlink.
-
-Some fabrics consist of parallel networks (planes), in each of which a NIC has a port. The lanes are
-then the planes, and the ports up and down are two further tiers. A NIC chooses its port as a switch
-chooses its next hop, so a group is then the traffic from one NIC to one target.
-
-Two placeholders precede the numbers of the real links: `NO_LINK` stands for a tier that a path
-skips, and `NO_PATH` for a route that a flow cannot take. Times whose ratio is below `FIT_FACTOR`,
-which is just above 1, count as equal.
+A *group* is the traffic of all steps from one leaf to one target, and takes one route. A *route* is
+the number of a path: a spine, with one of the parallel links (*lanes*) up to it and one down from
+it. A route has one link in each *tier*, such as the uplinks and the downlinks. Groups with the same
+target that meet at a switch must leave it on the same link.
 
 The search proceeds for as long as the time exceeds its lower bound:
 
 1. Routes follow from the index of the target (mod-k), or from an edge colouring.
-2. Local search moves groups off the links that exceed a target time, and raises the weights of
+2. Local search moves groups off the links that exceed a goal time, and raises the weights of
    links that stay overloaded (the breakout method; Morris 1993).
 3. CP-SAT solves small instances exactly.
 """
@@ -31,7 +23,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.models.base.rounding import COMBINATORIAL, CONTINUOUS
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -54,6 +46,8 @@ from planner.solvers.flow_splitting.common.subflows import explicit_plan
 if TYPE_CHECKING:
     from ortools.sat.python.cp_model import CpModel
 
+UPLINKS, DOWNLINKS = 0, 1
+"""The first two tiers. Multi-port NICs add two more, for their ports up and down."""
 TICKS = 1e9
 """Integer time units of the CP-SAT model per completion time of the best routes."""
 
@@ -61,7 +55,7 @@ TICKS = 1e9
 MAX_ROUNDS = 500
 """Most rounds of local search, if the run has no time limit."""
 PATIENCE = 50
-"""Rounds without progress after which local search gives up a target time."""
+"""Rounds without progress after which local search gives up a goal time."""
 PROGRESS_FACTOR = 0.99
 """A round makes progress if it lowers the cost by this factor."""
 CANDIDATES = 256
@@ -92,15 +86,20 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     if sum(len(step.traffic) for step in view.steps) > QUICK_FLOWS:
         return answer
 
-    # A flow is split if it has a subflow with a number above 0. A conflict is a switch that sends
-    # to one target on several links, so a plan without conflicts needs no replacement.
+    # A flow is split if it has a subflow with a number above 0.
     is_split = any(subflows.number_in_flow().any() for subflows in list_subflows(view, plan))
-    if is_split or not len(next_hops(view, plan).conflicts):
+    if is_split:
+        return answer
+
+    # A conflict is a switch that sends to one target on several links. A plan without conflicts
+    # has routes per target already.
+    if not len(next_hops(view, plan).conflicts):
         return answer
 
     search = DestinationRoutingSearch(view, run)
     search.rounds_left = min(QUICK_ROUNDS, QUICK_WORK // search.group_count)
     per_target = search.improve()
+    # `FIT_FACTOR` is just above 1, and allows for rounding errors.
     if search.total_time <= (answer.objective or 0.0) * FIT_FACTOR:
         return replace(answer, plan=per_target.plan, objective=per_target.objective)
     return answer
@@ -112,7 +111,8 @@ class DestinationRoutingSearch:
     Attributes
     ----------
     routes
-        The numbering of routes and links, for the flows of all steps in one list.
+        The numbering of routes and links, for the flows of all steps in one list. Real links come
+        after two placeholders: `NO_LINK` for a skipped tier, and `NO_PATH` for an invalid route.
     group_of_flow, step_of_flow
         The group and the step of each flow in that list.
     first_flow, target
@@ -148,24 +148,20 @@ class DestinationRoutingSearch:
         self.switch_of_link = link_tails(routes)
         self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
 
-        # `commodities` groups the flows by their sender and by `group_key`, which is normally the
-        # target. With planes (`is_tiered`), the route of the sending NIC fixes a flow's plane. A
-        # flow that names only its leaf (host -1) has no such NIC, so it gets a key of its own.
-        target_of_flow = targets(routes)
-        is_own_group = view.fabric.is_tiered & (flows.source_host < 0)
-        group_key = np.where(is_own_group, np.arange(len(flows)), target_of_flow)
-        self.first_flow, self.group_of_flow = routes.commodities(group_key)
+        self.first_flow, self.group_of_flow = _group_flows(routes)
         self.group_count = len(self.first_flow)
-        self.target = target_of_flow[self.first_flow]
+        self.target = targets(routes)[self.first_flow]
 
         # `cell` is the flat index of [group, step] for each flow that needs a route.
         cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.routed]
         self.size = sum_by(cell, flows.size[routes.routed], self.group_count, step_count)
-        self._nonzero_sizes = np.nonzero(self.size)  # The arrays group[entry] and step[entry].
+
+        # An *entry* is a group together with a step in which it sends.
+        self._group_of_entry, self._step_of_entry = np.nonzero(self.size)
 
         self.best_route = np.zeros_like(self.first_flow)
         self.times = np.full(step_count, np.inf)
-        self._start_mod_k()
+        self._submit_start(_mod_k_routes(routes))
 
     @property
     def total_time(self) -> float:
@@ -225,15 +221,18 @@ class DestinationRoutingSearch:
         The result is link[position in `groups`, switch], or `NO_LINK` where no next hop is fixed.
         A group whose route is `HASHED` is left to ECMP, and fixes none.
         """
-        # List every pair of groups[position] and another group peers[peer] with the same target.
+        # The peers are the groups that fix next hops towards any of these targets.
         peers = np.flatnonzero(np.isin(self.target, self.target[groups]) & (route != HASHED))
+        peer_links = self.routes.links(self.first_flow[peers], route[peers])  # By [tier, peer].
+
+        # Each of `groups` must follow the links of every other peer with its own target.
         has_same_target = self.target[groups[:, None]] == self.target[peers]
         position, peer = np.nonzero(has_same_target & (groups[:, None] != peers))
-        peer_links = self.routes.links(self.first_flow[peers], route[peers])  # By [tier, peer].
         links = peer_links[:, peer]
 
-        # The last column is for the placeholder links, whose switch is -1.
-        next_hop = np.full((len(groups), self.switch_of_link.max() + 2), NO_LINK)
+        # An extra last column takes the placeholder links, whose switch is -1.
+        switch_count = self.switch_of_link.max() + 1
+        next_hop = np.full((len(groups), switch_count + 1), NO_LINK)
         next_hop[position, self.switch_of_link[links]] = links
         return next_hop
 
@@ -242,29 +241,6 @@ class DestinationRoutingSearch:
         # is involved here, so the tighter tolerance `COMBINATORIAL` is used then.
         gap = self.run.budget.gap if self.run.budget.gap > CONTINUOUS else COMBINATORIAL
         return self.total_time > self.total_bound * (1 + gap)
-
-    def _start_mod_k(self) -> None:
-        """Choose by the index of the target, shifted per leaf so that all links are used."""
-        fabric = self.routes.fabric
-        flows = self.routes.flows
-
-        # The index of each host on its leaf; the appended 0 serves ends without a host (-1).
-        host_index = np.append(fabric.host_place, 0)
-
-        # A flow's slot is the index of its target host, plus a shift for its two leaves. With 4
-        # hosts per leaf, leaf 0 uses the slots 4 to 7 towards leaf 1, and 8 to 11 towards leaf 2.
-        # Without the shift, a fabric with 8 spines would use only 4 of them.
-        leaf_shift = (host_index.max() + 1) * (flows.source + flows.target)
-        slot = host_index[flows.target_host] + leaf_shift
-
-        # Consecutive values of `slot` take the spines in turn, and each full turn takes the next
-        # lane. With planes, the sender's index on its leaf shifts the lane too. A flow within a
-        # leaf needs no spine, which a route expresses as spine 0.
-        plane_offset = host_index[flows.source_host] if fabric.is_tiered else 0
-        lane = (slot // fabric.spines + plane_offset) % fabric.lanes
-        spine = np.where(flows.source != flows.target, (slot + lane) % fabric.spines, 0)
-        no_core = np.zeros_like(lane)
-        self._submit_start(self.routes.number(up=lane, spine=spine, core=no_core, down=lane))
 
     def _start_coloured(self) -> None:
         """Choose by an equitable edge colouring of the step in which a group sends most."""
@@ -287,29 +263,35 @@ class DestinationRoutingSearch:
         subflows = Routed(self.first_flow, route_of_flow[self.first_flow], self.size.sum(axis=1))
         route = rehash_broken(self.routes, subflows, self.rng).route
 
-        # Groups with one target at one switch must agree, so all copy the first of them (the
-        # leader). At a leaf (tier 0) they copy its whole route, and at a spine (tier 1) only its
-        # lane down. That lane is the last digit of a route number, in base `down_lanes`. Either
-        # copy thus replaces the remainder of the route modulo `modulus`. For example, with 2 lanes
-        # down, route 6 becomes 7 under a leader with route 3, whose lane down is 1.
+        # Groups with one target must leave a leaf on the same link, so they copy one whole route.
+        route = route[self._leaders(route, UPLINKS)]
+
+        # At a spine they need to share only the lane down, which is the last digit of a route.
         _, _, _, down_lanes = self.routes.shape
-        for tier, modulus in enumerate((self.routes.count, down_lanes)):
-            link = self.routes.links(self.first_flow, route)[tier]
-            target_and_switch = self.target * len(self.switch_of_link) + self.switch_of_link[link]
-            # A group without a link in this tier gets a unique negative key, and leads itself.
-            key = np.where(link > NO_PATH, target_and_switch, -1 - self.first_flow)
-            _, leader_of_key, key_index = np.unique(key, return_index=True, return_inverse=True)
-            leader_route = route[leader_of_key[key_index]]
-            route += leader_route % modulus - route % modulus
+        down_lane = route % down_lanes
+        route = route - down_lane + down_lane[self._leaders(route, DOWNLINKS)]
 
         self._submit(route)
+
+    def _leaders(self, route: IntArray, tier: int) -> IntArray:
+        """Return for each group the first one with the same target and the same switch in a tier.
+
+        A group whose route has no real link in this tier is its own leader.
+        """
+        link = self.routes.links(self.first_flow, route)[tier]
+        target_and_switch = self.target * len(self.switch_of_link) + self.switch_of_link[link]
+        unique_negative = -1 - self.first_flow
+        key = np.where(link > NO_PATH, target_and_switch, unique_negative)
+
+        _, first_with_key, key_index = np.unique(key, return_index=True, return_inverse=True)
+        return np.asarray(first_with_key[key_index])
 
     def _submit(self, route: IntArray) -> tuple[FloatArray, IntArray]:
         """Keep route[group] if faster; return busy time[step, link] and link[tier, group]."""
         links = self.routes.links(self.first_flow, route)
 
-        # An entry is a group with a step in which it sends. It loads one link in every tier.
-        group, step = self._nonzero_sizes
+        # Each entry loads one link in every tier.
+        group, step = self._group_of_entry, self._step_of_entry
         cell = step * len(self.rate) + links[:, group]  # Flat [step, link], by [tier, entry].
         size_per_tier = np.tile(self.size[group, step], len(links))
         link_time = sum_by(cell.ravel(), size_per_tier, len(self.bound), len(self.rate)) / self.rate
@@ -331,20 +313,19 @@ class DestinationRoutingSearch:
                 self.bound[step] * FIT_FACTOR < self.times[step] < previous_time and self._has_gap()
             ):
                 previous_time = self.times[step]
-                target_times = self.times.copy()
-                target_times[step] = (previous_time + self.bound[step]) / 2
-                self._descend(target_times)
+                goal_times = self.times.copy()
+                goal_times[step] = (previous_time + self.bound[step]) / 2
+                self._descend(goal_times)
 
-    def _descend(self, target_times: FloatArray) -> None:
-        """Search from the best routes for some in which no link exceeds target_times[step].
+    def _descend(self, goal_times: FloatArray) -> None:
+        """Search from the best routes for some in which no link exceeds goal_times[step].
 
-        The cost is the sum over steps and links of repeat / target time * excess time ** 2.
+        The cost is the sum over steps and links of repeat / goal time * excess time ** 2.
         """
         route = self.best_route.copy()
-        group, step = self._nonzero_sizes
 
-        # A step with the target 0 has no traffic. An infinite limit gives it the weight 0.
-        limit = np.where(target_times > 0, target_times, np.inf)[:, None]  # By [step, 1].
+        # A step with the goal 0 has no traffic. An infinite limit gives it the weight 0.
+        limit = np.where(goal_times > 0, goal_times, np.inf)[:, None]  # By [step, 1].
         step_weight = self.repeat[:, None] / limit
         link_weight = np.ones((len(limit), len(self.rate)))  # By [step, link].
 
@@ -366,43 +347,57 @@ class DestinationRoutingSearch:
 
             link_weight[is_overloaded] += PENALTY
 
-            # Move a sample of the groups that send over an overloaded link. `group`, `step` and
-            # `meets_overload` have an entry for each group and step in which that group sends.
-            meets_overload = is_overloaded[step, links[:, group]].any(axis=0)
-            candidates = self.rng.permutation(group[meets_overload])[:CANDIDATES]
+            movers = self._groups_on_overloaded_links(links, is_overloaded)
+            candidates = self.rng.permutation(movers)[:CANDIDATES]
             self._move(route, candidates, excess, step_weight * link_weight)
             self.rounds_left -= 1
+
+    def _groups_on_overloaded_links(self, links: IntArray, is_overloaded: BoolArray) -> IntArray:
+        """Return each group once for every step in which it sends over an overloaded link.
+
+        The arguments are link[tier, group] and a mask by [step, link].
+        """
+        group, step = self._group_of_entry, self._step_of_entry
+        meets_overload = is_overloaded[step, links[:, group]].any(axis=0)  # By entry.
+        return np.asarray(group[meets_overload])
 
     def _move(
         self, route: IntArray, groups: IntArray, excess: FloatArray, weight: FloatArray
     ) -> None:
         """Move some of `groups` to their cheapest routes, changing route[group] in place.
 
-        `excess` is the time of a link above its target, and `weight` that of its square in the
+        `excess` is the time of a link above its goal time, and `weight` that of its square in the
         cost. Both are by [step, link].
         """
         all_links = self.routes.every(self.first_flow[groups])  # By [tier, candidate, route].
-        candidate = np.arange(len(groups))
         cost = self._route_costs(route, groups, all_links, excess, weight)
         cost += 1e-12 * cost.max() * self.rng.random(cost.shape)  # Breaks ties.
+        cost[self._barred_routes(route, groups, all_links)] = np.inf
 
-        # A route must work, and must agree with the next hops of other groups. For each link of
-        # each route, `required_link` is the next hop that they have fixed at that link's switch.
-        next_hop = self.next_hops_of_others(route, groups)
-        required_link = next_hop[candidate[:, None], self.switch_of_link[all_links]]
-        has_conflict = (required_link != NO_LINK) & (required_link != all_links)
-        is_down = self.routes.rate[all_links] == 0
-        cost[(is_down | has_conflict).any(axis=0)] = np.inf
-
-        # Sort the improving moves, the best first. Keep the first (rank 0) of each sending leaf and
-        # then of each receiving leaf, so that the moves share no link.
-        change = cost.min(axis=1) - cost[candidate, route[groups]]
+        # List the candidates that have a cheaper route, the greatest saving first.
+        current_cost = cost[np.arange(len(groups)), route[groups]]
+        change = cost.min(axis=1) - current_cost
         improving_count = (change < 0).sum()
         chosen = np.argsort(change)[:improving_count]
+
+        # So that the moves share no link, keep only the first of each sending leaf, and then only
+        # the first of each receiving leaf.
         for leaf_of_flow in (self.routes.flows.source, self.routes.flows.target):
             leaf = leaf_of_flow[self.first_flow[groups[chosen]]]
-            chosen = chosen[rank_by(leaf) == 0]
+            is_first_of_leaf = rank_by(leaf) == 0
+            chosen = chosen[is_first_of_leaf]
         route[groups[chosen]] = cost[chosen].argmin(axis=1)
+
+    def _barred_routes(self, route: IntArray, groups: IntArray, all_links: IntArray) -> BoolArray:
+        """Return by [candidate, route] whether a link is down, or contradicts another group."""
+        # For each of `all_links`, look up the next hop that other groups have fixed at its switch.
+        next_hop = self.next_hops_of_others(route, groups)
+        candidate = np.arange(len(groups))[:, None]
+        required_link = next_hop[candidate, self.switch_of_link[all_links]]
+
+        has_conflict = (required_link != NO_LINK) & (required_link != all_links)
+        is_down = self.routes.rate[all_links] == 0
+        return np.asarray((is_down | has_conflict).any(axis=0))
 
     def _route_costs(
         self,
@@ -413,7 +408,7 @@ class DestinationRoutingSearch:
         weight: FloatArray,
     ) -> FloatArray:
         """Return the cost[candidate, route] that each of `groups` adds if it is reinserted."""
-        # An entry is a candidate with a step in which it sends; arrays are by [tier, entry, route].
+        # List the entries of these candidates. Links and times are by [tier, entry, route].
         candidate, step = np.nonzero(self.size[groups])
         group = groups[candidate]
         links = all_links[:, candidate]
@@ -474,7 +469,8 @@ class DestinationRoutingSearch:
 
         # Each group makes exactly one of its choices, which are consecutive.
         is_chosen = np.array([model.new_bool_var("") for _ in group])
-        for choices_of_group in np.split(is_chosen, np.flatnonzero(np.diff(group)) + 1):
+        group_starts = np.flatnonzero(np.diff(group)) + 1
+        for choices_of_group in np.split(is_chosen, group_starts):
             model.add_exactly_one(choices_of_group)
 
         # The time of a step includes its repeats.
@@ -502,6 +498,47 @@ class DestinationRoutingSearch:
         for variable, is_best in zip(is_chosen, route == self.best_route[group], strict=True):
             model.add_hint(variable, bool(is_best))
         return model
+
+
+def _group_flows(routes: Routes) -> tuple[IntArray, IntArray]:
+    """Return the first flow of each group, and the group of each flow.
+
+    Some fabrics consist of parallel networks (*planes*), in each of which a NIC has a port. A NIC
+    then chooses its port as a switch chooses its next hop, so a group starts at a NIC instead of a
+    leaf. A flow that names only its leaf has no such NIC, and forms a group of its own.
+    """
+    flows = routes.flows
+    has_planes = routes.fabric.is_tiered
+    is_own_group = has_planes & (flows.source_host < 0)
+
+    # `commodities` groups the flows by their sender and by this key.
+    key = np.where(is_own_group, np.arange(len(flows)), targets(routes))
+    return routes.commodities(key)
+
+
+def _mod_k_routes(routes: Routes) -> IntArray:
+    """Return route[flow] by the index of the target, shifted per leaf so that all links are used.
+
+    For example, take 4 hosts per leaf and 8 spines. The index alone would use only the spines 0 to
+    3. With the shift, leaf 0 uses the spines 4 to 7 towards leaf 1, and 0 to 3 towards leaf 2.
+    """
+    fabric, flows = routes.fabric, routes.flows
+
+    # The appended 0 serves the ends of flows that have no host, and so the host -1.
+    index_on_leaf = np.append(fabric.host_place, 0)
+    hosts_per_leaf = index_on_leaf.max() + 1
+    leaf_shift = hosts_per_leaf * (flows.source + flows.target)
+    shifted_index = index_on_leaf[flows.target_host] + leaf_shift
+
+    # Consecutive indices take the spines in turn, and each full turn takes the next lane. If the
+    # fabric has planes, these are the lanes, and the sender's index shifts them too.
+    plane_offset = index_on_leaf[flows.source_host] if fabric.is_tiered else 0
+    lane = (shifted_index // fabric.spines + plane_offset) % fabric.lanes
+    spine = (shifted_index + lane) % fabric.spines
+
+    # A route has the number 0 for a switch that it skips.
+    spine = np.where(flows.source != flows.target, spine, 0)
+    return routes.number(up=lane, spine=spine, core=np.zeros_like(lane), down=lane)
 
 
 def _concatenate_flows(step_flows: list[Flows], pins: Pins | None) -> Flows:
