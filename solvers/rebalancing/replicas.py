@@ -106,7 +106,8 @@ def apportion(
         taker = state.replica_load[layers].argmax(axis=1)
         options = state.slot_options(layers, taker, min_gain[layers])
 
-        # A taker that gets no slot is not tried again. `reassign` restores the loads of the others.
+        # A load of 0 keeps a taker out of later rounds. If it gets a slot, `reassign` recomputes
+        # its load, so only a taker without a slot is not tried again.
         state.replica_load[layers, taker] = 0
         if not options.can_free.any():
             continue

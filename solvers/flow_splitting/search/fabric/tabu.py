@@ -71,7 +71,8 @@ def minimise_time(
 
             has_failed = candidate_time * FIT_FACTOR >= best_time
             if has_failed and wanted_gain <= min_gain * FIT_FACTOR:
-                return  # No move gains less than was wanted, so a closer target is no easier.
+                # The least gain of a move would have sufficed, so a closer target is no easier.
+                return
             if has_failed:
                 break  # Aim at the next, smaller share of the gap.
 

@@ -195,9 +195,10 @@ def _joined(
     occupied: FloatArray,
     in_transit: FloatArray,
 ) -> _SuffixTimes:
-    """Return the times with a new front stage, which each micro-batch keeps `occupied` so long.
+    """Return the times of the suffixes with the new stage at their front.
 
-    `in_transit` is the further time that a round trip spends at the boundary after that stage.
+    `occupied` is the time for which a micro-batch occupies that stage. `in_transit` is the further
+    time that a round trip spends at the boundary after it.
     """
     return _SuffixTimes(
         round_trip=later.round_trip + occupied / chunks + in_transit,
