@@ -132,7 +132,7 @@ class LagrangianTerms:
     """
 
     stretch: FloatArray
-    """h_k, shape (m,)."""
+    """h_k, as `stretches` defines it, shape (m,)."""
     sensitivity: FloatArray
     """s_k = sum_e theta_e (b_e^T L^+ b_k)^2 at the normalised reference rates, shape (m,)."""
     resistance: float
