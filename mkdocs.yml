@@ -35,7 +35,6 @@ nav:
       - docs/tutorials/fine_tuning.md
       - docs/tutorials/mixed_clusters.md
       - docs/tutorials/sharding_on_frontier.md
-      - docs/tutorials/cluster_to_launch.md
       - docs/tutorials/balancing_experts.md
       - docs/tutorials/gossip_in_pytorch.md
       - docs/tutorials/quantum_network_simulation.md
@@ -47,7 +46,6 @@ nav:
       - docs/guides/python.md
       - docs/guides/formulations.md
       - docs/guides/planning_training.md
-      - docs/guides/training_launch_files.md
       - docs/guides/training_costs.md
       - docs/guides/importing_fabrics.md
       - docs/guides/path_pinning.md
@@ -63,18 +61,6 @@ nav:
       - docs/problems/expert_placement.md
       - docs/problems/gossip_rates.md
       - docs/problems/entanglement_scheduling.md
-  - Other problems:
-      - docs/problems/operator_sharding.md
-      - docs/problems/rank_placement.md
-      - docs/problems/wan_training.md
-      - docs/problems/checkpoint_resharding.md
-      - docs/problems/gradient_compression.md
-      - docs/problems/batch_overlap.md
-      - docs/problems/model_placement.md
-      - docs/problems/network_split.md
-      - docs/problems/rcpsp.md
-      - docs/problems/job_scheduling.md
-      - docs/problems/passing_order.md
   - Reference:
       - docs/reference/command_line.md
       - docs/reference/python_api.md
@@ -84,23 +70,12 @@ nav:
       - docs/reference/error_codes.md
       - instances/README.md
       - Fields by problem:
-          - batch_overlap: docs/reference/problems/batch_overlap.md
-          - checkpoint_resharding: docs/reference/problems/checkpoint_resharding.md
           - entanglement_scheduling: docs/reference/problems/entanglement_scheduling.md
           - expert_placement: docs/reference/problems/expert_placement.md
           - flow_splitting: docs/reference/problems/flow_splitting.md
           - gossip_rates: docs/reference/problems/gossip_rates.md
-          - gradient_compression: docs/reference/problems/gradient_compression.md
           - heterogeneous_training: docs/reference/problems/heterogeneous_training.md
           - hierarchical_sharding: docs/reference/problems/hierarchical_sharding.md
-          - job_scheduling: docs/reference/problems/job_scheduling.md
-          - model_placement: docs/reference/problems/model_placement.md
-          - network_split: docs/reference/problems/network_split.md
-          - operator_sharding: docs/reference/problems/operator_sharding.md
-          - passing_order: docs/reference/problems/passing_order.md
-          - rank_placement: docs/reference/problems/rank_placement.md
-          - rcpsp: docs/reference/problems/rcpsp.md
-          - wan_training: docs/reference/problems/wan_training.md
   - Benchmarks:
       - Summary: benchmarks/README.md
       - benchmarks/results/README.md
@@ -112,3 +87,27 @@ nav:
       - docs/development/adding_a_problem.md
       - CONTRIBUTING.md
       - CHANGELOG.md
+  - Appendix:
+      - docs/problems/operator_sharding.md
+      - docs/problems/rank_placement.md
+      - docs/problems/wan_training.md
+      - docs/problems/checkpoint_resharding.md
+      - docs/problems/gradient_compression.md
+      - docs/problems/batch_overlap.md
+      - docs/problems/model_placement.md
+      - docs/problems/network_split.md
+      - docs/problems/rcpsp.md
+      - docs/problems/job_scheduling.md
+      - docs/problems/passing_order.md
+      - Fields by problem:
+          - operator_sharding: docs/reference/problems/operator_sharding.md
+          - rank_placement: docs/reference/problems/rank_placement.md
+          - wan_training: docs/reference/problems/wan_training.md
+          - checkpoint_resharding: docs/reference/problems/checkpoint_resharding.md
+          - gradient_compression: docs/reference/problems/gradient_compression.md
+          - batch_overlap: docs/reference/problems/batch_overlap.md
+          - model_placement: docs/reference/problems/model_placement.md
+          - network_split: docs/reference/problems/network_split.md
+          - rcpsp: docs/reference/problems/rcpsp.md
+          - job_scheduling: docs/reference/problems/job_scheduling.md
+          - passing_order: docs/reference/problems/passing_order.md

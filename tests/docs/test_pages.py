@@ -127,9 +127,7 @@ def test_pages_cited_by_messages_and_examples_exist(folder: str) -> None:
 def test_the_index_links_every_page() -> None:
     index = (ROOT / "docs/README.md").read_text(encoding="utf-8")
     pages = {page.relative_to(ROOT / "docs").as_posix() for page in ROOT.glob("docs/*/*.md")}
-    assert {page for page in pages if f"({page})" not in index} == {
-        f"problems/{page.name}" for page in ROOT.glob("docs/reference/problems/*.md")
-    }
+    assert not {page for page in pages if f"({page})" not in index}
 
 
 def test_outside_packages_name_their_instances_absolutely(tmp_path: Path) -> None:
