@@ -242,7 +242,7 @@ def _true_runs(flags: Flags, length: int) -> tuple[IntArray, IntArray]:
     Column 0 is ignored. For the row [0, 1, 1, 1, 0] and the length 2, the columns are 1 and 2.
     """
     count_so_far = np.cumsum(flags, axis=1)
-    count_in_run = count_so_far[:, length:] - count_so_far[:, :-length]
+    count_in_run: IntArray = count_so_far[:, length:] - count_so_far[:, :-length]
     row, column_before_run = np.nonzero(count_in_run == length)
     return row, column_before_run + 1
 

@@ -98,7 +98,7 @@ def _owners(is_last_piece: NDArray[np.bool_], owner_count: int) -> IntArray:
     For example, [False, True, False, True] gives [0, 0, 1, 1]. Empty pieces may follow the very
     last owner, and are given to it.
     """
-    finished_owners = np.cumsum(is_last_piece) - is_last_piece
+    finished_owners: IntArray = np.cumsum(is_last_piece) - is_last_piece
     owner: IntArray = np.minimum(finished_owners, owner_count - 1)
     return owner
 
