@@ -17,5 +17,9 @@ _OBSTACLES = {
 
 def why_unbuildable(framework: str, model: "Transformer", sequence: int) -> str | None:
     """Return a sentence with cause and fix if the framework's export would refuse the model."""
-    found = list(_OBSTACLES[framework](model, sequence)) if framework in _OBSTACLES else []
-    return f"The export `{framework}` cannot express {described(found)}." if found else None
+    if framework not in _OBSTACLES:
+        return None
+    obstacles = list(_OBSTACLES[framework](model, sequence))
+    if not obstacles:
+        return None
+    return f"The export `{framework}` cannot express {described(obstacles)}."

@@ -1,4 +1,13 @@
-"""A training configuration as it was read, and the changes that lead from it to another plan."""
+"""A training configuration as it was read, and the edits that lead from it to another plan.
+
+The reader of a training program, such as Megatron-LM or TRL, turns the user's file into a
+`Configuration`. This holds the model, the job and the parallel layout, and a `Remark` for each
+assumption. What the user gives on our command line, beside the file, is `Supplied`.
+
+The reader also provides `spell`, a function that expresses a layout in the program's own settings.
+`Configuration.changes` calls it for the file's layout and for the recommended one, and returns the
+differences, such as "set --micro-batch-size 2 instead of 1 (train.sh, line 7)".
+"""
 
 import os
 import re
@@ -15,6 +24,7 @@ from planner.models.descriptions.transformer import Transformer
 RemarkKind = Literal["assumed", "unresolved", "unpriced", "unsupported"]
 Quantity = Literal["memory", "time"]
 
+# Texts of remarks that other modules recognise.
 FULL_LENGTH = (
     "the mean sample length is unknown, so times are the worst case; give `--mean-sequence`"
 )
@@ -24,6 +34,7 @@ NO_LAUNCHER = (
 )
 SAMPLE_LIMIT = "the data may have fewer samples; give `--samples`"
 UNKNOWN = "unknown setting"
+
 _BY_IMPORTANCE = (
     "adapter|lora_|peft|finetuning|[48]bit|quant|dtype",
     "parallel.size",
@@ -41,9 +52,9 @@ _RESULT_FIELDS = (
     "master_weights",
     "precision",
 )
-"""The fields of a job that change the trained model."""
+"""The fields of a job that change the trained model, and not only time or memory."""
 _RESULT_SETTINGS = re.compile("_len|dtype|adapter|^optim|[48]bit|accumulation_steps")
-"""The settings that do so where they differ from the file in its own layout."""
+"""Matches those `Configuration.required` settings that change the trained model."""
 
 
 class Remark(Record):
@@ -89,23 +100,36 @@ class Change(Record):
             return shlex.join([self.name, *shlex.split(self.new or "")])
         if self.name.endswith("="):
             return f"{self.name}{self.new}"
-        form = "export {}={}" if self.name.isupper() else "{}: {}"
-        return form.format(self.name, self.new)
+        if self.name.isupper():
+            return f"export {self.name}={self.new}"
+        return f"{self.name}: {self.new}"
 
     def __str__(self) -> str:
-        return self._instruction() + " (changes the training result)" * self.changes_training
+        text = self._instruction()
+        if self.changes_training:
+            text += " (changes the training result)"
+        return text
 
     def _instruction(self) -> str:
+        place = _place(self.file, self.line)
         if self.new is None:
-            return f"remove {self.name}{_place(self.file, self.line)}"
-        if self.old is None:
-            note = " (needs a newer version)" * self.needs_upgrade
-            return f"add {self.setting}{_place(self.file, self.line)}{note}"
-        return f"set {self.setting} instead of {self.old}{_place(self.file, self.line)}"
+            return f"remove {self.name}{place}"
+        if self.old is not None:
+            return f"set {self.setting} instead of {self.old}{place}"
+
+        text = f"add {self.setting}{place}"
+        if self.needs_upgrade:
+            text += " (needs a newer version)"
+        return text
 
 
 def _place(file: str | None, line: int | None) -> str:
-    parts = [*([Path(file).name] if file else []), *([f"line {line}"] if line else [])]
+    """Return a suffix such as " (train.sh, line 7)", or nothing if the place is unknown."""
+    parts = []
+    if file:
+        parts.append(Path(file).name)
+    if line:
+        parts.append(f"line {line}")
     return f" ({', '.join(parts)})" if parts else ""
 
 
@@ -116,7 +140,7 @@ class Node(NamedTuple):
     gpu: str
     gpus: int
     ranks: tuple[int, ...] = ()
-    """Those of its GPUs, if the script renumbers them."""
+    """The global ranks of the node's GPUs, if the script renumbers them."""
 
 
 class Written(NamedTuple):
@@ -125,7 +149,7 @@ class Written(NamedTuple):
     value: str
     line: int | None = None
     file: str | None = None
-    """Only if it is another file than the one that was given."""
+    """`None` for the file that the user gave; otherwise a file that it includes or names."""
 
 
 class Setup(NamedTuple):
@@ -157,20 +181,31 @@ class Supplied:
 
     @property
     def has_one_gpu(self) -> bool:
-        """Whether Trainer ignores FSDP, which also changes the width of the weights."""
+        """Whether the job has one GPU, on which Hugging Face's Trainer ignores FSDP."""
         return self.gpus == 1
 
     def may_read(self, path: Path) -> bool:
         """Return whether a path is that of a file within `root`."""
         is_file = os.path.isfile(path)  # noqa: PTH113  `Path.is_file` raises for a long name.
-        root = None if self.root is None else Path(self.root).resolve()
-        return is_file and (root is None or path.resolve().is_relative_to(root))
+        if self.root is None:
+            return is_file
+        root = Path(self.root).resolve()
+        return is_file and path.resolve().is_relative_to(root)
 
     def locate(self, target: Path, origin: Path) -> Path | None:
-        """Find a file that `origin` names, relative to the unknown launch directory."""
-        bases = *origin.resolve().parents, Path()
-        candidates = [*(base / target for base in bases), origin.parent / target.name]
-        return next((x for x in candidates if self.may_read(x) and not x.samefile(origin)), None)
+        """Find the file `target` that the file `origin` names, or return `None`.
+
+        A relative path starts at the folder from which the job is launched, which is unknown. So
+        try each folder above `origin`, then the current folder, and last the file's bare name
+        beside `origin`.
+        """
+        folders = [*origin.resolve().parents, Path()]
+        candidates = [folder / target for folder in folders]
+        candidates.append(origin.parent / target.name)
+        for candidate in candidates:
+            if self.may_read(candidate) and not candidate.samefile(origin):
+                return candidate
+        return None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -184,30 +219,39 @@ class Configuration:
     job: Mapping[str, Any]
     """Fields of `Job`, with the program's defaults where these differ from ours."""
     layout: Layout
-    """`data` follows from the GPUs, and `recipe` from `job`. `micro_batches`, the gradient
-    accumulation, counts only if `job` has no `global_batch`."""
+    """The parallel layout. Its data-parallel degree follows later from the number of GPUs. Its
+    `micro_batches`, the gradient accumulation, counts only if `job` has no `global_batch`."""
+
+    # How to edit the file.
     spell: Callable[[Setup], Mapping[str, str]]
     """Returns a setup as settings of the program, with values as in `Change`."""
     written: Mapping[str, Written]
     """The settings in the file, named as by `spell`."""
     restyle: Callable[[str, Change, Mapping[str, str]], Change] = lambda _, change, __: change
-    """Returns the change of a setting as a script writes it, given all settings after the edits."""
+    """Rewrites a change in the form that the user's script has, such as a flag or a variable. It
+    gets the name of the setting, the change, and all settings after the edits."""
     groups: Sequence[Sequence[str]] = ()
     """Settings that decide one thing together: if one changes, all are set as by `spell`."""
     files: Mapping[str, str | None] = field(default_factory=dict)
-    """Linked files, by the part of their settings' names before the first dot."""
+    """The files that this one names, by the prefix of their settings: the setting
+    `deepspeed.bf16.enabled` is the key `bf16.enabled` in `files["deepspeed"]`."""
     required: Sequence[str] = ()
     """Settings of `spell` that the prediction assumes, whatever the file says."""
     harmful: Sequence[str] = ()
     """Settings that slow the file's layout down. The prediction assumes that they are removed."""
+
+    # What the search for a better plan may change.
     improvements: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `Job` for the recommended plan: switches that leave the training result alone."""
     search: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `search` that keep the recommended plan to what `spell` can express."""
     sharded_job: Mapping[str, Any] = field(default_factory=dict)
-    """Fields of `Job` that change if the file is sharded, which `search` therefore excludes."""
+    """Fields of `Job` that sharding would change as a side effect. If there are any, `search`
+    keeps the file's sharding."""
+
+    # Further facts that some files or logs give.
     is_fp16: bool = False
-    """`job` then has `bf16`, which costs the same."""
+    """Whether the file trains in fp16. `job` then has `bf16`, which costs the same."""
     chunks: Sequence[int] | None = None
     """As in `Setup`; needed for a pipeline."""
     state_copies: int = 1
@@ -226,37 +270,56 @@ class Configuration:
 
     def changes(self, current: Setup, wanted: Setup) -> tuple[Change, ...]:
         """Return the edits that turn the file, which runs `current`, into one for `wanted`."""
-        before, after = self.spell(current), self.spell(wanted)
+        before = self.spell(current)
+        after = self.spell(wanted)
         differing = [name for name in {**after, **before} if before.get(name) != after.get(name)]
         related = [name for group in self.groups if set(group) & set(differing) for name in group]
         required = [name for name in self.required if name in after]
-        candidates = [*differing, *related, *required, *self.harmful]
-        names = sorted(dict.fromkeys(candidates), key=_importance)
-        kept = {name: getattr(current.layout.recipe, name) for name in _RESULT_FIELDS}
-        layout = wanted.layout.with_recipe(**kept)
-        same_result = self.spell(wanted._replace(sequence=current.sequence, layout=layout))
-        marked = {name for name in differing if same_result.get(name) != after.get(name)}
-        if wanted.layout.recipe.master_weights > kept["master_weights"]:
-            marked.add("fsdp")  # With mixed precision, it brings master weights.
-        marked |= {x for x in required if x not in differing and _RESULT_SETTINGS.search(x)}
-        changes = {x: self._change(x, after.get(x), is_marked=x in marked) for x in names}
-        styled = (self.restyle(name, x, after) for name, x in changes.items() if x.old != x.new)
-        return tuple({str(each): each for each in styled}.values())
+        candidates = dict.fromkeys([*differing, *related, *required, *self.harmful])
 
-    def _change(self, name: str, new: str | None, *, is_marked: bool) -> Change:
-        old, line, file = self.written.get(name, (None, None, self.files.get(name.split(".")[0])))
-        key = name.split(".", 1)[-1] if file else name
-        is_absent = old is None and not self.is_available(name)
+        # An edit changes the trained model if it would be different, had the plan kept the fields
+        # of the job that decide that model.
+        neutral = self.spell(_with_same_training(wanted, current))
+        changing_training = {name for name in differing if neutral.get(name) != after.get(name)}
+        if wanted.layout.recipe.master_weights and not current.layout.recipe.master_weights:
+            changing_training.add("fsdp")  # With mixed precision, FSDP brings master weights.
+
+        # A required setting that both setups share may still differ from the file.
+        for name in required:
+            if name not in differing and _RESULT_SETTINGS.search(name):
+                changing_training.add(name)
+
+        # Several settings may share one argument of a script, so keep one change per text.
+        changes_by_text = {}
+        for name in sorted(candidates, key=_importance):
+            change = self._change(name, after.get(name), changes_training=name in changing_training)
+            if change.old != change.new:
+                restyled = self.restyle(name, change, after)
+                changes_by_text[str(restyled)] = restyled
+        return tuple(changes_by_text.values())
+
+    def _change(self, name: str, new: str | None, *, changes_training: bool) -> Change:
+        """Return the change of a setting to `new`, at the place where it stands or belongs."""
+        prefix = name.split(".")[0]
+        old, line, file = self.written.get(name, (None, None, self.files.get(prefix)))
+        name_without_prefix = name.split(".", 1)[-1]
         return Change(
-            name=key,
+            name=name_without_prefix if file else name,
             old=old,
             new=new,
             file=file,
             line=line,
-            needs_upgrade=is_absent,
-            changes_training=is_marked,
+            needs_upgrade=old is None and not self.is_available(name),
+            changes_training=changes_training,
         )
 
 
+def _with_same_training(wanted: Setup, current: Setup) -> Setup:
+    """Return `wanted` with the sequence length and the `_RESULT_FIELDS` of `current`."""
+    fields = {name: getattr(current.layout.recipe, name) for name in _RESULT_FIELDS}
+    return wanted._replace(sequence=current.sequence, layout=wanted.layout.with_recipe(**fields))
+
+
 def _importance(name: str) -> list[bool]:
+    """Return a sort key: a match with an earlier pattern sorts first, as `False` < `True`."""
     return [not re.search(pattern, name) for pattern in _BY_IMPORTANCE]

@@ -1,6 +1,16 @@
-"""The arguments of Megatron-LM 0.21 for a model's settings: RoPE, norms, biases and router."""
+"""The arguments of Megatron-LM 0.21 for a model's settings: RoPE, norms, biases and router.
 
-from collections.abc import Iterator
+`architecture_settings` translates the settings. For example, {"norm_epsilon": 1e-5, "swiglu": True}
+stands for `--norm-epsilon 1e-05 --swiglu`. The caller leaves out every argument with a false value.
+
+`unbuildable_settings` names the settings that no argument can express. Each of its helpers, called
+`_unbuildable_*`, returns for some settings whether Megatron-LM fails to build their values.
+
+A model has *latent attention* (MLA, as in DeepSeek-V3) if it has a `key_value_rank`, and an
+*indexer* for sparse attention if it has `index_heads`. A hybrid model lists its layers in `blocks`.
+"""
+
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -11,16 +21,16 @@ BALANCING_COEFFICIENT = 0.01
 """Weight of the auxiliary loss if the model has no balancing; Megatron-LM recommends it."""
 
 LATENT_EPSILON = 1e-6
-"""Of the norms of the two latents and of the indexer's keys, as in `transformers`."""
+"""Epsilon of the norms inside latent attention and of the indexer's keys, as in `transformers`."""
 
 _LARGEST_LATENT_EPSILON = 1e-5
 """`--attention-latent-norm-epsilon` does not reach latent attention, which takes `--norm-epsilon`.
 Up to this value, the difference is far below the rounding of bfloat16."""
 
+# Megatron-LM has no arguments for these values, so a model must have exactly these.
 _MAMBA_EPSILON = 1e-5
 _LLAMA3 = {"original_context": 8192, "low_frequency_factor": 1, "high_frequency_factor": 4}
 _LATENT_YARN = {"beta_fast": 32, "beta_slow": 1, "truncate": True}
-"""Megatron-LM has no arguments for these three groups of values."""
 
 _BALANCING = {"batch": "aux_loss", "sequence": "seq_aux_loss", "global_batch": "global_aux_loss"}
 
@@ -39,27 +49,31 @@ _HANDLED = {
 def architecture_settings(model: "Transformer", settings: "ModelSettings") -> dict[str, object]:
     """Return the settings by the names of Megatron's arguments; what is false is to be left out."""
     is_latent = bool(model.key_value_rank)
-    return {
+    has_indexer = bool(model.index_heads)
+    arguments: dict[str, object] = {
         "normalization": "LayerNorm" if settings.norm == "layer" else "RMSNorm",
         "norm_epsilon": settings.norm_epsilon,
         "apply_layernorm_1p": settings.norm_zero_centred,
         "qk_layernorm": is_latent or settings.qk_norm == "head",
-        "dsa_indexer_k_norm_epsilon": model.index_heads and LATENT_EPSILON,
-        "dsa_indexer_rope_interleaved": model.index_heads and settings.index_rope_interleaved,
+        "dsa_indexer_k_norm_epsilon": LATENT_EPSILON if has_indexer else False,
+        "dsa_indexer_rope_interleaved": has_indexer and settings.index_rope_interleaved,
         "disable_bias_linear": not settings.feed_forward_bias,
         "add_qkv_bias": settings.qkv_bias and not settings.feed_forward_bias,
-        "softmax_type": settings.attention_sinks and "learnable",
+        "softmax_type": "learnable" if settings.attention_sinks else False,
         "attn_logit_softcapping": settings.attention_soft_cap,
         # As text, so that a zero is written: Megatron's default is 0.1.
         "attention_dropout": str(float(settings.attention_dropout)),
         "hidden_dropout": str(float(settings.hidden_dropout)),
-        **_activation(model, settings),
-        **_rope(model, settings),
-        **(_router(model, settings.router) if model.moe_layers else {}),
     }
+    arguments |= _activation(model, settings)
+    arguments |= _rope(model, settings)
+    if model.moe_layers:
+        arguments |= _router(model, settings.router)
+    return arguments
 
 
-def _has_groups(model: "Transformer", router: "Router") -> bool:
+def _limits_groups(model: "Transformer", router: "Router") -> bool:
+    """Return whether a token may use only some of the groups of experts."""
     groups = model.expert_groups or 1
     return (router.groups_per_token or groups) < groups
 
@@ -67,8 +81,10 @@ def _has_groups(model: "Transformer", router: "Router") -> bool:
 def _activation(model: "Transformer", settings: "ModelSettings") -> dict[str, object]:
     activation = settings.activation
     has_dense_blocks = model.feed_forward_layers or model.shared_feed_forward
-    # The kernel that adds the bias computes the tanh form of GELU, or quick GEGLU in experts.
-    is_fused = activation in ("silu", "gelu_tanh") or (
+
+    # Megatron fuses the bias with GELU by default. That kernel computes the tanh form of GELU, or
+    # quick GEGLU in experts, so other forms need it switched off. SiLU has its own kernel.
+    may_fuse_bias = activation in ("silu", "gelu_tanh") or (
         activation == "quick_gelu" and not has_dense_blocks
     )
     has_biased_experts = settings.feed_forward_bias and bool(model.moe_layers)
@@ -78,7 +94,7 @@ def _activation(model: "Transformer", settings: "ModelSettings") -> dict[str, ob
         "squared_relu": activation == "squared_relu",
         "activation_func_clamp_value": settings.activation_clamp,
         "glu_linear_offset": settings.activation_offset,
-        "no_bias_gelu_fusion": settings.feed_forward_bias and not is_fused,
+        "no_bias_gelu_fusion": settings.feed_forward_bias and not may_fuse_bias,
         "no_bias_swiglu_fusion": has_biased_experts and activation == "silu",
     }
 
@@ -86,20 +102,26 @@ def _activation(model: "Transformer", settings: "ModelSettings") -> dict[str, ob
 def _rope(model: "Transformer", settings: "ModelSettings") -> dict[str, object]:
     if not settings.rope_share:
         return {"position_embedding_type": "learned_absolute" if model.positions else "none"}
-    found: dict[str, object] = {
+
+    is_latent = bool(model.key_value_rank)
+    arguments: dict[str, object] = {
         "position_embedding_type": "rope",
         "rotary_base": int(settings.rope_base),
     }
+
     # Latent attention has a rotary part of its own, whose weights are always interleaved.
-    if not model.key_value_rank:
-        found["rotary_percent"] = settings.rope_share < 1 and settings.rope_share
-        found["rotary_interleaved"] = settings.rope_interleaved
-    if every := settings.no_rope_every:
-        periods, rest = divmod(model.layers, every)
-        found["no_rope_freq"] = f"([0]*{every - 1}+[1])*{periods}+[0]*{rest}"
+    if not is_latent:
+        arguments["rotary_percent"] = settings.rope_share if settings.rope_share < 1 else False
+        arguments["rotary_interleaved"] = settings.rope_interleaved
+
+    # This argument is a list expression with a 1 for each layer without RoPE.
+    if period := settings.no_rope_every:
+        periods, rest = divmod(model.layers, period)
+        arguments["no_rope_freq"] = f"([0]*{period - 1}+[1])*{periods}+[0]*{rest}"
+
     if settings.rope_scaling:
-        found |= _scaling(settings.rope_scaling, is_latent=bool(model.key_value_rank))
-    return found
+        arguments |= _scaling(settings.rope_scaling, is_latent=is_latent)
+    return arguments
 
 
 def _scaling(scaling: "RopeScaling", *, is_latent: bool) -> dict[str, object]:
@@ -107,6 +129,8 @@ def _scaling(scaling: "RopeScaling", *, is_latent: bool) -> dict[str, object]:
         return {"rotary_seq_len_interpolation_factor": int(scaling.factor)}
     if scaling.kind == "llama3":
         return {"use_rope_scaling": True, "rope_scaling_factor": scaling.factor}
+
+    # What remains is YaRN, which has other arguments for latent attention.
     yarn: dict[str, object] = {"rotary_scaling_factor": scaling.factor}
     if scaling.mscale and scaling.mscale_all_dim:
         yarn |= {"mscale": scaling.mscale, "mscale_all_dim": scaling.mscale_all_dim}
@@ -124,20 +148,25 @@ def _scaling(scaling: "RopeScaling", *, is_latent: bool) -> dict[str, object]:
 
 def _router(model: "Transformer", router: "Router") -> dict[str, object]:
     if router.has_usable_loss:
-        balancing, coefficient = _BALANCING[router.balancing], router.balancing_coefficient
-    elif router.is_balanced:
-        balancing, coefficient = "none", 0.0
-    else:
-        balancing, coefficient = "aux_loss", BALANCING_COEFFICIENT
-    has_groups = _has_groups(model, router)
+        balancing = _BALANCING[router.balancing]
+        coefficient = router.balancing_coefficient
+    elif router.is_balanced:  # A bias per expert balances the loads without a loss.
+        balancing = "none"
+        coefficient = 0.0
+    else:  # The predictions assume even loads, so add a loss.
+        balancing = "aux_loss"
+        coefficient = BALANCING_COEFFICIENT
+
+    limits_groups = _limits_groups(model, router)
+    update_rate = str(router.bias_update_rate)  # As text, so that a zero is written.
     return {
         "moe_router_score_function": router.score,
         "moe_router_pre_softmax": router.score == "softmax" and not router.normalised,
-        "moe_router_num_groups": has_groups and model.expert_groups,
-        "moe_router_group_topk": has_groups and router.groups_per_token,
-        "moe_router_topk_scaling_factor": router.scale != 1 and router.scale,
+        "moe_router_num_groups": model.expert_groups if limits_groups else False,
+        "moe_router_group_topk": router.groups_per_token if limits_groups else False,
+        "moe_router_topk_scaling_factor": router.scale if router.scale != 1 else False,
         "moe_router_enable_expert_bias": router.expert_bias,
-        "moe_router_bias_update_rate": router.expert_bias and str(router.bias_update_rate),
+        "moe_router_bias_update_rate": update_rate if router.expert_bias else False,
         "moe_router_load_balancing_type": balancing,
         "moe_aux_loss_coeff": coefficient,
         "moe_shared_expert_gate": router.shared_gate and bool(model.shared_feed_forward),
@@ -150,92 +179,157 @@ def unbuildable_settings(
 ) -> Iterator[str]:
     """Yield each setting that no argument builds, with its value."""
     yield from (f"`{name}`" for name in settings.unsupported)
-    fields = type(settings).model_fields
-    lacking: dict[str, object] = {
+
+    unbuildable = {
         name: getattr(settings, name) != field.default
-        for name, field in fields.items()
+        for name, field in type(settings).model_fields.items()
         if name not in _HANDLED
     }
-    lacking |= _lacking_in_layers(model, settings) | _lacking_in_rope(model, settings)
-    lacking["query_scaling_after"] = (settings.query_scaling_after or sequence) < sequence
-    yield from _named(settings, lacking)
+    unbuildable |= _unbuildable_norms(model, settings)
+    unbuildable |= _unbuildable_biases(model, settings)
+    unbuildable |= _unbuildable_activation(model, settings)
+    unbuildable |= _unbuildable_rope(model, settings)
+
+    # No argument scales queries by their position, which matters only beyond this many tokens.
+    scaling_start = settings.query_scaling_after
+    unbuildable["query_scaling_after"] = scaling_start is not None and scaling_start < sequence
+    yield from _with_values(settings, unbuildable)
+
     if scaling := settings.rope_scaling:
-        yield from _named(scaling, _lacking_in_scaling(model, scaling), "rope_scaling.")
+        yield from _with_values(scaling, _unbuildable_scaling(model, scaling), "rope_scaling.")
     if model.moe_layers:
-        yield from _named(settings.router, _lacking_in_router(model, settings), "router.")
+        yield from _with_values(settings.router, _unbuildable_router(model, settings), "router.")
 
 
-def _named(record: object, lacking: dict[str, object], path: str = "") -> Iterator[str]:
-    for name, is_lacking in lacking.items():
-        if is_lacking:
-            yield f"`{path}{name}: {str(getattr(record, name)).lower()}`"
+def _with_values(record: object, unbuildable: dict[str, bool], prefix: str = "") -> Iterator[str]:
+    """Yield `name: value` for each field of the record that is marked as unbuildable."""
+    for name, is_unbuildable in unbuildable.items():
+        if is_unbuildable:
+            yield f"`{prefix}{name}: {str(getattr(record, name)).lower()}`"
 
 
-def _lacking_in_layers(model: "Transformer", settings: "ModelSettings") -> dict[str, object]:
-    is_latent, has_biases = bool(model.key_value_rank), settings.feed_forward_bias
-    activations = ["silu", "quick_gelu"] if model.gated else ["gelu", "squared_relu"]
-    if has_biases and not model.gated and not model.moe_layers:
-        activations.append("gelu_tanh")
-    is_quick = settings.activation == "quick_gelu"
-    can_clamp = is_quick or (settings.activation == "silu" and model.moe_layers)
+def _unbuildable_norms(model: "Transformer", settings: "ModelSettings") -> dict[str, bool]:
+    """Check the norms and the residual connections."""
+    is_latent = bool(model.key_value_rank)
+    differs_in_mamba = bool(model.mamba_layers) and settings.norm_epsilon != _MAMBA_EPSILON
+    differs_in_latents = is_latent and settings.norm_epsilon > _LARGEST_LATENT_EPSILON
+
+    # Our launch script patches a parallel residual in, but only into dense transformer layers.
+    is_dense = not (model.moe_layers or model.blocks)
+
+    # Under latent attention, `--qk-layernorm` is taken by the norms of the latents.
+    buildable_qk_norms = ("none",) if is_latent else ("none", "head")
     return {
-        "norm_epsilon": (model.mamba_layers and settings.norm_epsilon != _MAMBA_EPSILON)
-        or (is_latent and settings.norm_epsilon > _LARGEST_LATENT_EPSILON),
-        # The entry point adds it to dense layers, whose two blocks Megatron calls in one pass.
-        "parallel_residual": settings.parallel_residual and (model.moe_layers or model.blocks),
-        "qk_norm": settings.qk_norm not in (("none",) if is_latent else ("none", "head")),
-        # One argument gives all matrices biases, and another only queries, keys and values.
-        "qkv_bias": settings.qkv_bias if is_latent else has_biases and not settings.qkv_bias,
-        "attention_output_bias": settings.attention_output_bias != has_biases,
-        "activation": settings.activation not in activations,
-        "activation_clamp": settings.activation_clamp and not can_clamp,
-        "activation_offset": settings.activation_offset and not is_quick,
+        "norm_epsilon": differs_in_mamba or differs_in_latents,
+        "parallel_residual": settings.parallel_residual and not is_dense,
+        "qk_norm": settings.qk_norm not in buildable_qk_norms,
     }
 
 
-def _lacking_in_rope(model: "Transformer", settings: "ModelSettings") -> dict[str, object]:
-    is_latent = bool(model.key_value_rank)
-    scaling, share = settings.rope_scaling, settings.rope_share
-    has_plain_yarn = scaling and scaling.kind == "yarn" and not is_latent
-    window_base = model.window_layers and settings.window_rope_base
+def _unbuildable_biases(model: "Transformer", settings: "ModelSettings") -> dict[str, bool]:
+    """Check the biases: one argument gives them to all matrices, and another only to Q, K and V."""
+    biases_all_matrices = settings.feed_forward_bias
+    if model.key_value_rank:
+        is_qkv_wrong = settings.qkv_bias  # Neither argument reaches latent attention's Q, K and V.
+    else:
+        is_qkv_wrong = biases_all_matrices and not settings.qkv_bias
     return {
-        "rope_base": settings.rope_base % 1,
-        "rope_share": (share and model.positions)
-        or (has_plain_yarn and share < 1)
-        or (is_latent and not share),
-        "rope_interleaved": has_plain_yarn and settings.rope_interleaved,
-        "window_rope_base": window_base and (scaling or window_base != settings.rope_base),
-        "no_rope_every": is_latent and settings.no_rope_every,
+        "qkv_bias": is_qkv_wrong,
+        "attention_output_bias": settings.attention_output_bias != biases_all_matrices,
     }
 
 
-def _lacking_in_scaling(model: "Transformer", scaling: "RopeScaling") -> dict[str, object]:
+def _unbuildable_activation(model: "Transformer", settings: "ModelSettings") -> dict[str, bool]:
+    buildable = ["silu", "quick_gelu"] if model.gated else ["gelu", "squared_relu"]
+
+    # The tanh form of GELU comes only from the kernel that also adds a dense block's bias.
+    if settings.feed_forward_bias and not model.gated and not model.moe_layers:
+        buildable.append("gelu_tanh")
+
+    is_quick_gelu = settings.activation == "quick_gelu"
+    can_clamp = is_quick_gelu or (settings.activation == "silu" and bool(model.moe_layers))
+    return {
+        "activation": settings.activation not in buildable,
+        "activation_clamp": bool(settings.activation_clamp) and not can_clamp,
+        "activation_offset": bool(settings.activation_offset) and not is_quick_gelu,
+    }
+
+
+def _unbuildable_rope(model: "Transformer", settings: "ModelSettings") -> dict[str, bool]:
     is_latent = bool(model.key_value_rank)
-    # Only `pretrain_gpt.py` passes the scaling of Llama 3 on, and only to common attention.
-    kinds = {"yarn": True, "linear": not is_latent, "llama3": not (is_latent or model.blocks)}
-    if not kinds.get(scaling.kind):
+    has_rope = bool(settings.rope_share)
+    scaling = settings.rope_scaling
+
+    # A model has one type of position embedding, and for latent attention that must be RoPE.
+    has_two_embeddings = has_rope and bool(model.positions)
+    is_latent_without_rope = is_latent and not has_rope
+
+    # Without latent attention, YaRN is a type of its own: not partial, and not interleaved.
+    has_yarn_type = scaling is not None and scaling.kind == "yarn" and not is_latent
+    has_partial_yarn = has_yarn_type and settings.rope_share < 1
+
+    # All layers share one base and one scaling. A `window_rope_base` gives the layers with a
+    # sliding window their own base, and no scaling.
+    window_layers_differ = False
+    if model.window_layers and settings.window_rope_base:
+        has_other_base = settings.window_rope_base != settings.rope_base
+        window_layers_differ = has_other_base or scaling is not None
+
+    return {
+        "rope_base": settings.rope_base % 1 != 0,  # The argument is an integer.
+        "rope_share": has_two_embeddings or has_partial_yarn or is_latent_without_rope,
+        "rope_interleaved": has_yarn_type and settings.rope_interleaved,
+        "window_rope_base": window_layers_differ,
+        "no_rope_every": is_latent and bool(settings.no_rope_every),
+    }
+
+
+def _unbuildable_scaling(model: "Transformer", scaling: "RopeScaling") -> dict[str, bool]:
+    is_latent = bool(model.key_value_rank)
+
+    # Latent attention takes only YaRN. The script for hybrid models ignores Llama 3's scaling.
+    is_buildable = {
+        "yarn": True,
+        "linear": not is_latent,
+        "llama3": not (is_latent or model.blocks),
+    }
+    if not is_buildable.get(scaling.kind):
         return {"kind": True}
     if scaling.kind == "linear":
-        return {"factor": scaling.factor % 1}
-    fixed = _LLAMA3 if scaling.kind == "llama3" else _LATENT_YARN if is_latent else {}
-    return {name: getattr(scaling, name) != value for name, value in fixed.items()} | {
-        "attention_factor": scaling.attention_factor,
-        "mscale_all_dim": is_latent and scaling.mscale_all_dim and not scaling.mscale,
-    }
+        return {"factor": scaling.factor % 1 != 0}  # The argument is an integer.
+
+    fixed_values: Mapping[str, object] = {}
+    if scaling.kind == "llama3":
+        fixed_values = _LLAMA3
+    elif is_latent:
+        fixed_values = _LATENT_YARN
+    unbuildable = {name: getattr(scaling, name) != value for name, value in fixed_values.items()}
+    unbuildable["attention_factor"] = bool(scaling.attention_factor)
+
+    # `_scaling` writes the two `mscale` values only as a pair, but latent attention also uses
+    # `mscale_all_dim` alone.
+    unbuildable["mscale_all_dim"] = (
+        is_latent and bool(scaling.mscale_all_dim) and not scaling.mscale
+    )
+    return unbuildable
 
 
-def _lacking_in_router(model: "Transformer", settings: "ModelSettings") -> dict[str, object]:
-    router, chosen = settings.router, model.experts_per_token or 1
+def _unbuildable_router(model: "Transformer", settings: "ModelSettings") -> dict[str, bool]:
+    router = settings.router
+    top_k = model.experts_per_token or 1
     is_sigmoid = router.score == "sigmoid"
-    # Megatron ranks a group by as many scores as it has chosen experts on average. DeepSeek-V3
-    # ranks it by its two best, and DeepSeek-V2 by its best.
-    ranks_alike = chosen // (router.groups_per_token or 1) == (2 if router.expert_bias else 1)
-    # It always normalises several sigmoid scores, and never a single score.
-    is_normalised = chosen > 1 and (is_sigmoid or router.normalised)
+
+    # A group of experts is ranked by the sum of its best scores. DeepSeek-V3, which has a bias per
+    # expert, adds up two scores, and DeepSeek-V2 takes one. Megatron derives the number instead.
+    scores_in_model = 2 if router.expert_bias else 1
+    scores_in_megatron = top_k // (router.groups_per_token or 1)
+
+    # Megatron always normalises several sigmoid scores, and never a single score.
+    megatron_normalises = top_k > 1 and (is_sigmoid or router.normalised)
     return {
-        "normalised": router.normalised != is_normalised,
-        "groups_per_token": _has_groups(model, router) and not ranks_alike,
-        "bias": router.bias != settings.feed_forward_bias,
+        "normalised": router.normalised != megatron_normalises,
+        "groups_per_token": _limits_groups(model, router) and scores_in_megatron != scores_in_model,
+        "bias": router.bias != settings.feed_forward_bias,  # One argument sets both.
         "expert_bias": router.expert_bias and not is_sigmoid,
-        "weights_input": router.weights_input and chosen > 1,
+        "weights_input": router.weights_input and top_k > 1,
     }
