@@ -1,4 +1,14 @@
-"""Reads the LoRA adapter and the format of the frozen weights from a Trainer configuration."""
+"""Reads the LoRA adapter and the format of the frozen weights from a Trainer configuration.
+
+In the YAML file of TRL, QLoRA is written as:
+
+    use_peft: true
+    load_in_4bit: true
+    lora_r: 16
+    lora_target_modules: [q_proj, v_proj]
+
+Other programs have other names, so settings are looked up by their role, such as `rank`.
+"""
 
 import re
 from typing import Any
@@ -14,69 +24,118 @@ from planner.models.costs.widths import widths_of
 from planner.models.descriptions.job import Adapter, Recipe, checked_pattern
 from planner.models.descriptions.transformer import Transformer
 
-_TABLES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
-_SWIFT = {"all-linear": "all", "ALL": "all", "DEFAULT": "default", "all-embedding": "embed_tokens"}
+_VOCABULARY_MODULES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
+"""Patterns of the module names for each value of `Adapter.also_trained`."""
+_SWIFT_SHORTHANDS = {
+    "all-linear": "all",
+    "ALL": "all",
+    "DEFAULT": "default",
+    "all-embedding": "embed_tokens",
+}
+"""The shorthands of ms-swift for targets, and what `Adapter.target_modules` calls them."""
+_PROBABILITY = re.compile(r"0|0?\.\d{1,15}|\de-0?[1-9]")
 _MOST_CHARACTERS = 10_000
 
 
 def read_adapter(
     settings: Settings, model: Transformer | None, *, is_quantised: bool
 ) -> dict[str, Any]:
-    """Return the fields of `job`; `is_quantised` says that the checkpoint has 4 bits."""
-    is_nf4 = is_quantised or settings.is_on("nf4")
-    precision = "nf4" if is_nf4 else "int8" if settings.is_on("int8") else "bf16"
+    """Return the fields of `Job` for LoRA, or none if all weights are trained.
+
+    `is_quantised` says that the checkpoint already has 4 bits. Without a `model`, the names of the
+    target modules are not checked.
+    """
+    precision = _frozen_precision(settings, is_quantised=is_quantised)
     if not settings.is_on("lora"):
         if precision != "bf16":
             settings.remark("unsupported", "quantised weights cannot be trained without LoRA")
-        if (name := settings.name("rank")) not in settings.defaults and settings.text("rank"):
-            settings.remark("assumed", "no effect, since LoRA is not switched on", name)
+        rank_name = settings.name("rank")
+        if rank_name not in settings.defaults and settings.text("rank"):
+            settings.remark("assumed", "no effect, since LoRA is not switched on", rank_name)
         return {}
-    if is_nf4 and not (is_quantised or settings.is_on("nested_quantisation")):
+
+    if precision == "nf4" and not is_quantised and not settings.is_on("nested_quantisation"):
         settings.remark("unpriced", "without nested quantisation, 4-bit weights are 9 % larger")
+
+    adapter = _adapter_fields(settings)
+    _remark_on_vision_encoder(settings)
+    if model:
+        _check_targets(settings, model, adapter)
+        adapter = _with_short_targets(model, adapter)
+
+    job: dict[str, Any] = {"adapter": adapter, "frozen_precision": precision}
+    if precision != "bf16":
+        for switch in ("quantised_experts", "sharded_loading"):
+            if settings.is_on(switch):
+                job[switch] = True
+    return job
+
+
+def _frozen_precision(settings: Settings, *, is_quantised: bool) -> str:
+    if is_quantised or settings.is_on("nf4"):
+        return "nf4"
+    return "int8" if settings.is_on("int8") else "bf16"
+
+
+def _adapter_fields(settings: Settings) -> dict[str, Any]:
+    """Return the fields of `Adapter`; raises `InputError`."""
     rank = settings.count("rank", most=4096)
     if rank is None:
         settings.stop(settings.name("rank"), "leaves the adapter without a rank")
-    dropout, trained = settings.text("dropout") or "0", _names(settings, "trained_modules")
-    if not re.fullmatch(r"0|0?\.\d{1,15}|\de-0?[1-9]", dropout):
+
+    trained_modules = _module_names(settings, "trained_modules")
+    dropout = settings.text("dropout") or "0"
+    if not _PROBABILITY.fullmatch(dropout):
         settings.stop(settings.name("dropout"), "is no probability below 1", code="import-syntax")
-    lists = {
-        "target_parameters": _names(settings, "target_parameters"),
-        "modules_to_save": [x for x in trained if not re.search("|".join(_TABLES.values()), x)],
-    }
-    adapter = {
+
+    # Of the modules that are trained in full, the embedding and output layer have their own field.
+    also_trained = [
+        layer
+        for layer, pattern in _VOCABULARY_MODULES.items()
+        if re.search(pattern, " ".join(trained_modules))
+    ]
+    vocabulary_pattern = "|".join(_VOCABULARY_MODULES.values())
+    other_trained = [name for name in trained_modules if not re.search(vocabulary_pattern, name)]
+
+    target_parameters = _module_names(settings, "target_parameters")
+    fields: dict[str, Any] = {
         "rank": rank,
         "target_modules": _target_modules(settings),
-        "also_trained": [x for x, name in _TABLES.items() if re.search(name, " ".join(trained))],
+        "also_trained": also_trained,
         "dropout": float(dropout),
-        **{field: names for field, names in lists.items() if names},
     }
-    has_encoder = re.search("|".join(KEYS["encoders"]), (settings.text("model") or "").lower())
-    if (has_encoder or settings.names("images")) and settings.program != "LLaMA-Factory":
-        settings.remark("unpriced", "adapters on modules of a vision encoder, if the targets match")
-    switches = ("quantised_experts", "sharded_loading") if precision != "bf16" else ()
-    return {
-        "adapter": _checked(settings, model, adapter) if model else adapter,
-        "frozen_precision": precision,
-        **dict.fromkeys(filter(settings.is_on, switches), True),
-    }
+    if target_parameters:
+        fields["target_parameters"] = target_parameters
+    if other_trained:
+        fields["modules_to_save"] = other_trained
+    return fields
 
 
-def _names(settings: Settings, role: str) -> list[str]:
-    if len(text := settings.text(role) or "") > _MOST_CHARACTERS:
+def _module_names(settings: Settings, role: str) -> list[str]:
+    """Return the names in a setting, which may be written as `[a, b]`, `a,b` or `a b`."""
+    text = settings.text(role) or ""
+    if len(text) > _MOST_CHARACTERS:
         settings.stop(settings.name(role), "is too long", "Use the ends of names.", "import-syntax")
     return re.findall(r"[^][\s,'\"]+", text)
 
 
 def _target_modules(settings: Settings) -> list[str] | str:
-    names, text = _names(settings, "targets"), settings.text("targets") or ""
-    if settings.program == "ms-swift":  # It expands its shorthands itself.
-        names = [_SWIFT.get(name, name) for name in names]
+    """Return `Adapter.target_modules`: a list of names and shorthands, or a regular expression."""
+    names = _module_names(settings, "targets")
+    if settings.program == "ms-swift":
+        names = [_SWIFT_SHORTHANDS.get(name, name) for name in names]
     if settings.is_on("all_targets"):
-        return ["linear-names", *names]
-    if not names and not (settings.program == "Axolotl" and settings.text("target_parameters")):
+        return ["linear-names", *names]  # The shorthand for Axolotl's `lora_target_linear`.
+
+    # Without names, PEFT's defaults apply, unless Axolotl is given parameters to adapt instead.
+    has_parameters_instead = settings.program == "Axolotl" and settings.text("target_parameters")
+    if not names and not has_parameters_instead:
         settings.remark("assumed", "adapters on PEFT's default modules for the model")
         return ["default"]
-    if ", " in text or all(re.fullmatch(r"[\w.-]+", name) for name in names):
+
+    text = settings.text("targets") or ""
+    is_list = ", " in text or all(re.fullmatch(r"[\w.-]+", name) for name in names)
+    if is_list:
         return names
     try:  # TRL also takes a list of one regular expression.
         return checked_pattern(re.sub(r"^\[(.*)\]$", r"\1", text))
@@ -84,20 +143,45 @@ def _target_modules(settings: Settings) -> list[str] | str:
         settings.stop(settings.name("targets"), f"is not read: {error}", code="import-syntax")
 
 
-def _checked(settings: Settings, model: Transformer, fields: dict[str, Any]) -> dict[str, Any]:
-    """Remark on what the names reach; return the adapter, with `targets` if those say the same."""
-    recipe, name = Recipe(adapter=Adapter(**fields)), settings.name("targets")
-    kinds = widths_of(model).kinds
-    if not (count := trainable_parameters(model, recipe)):
-        paths = dict.fromkeys(x.path for kind in kinds for x in kind.projections if x.targets)
+def _remark_on_vision_encoder(settings: Settings) -> None:
+    model_name = (settings.text("model") or "").lower()
+    has_encoder = re.search("|".join(KEYS["encoders"]), model_name) or settings.names("images")
+
+    # LLaMA-Factory keeps adapters off a frozen encoder.
+    if has_encoder and settings.program != "LLaMA-Factory":
+        settings.remark("unpriced", "adapters on modules of a vision encoder, if the targets match")
+
+
+def _check_targets(settings: Settings, model: Transformer, fields: dict[str, Any]) -> None:
+    """Refuse an adapter that selects no module, and remark on dropout in those of experts."""
+    recipe = Recipe(adapter=Adapter(**fields))
+    if not trainable_parameters(model, recipe):
+        matrices = (matrix for kind in widths_of(model).kinds for matrix in kind.projections)
+        paths = dict.fromkeys(matrix.path for matrix in matrices if matrix.targets)
         fix = f"Name some of {', '.join(paths)}."
+        name = settings.name("targets")
         settings.stop(name, "selects no module of this model", fix, "import-syntax")
+
     if fields["dropout"] and adapts_experts(model, recipe) and settings.program != "Axolotl":
         text = "0 for the routed experts, on which PEFT 0.22 refuses any other value"
         settings.remark("assumed", text, settings.name("dropout"))
-    has_others = any(not each.targets for kind in kinds for each in adapted(kind, recipe))
-    if has_others or not (targets := reached_targets(model, recipe)):
+
+
+def _with_short_targets(model: Transformer, fields: dict[str, Any]) -> dict[str, Any]:
+    """Replace `target_modules` by our short `targets`, such as `q` and `v`, if both are equal."""
+    recipe = Recipe(adapter=Adapter(**fields))
+
+    # Some matrices, such as those of routed experts, have no short name.
+    matrices = (matrix for kind in widths_of(model).kinds for matrix in adapted(kind, recipe))
+    if any(not matrix.targets for matrix in matrices):
         return fields
-    short = {key: fields[key] for key in fields if key != "target_modules"} | {"targets": targets}
-    is_same = trainable_parameters(model, Recipe(adapter=Adapter(**short))) == count
-    return short if is_same else fields
+    targets = reached_targets(model, recipe)
+    if not targets:
+        return fields
+
+    # A short name may select more matrices than the module names did.
+    short_fields = {key: value for key, value in fields.items() if key != "target_modules"}
+    short_fields["targets"] = targets
+    short_recipe = Recipe(adapter=Adapter(**short_fields))
+    is_same = trainable_parameters(model, short_recipe) == trainable_parameters(model, recipe)
+    return short_fields if is_same else fields

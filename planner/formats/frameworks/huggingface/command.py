@@ -1,10 +1,20 @@
-"""The Trainer command of a shell script, as settings with the names that a YAML file would have."""
+"""The Trainer command of a shell script, as settings with the names that a YAML file would have.
+
+    CUDA_VISIBLE_DEVICES=0,1 torchrun --nnodes 1 sft.py --per_device_train_batch_size 4 --bf16
+
+Here the *launcher* is all before `sft.py`, the *entry* is `sft.py`, and the *arguments* follow it.
+They give `nproc_per_node: 2`, `nnodes: 1`, `per_device_train_batch_size: 4` and `bf16: true`.
+`commands.toml` lists the variables and the arguments of launchers that stand for a setting.
+
+The script is interpreted, but never run. Where a value cannot be known, the interpreter leaves a
+*mark* in the text. `MARK` matches it, and its one group names the variable that would settle it.
+"""
 
 import re
 import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.huggingface.signature import COMMAND
@@ -15,50 +25,54 @@ from planner.formats.frameworks.shell.values import EXPORTED, FOLDER, MARK, merg
 from planner.formats.source import Source, whole
 
 COMMANDS = tomllib.loads(Path(__file__).with_name("commands.toml").read_text(encoding="utf-8"))
-_BOTH: Final = ("memory", "time")
+_MEMORY_AND_TIME: Final = ("memory", "time")
 CONFIG = "config"
 """The setting that names the command's YAML or JSON file."""
+_CONFIG_FLAG = re.compile(r"|--(\w+_)?(config|cfg|yaml)(.file|.path)?")
+"""Matches the flags of that setting, including the empty flag of a positional argument."""
+_PLAIN_PYTHON = re.compile(r"(\w+=\S* |nohup )*\S*python\S* (-\w )*")
+"""Matches a launcher that is only the interpreter, such as `A=1 nohup python3 -u `."""
+_NOT_RUN = re.compile(r"\s*(--|\++ (echo|eval|\w+='))")
+"""Matches a stray continuation line, and a line of `set -x` that only quotes a command."""
 
 
 class Command(NamedValues):
-    """One training command; unknown values keep the marks of the shell."""
+    """One training command, whose settings are in `written`; unknown values keep their marks.
+
+    Attributes
+    ----------
+    place
+        The text and the line of the command.
+    entry, name
+        The file or subcommand that trains, such as `src/sft.py`, and its last part.
+    spelled
+        How the script writes each setting: `--name`, `name=` or `VARIABLE`.
+    folder
+        The known end of the path to which the script has changed with `cd`.
+    has_launcher
+        Whether a launcher such as torchrun starts it, which reads no default file of Accelerate.
+    is_one_process
+        Whether nothing starts a process for each GPU.
+    """
 
     def __init__(self, shell: Shell, command: Written) -> None:
         super().__init__(shell.path)
-        self.shell, self.place = shell, command
+        self.shell = shell
+        self.place = command
         self.spelled: dict[str, str] = {}
-        """How the script writes each setting: `--name`, `name=` or `VARIABLE`."""
-        launcher, self.entry, arguments = _parts(command.value)
+
+        launcher, self.entry, arguments = _split_command(command.value)
         self.name = Path(MARK.sub("", self.entry)).name
-        own = shell.environments[command]
-        self.folder = Path(re.sub(rf".*{MARK.pattern}/?", "", own.get(FOLDER, "")))
-        """The known end of the path to which the script has changed."""
-        variables = {name: value for name, value in own.items() if own.get(EXPORTED + name)}
-        variables |= dict(re.findall(r"(\w+)=(\S+)", launcher))
-        for name, value in variables.items():
-            if value and (setting := _translated(name, "variables")):
-                shell.variables.used.add(name)
-                self._put(setting, name, value)
-        for flag, value in self._options(launcher, is_launcher=True):
-            setting, _, fixed = _translated(_name(flag), "launcher_arguments").partition("=")
-            if setting:
-                self._put(setting, flag, fixed or value.partition(" ")[0])
-        for flag, value in self._options(arguments):
-            is_file = re.fullmatch(r"|--(\w+_)?(config|cfg|yaml)(.file|.path)?", flag)
-            if not flag and "--per" in arguments and not re.search(r"\.(ya?ml|json)", value):
-                self.remark("unresolved", "the first argument is not read", command, affects=_BOTH)
-            elif is_file and not re.search(COMMANDS["other_config"], flag):
-                self._put(CONFIG, flag, value)
-            elif _name(flag).startswith("no_") and value == "true":
-                self._put(_name(flag).removeprefix("no_"), flag, "false")
-            else:
-                self._put(_name(flag), flag, value)
+        working_folder = shell.environments[command].get(FOLDER, "")
+        self.folder = Path(re.sub(rf".*{MARK.pattern}/?", "", working_folder))
+
+        # A later source replaces the settings of an earlier one.
+        self._read_variables(launcher)
+        self._read_launcher_options(launcher)
+        self._read_arguments(arguments)
+
         self.has_launcher = bool(re.search(COMMANDS["launcher"], launcher + self.entry))
-        self.is_one_process = not self.has_launcher and (
-            not self.written.keys() & {"nproc_per_node", "nnodes"}
-            if "swift " in self.entry
-            else bool(re.fullmatch(r"(\w+=\S* |nohup )*\S*python\S* (-\w )*", launcher))
-        )
+        self.is_one_process = self._starts_one_process(launcher)
         if self.is_one_process and "swift " in self.entry and "NPROC_PER_NODE" in shell.places:
             self.premise("`NPROC_PER_NODE` has no effect without `export`")
         self._count_gpus()
@@ -68,112 +82,214 @@ class Command(NamedValues):
         return f"`{self.spelled.get(name, name)}`"
 
     def stage(self) -> str | None:
-        """Return the stage of training that the name of the program shows."""
+        """Return the stage of training, such as `sft` or `dpo`, if the entry's name shows it."""
         for pattern, stage in COMMANDS["stages"].items():
             if word := re.search(rf"(?<![a-z])({pattern})(?![a-z])", self.name.lower()):
                 return word.expand(stage)
         return None
 
+    def _read_variables(self, launcher: str) -> None:
+        """Add the settings in exported variables, and in assignments in front of the command."""
+        state = self.shell.environments[self.place]
+        variables = {name: value for name, value in state.items() if state.get(EXPORTED + name)}
+        variables |= dict(re.findall(r"(\w+)=(\S+)", launcher))
+        for name, value in variables.items():
+            setting = _setting_for(name, "variables")
+            if value and setting:
+                self.shell.variables.used.add(name)
+                self._put(setting, name, value)
+
+    def _read_launcher_options(self, launcher: str) -> None:
+        for flag, value in self._options(launcher, is_launcher=True):
+            # A switch such as `--use_fsdp` stands for a setting with a value, as `name=value`.
+            translation = _setting_for(_name_of(flag), "launcher_arguments")
+            setting, _, implied_value = translation.partition("=")
+            if setting:
+                first_word = value.partition(" ")[0]
+                self._put(setting, flag, implied_value or first_word)
+
+    def _read_arguments(self, arguments: str) -> None:
+        has_batch_flag = "--per" in arguments  # As in `--per_device_train_batch_size`.
+        for flag, value in self._options(arguments):
+            name = _name_of(flag)
+            is_positional = not flag
+
+            # If flags give the settings, a positional argument need not be a file of settings.
+            if is_positional and has_batch_flag and not re.search(r"\.(ya?ml|json)", value):
+                text = "the first argument is not read"
+                self.remark("unresolved", text, self.place, affects=_MEMORY_AND_TIME)
+            elif _CONFIG_FLAG.fullmatch(flag) and not re.search(COMMANDS["other_config"], flag):
+                self._put(CONFIG, flag, value)
+            elif name.startswith("no_") and value == "true":
+                self._put(name.removeprefix("no_"), flag, "false")
+            else:
+                self._put(name, flag, value)
+
+    def _starts_one_process(self, launcher: str) -> bool:
+        if self.has_launcher:
+            return False
+        if "swift " in self.entry:  # ms-swift starts torchrun itself, if it is given a count.
+            return "nproc_per_node" not in self.written and "nnodes" not in self.written
+        return bool(_PLAIN_PYTHON.fullmatch(launcher))
+
     def _count_gpus(self) -> None:
         """Keep the launcher's counts if all are known; without any, count the visible devices."""
+        # `include` holds CUDA_VISIBLE_DEVICES (`0,1`) or DeepSpeed's option (`a:0,1@b:0,1`).
         hosts, _, devices = self.written.pop("include", Written("")).value.rpartition(":")
-        is_counted = self.written.keys() & {"nproc_per_node", "num_processes", "config_file"}
-        if re.fullmatch(r"\d+(,\d+)*", devices) and "@" not in hosts and not is_counted:
+        lists_one_node = re.fullmatch(r"\d+(,\d+)*", devices) and "@" not in hosts
+        has_count = self.written.keys() & {"nproc_per_node", "num_processes", "config_file"}
+        if lists_one_node and not has_count:
             self.written["nproc_per_node"] = Written(str(devices.count(",") + 1))
+
         counts = self.written.keys() & {"nproc_per_node", "nnodes"}
         if not all(self.written[name].value.isdecimal() for name in counts):
-            self.written = {name: x for name, x in self.written.items() if name not in counts}
+            for name in counts:
+                del self.written[name]
 
     def _put(self, name: str, flag: str, value: str) -> None:
-        places = self.shell.command_places[self.place]
-        self.written[name] = places.get(flag.replace("-", "_"), self.place)._replace(value=value)
+        """Record a setting at the line that last wrote its flag, or else at the command."""
+        flag_places = self.shell.command_places[self.place]
+        place = flag_places.get(flag.replace("-", "_"), self.place)
+        self.written[name] = place._replace(value=value)
         self.spelled[name] = flag
 
     def _options(self, text: str, *, is_launcher: bool = False) -> Iterator[tuple[str, str]]:
-        """Yield each flag with its value; a file before the first one has an empty flag."""
+        """Yield each flag with its value, which is `true` for a flag without one.
+
+        `a.yaml --lr=2 --bf16` gives ("", "a.yaml"), ("--lr", "2") and ("--bf16", "true").
+        """
         # After a file, LLaMA-Factory takes `name=value`.
-        start = r" (?=--\w)" if "--" in text else r" (?=[\w.]+=)"
-        first, *options = re.split(start, " " + text)
-        if first.strip():
-            options.insert(0, first)
+        option_start = r" (?=--\w)" if "--" in text else r" (?=[\w.]+=)"
+        positional, *options = re.split(option_start, " " + text)
+        if positional.strip():
+            options.insert(0, positional)  # It starts with a space, so its flag will be empty.
+
         for option in options:
-            flag, *words = re.sub(r"^(?:(--[\w-]+)=|([\w.]+=))", r"\1\2 ", option).split(" ")
-            words = list(filter(None, words))
+            # Turn `--name=value` into `--name value`, and `name=value` into `name= value`.
+            spaced = re.sub(r"^(?:(--[\w-]+)=|([\w.]+=))", r"\1\2 ", option)
+            flag, *words = spaced.split(" ")
+            words = [word for word in words if word]
+
+            # An unknown word after the first is taken for further arguments, not for the value.
             for word in words[1:]:
                 if mark := MARK.fullmatch(word):
                     words.remove(word)
                     if not is_launcher:
                         message = f"${mark[1] or '(...)'} may hold further arguments"
-                        self.remark("unresolved", message, self.place, affects=_BOTH)
+                        self.remark("unresolved", message, self.place, affects=_MEMORY_AND_TIME)
+
             value = " ".join(words) or "true"
             value = value.strip("'\"") or "null"  # A command in a string still has its quotes.
-            yield MARK.sub("", flag), value + "".join(each[0] for each in MARK.finditer(flag))
+
+            # If the flag itself is uncertain, then so is its value.
+            flag_marks = "".join(match[0] for match in MARK.finditer(flag))
+            yield MARK.sub("", flag), value + flag_marks
+
+
+class _Candidate(NamedTuple):
+    """A training command that the script may run."""
+
+    command: Command
+    conditions: str
+    """The marks of the unknown conditions under which it runs; empty if it always runs."""
 
 
 def training_command(source: Source, supplied: Supplied, reader: NamedValues) -> Command:
-    """Return the first training command, or the one that `command` numbers; raises `InputError`."""
+    """Return the first training command, or the one that `--define command=N` selects.
+
+    All remarks are added to `reader`. Raises `InputError`.
+    """
     shell = follow_script(source, supplied, reader)
-    found = [
-        (Command(shell, each), conditions)
-        for each, conditions in dict.fromkeys(shell.commands)
-        if COMMAND.search(each.value) and not re.match(r"\s*(--|\++ (echo|eval|\w+='))", each.value)
-    ]
-    found = [each for each in found if not re.match(COMMANDS["no_training"], each[0].name)]
-    for rest, _ in shell.commands:
-        if rest.value.lstrip().startswith("--"):
-            message = f"the command ends before {MARK.sub('', rest.value).split()[0]}"
-            reader.remark("unresolved", f"{message}: a \\ is missing", rest, affects=_BOTH)
-    if not found:
+    candidates = _training_commands(shell)
+    _remark_on_missing_backslashes(shell, reader)
+    if not candidates:
         message = reader.explained(NO_COMMAND)
         source.stop("import-syntax", message, f"Give the script that starts the training, {TRACE}.")
+
+    count = len(candidates)
     number = whole(supplied.values.get("command", "1")) or 0
-    if not 1 <= number <= len(found):
-        fix = f"Give `--define command=N`, from 1 to {len(found)}."
+    if not 1 <= number <= count:
+        fix = f"Give `--define command=N`, from 1 to {count}."
         source.stop("import-unresolved", "the script has no such training command", fix)
-    command, conditions = found[number - 1]
-    if len(found) > 1 and "command" not in supplied.values:
-        text = f"this is the first of {len(found)} training commands; `--define command=2` is next"
+    command, conditions = candidates[number - 1]
+
+    if count > 1 and "command" not in supplied.values:
+        text = f"this is the first of {count} training commands; `--define command=2` is next"
         reader.premise(text)
-        # Any other may be the first to run, except a later round of the same loop.
-        for rival, _ in found[1:] if conditions else ():
-            if (rival.place.line, rival.spelled) != (command.place.line, command.spelled):
-                command.written = _either(command.written, rival.written, conditions)
+
+        # If the first command may be skipped, another may run in its place. The exception is a
+        # later round of the same loop, which has the same line and flags.
+        if conditions:
+            for rival, _ in candidates[1:]:
+                if rival.place.line != command.place.line or rival.spelled != command.spelled:
+                    command.written = _either(command.written, rival.written, conditions)
+
     reader.remarks += command.remarks
     return command
 
 
+def _training_commands(shell: Shell) -> list[_Candidate]:
+    """Return the distinct commands that train, and not those that merge or evaluate a model."""
+    candidates = []
+    for place, conditions in dict.fromkeys(shell.commands):
+        if COMMAND.search(place.value) and not _NOT_RUN.match(place.value):
+            command = Command(shell, place)
+            if not re.match(COMMANDS["no_training"], command.name):
+                candidates.append(_Candidate(command, conditions))
+    return candidates
+
+
+def _remark_on_missing_backslashes(shell: Shell, reader: NamedValues) -> None:
+    """Remark on each command that starts with a flag: it was meant to continue the line above."""
+    for place, _ in shell.commands:
+        if place.value.lstrip().startswith("--"):
+            message = f"the command ends before {MARK.sub('', place.value).split()[0]}"
+            reader.remark(
+                "unresolved", f"{message}: a \\ is missing", place, affects=_MEMORY_AND_TIME
+            )
+
+
 def _either(
-    first: Mapping[str, Written], second: Mapping[str, Written], cause: str
+    first: Mapping[str, Written], second: Mapping[str, Written], conditions: str
 ) -> dict[str, Written]:
-    """Return the settings of one of two commands: where they differ, the value is unknown."""
+    """Return the settings of one of two commands; differing values get the marks `conditions`."""
     absent = Written("")
-    return {
-        name: each._replace(
-            value=merged(first.get(name, absent).value, second.get(name, absent).value, cause)
-        )
-        for name, each in {**second, **first}.items()
-    }
+    settings = {}
+    for name, place in {**second, **first}.items():
+        value = merged(first.get(name, absent).value, second.get(name, absent).value, conditions)
+        settings[name] = place._replace(value=value)
+    return settings
 
 
-def _parts(command: str) -> tuple[str, str, str]:
-    """Return the launcher with its arguments, the program, and the program's arguments."""
+def _split_command(command: str) -> tuple[str, str, str]:
+    """Return the launcher with its options, the entry, and the entry's arguments."""
+    # Join the lines, and drop a redirection, a pipe or a further command after the last flag.
     text = " ".join(word for word in command.split() if word != "\\")
     text = re.split(r"(?: [\d&]?>| \|+ | &|; )(?!.*--)", text)[0]
+
+    # The entry precedes Trainer's own flags. It is a subcommand, or else the last file or module.
     head = re.split("--model|--per.device", text)[0]
-    files = [*re.finditer(COMMANDS["file"], head)]
-    if entry := re.search(COMMANDS["subcommand"], head) or (files[-1] if files else None):
+    entry = re.search(COMMANDS["subcommand"], head)
+    files = list(re.finditer(COMMANDS["file"], head))
+    if not entry and files:
+        entry = files[-1]
+    if entry:
         return text[: entry.start()], entry[0], text[entry.end() :]
-    # The program is a variable: the word that follows the value of the launcher's last option.
+
+    # The entry is a variable, as in `torchrun --nnodes 2 $SCRIPT --lr 1`. The arguments start after
+    # an option with two words, or else at the first flag.
     launcher = re.match(r"(?:.*?--\S+[= ][^- ]\S* [^- ]\S*|.*?)(?= --|$)", head)
     end = launcher.end() if launcher else 0
     return text[:end], "", text[end:]
 
 
-def _name(flag: str) -> str:
+def _name_of(flag: str) -> str:
+    """Return `max_length` for `--max-length` or `max_length=`."""
     return flag.strip("-=").replace("-", "_")
 
 
-def _translated(name: str, table: str) -> str:
+def _setting_for(name: str, table: str) -> str:
+    """Return the setting that a name stands for in a table of `commands.toml`; empty if none."""
     for pattern, setting in COMMANDS[table].items():
         if match := re.fullmatch(pattern, name):
             return match.expand(setting)

@@ -1,4 +1,9 @@
-"""Reads a model from its `config.json`, its folder or its repository on the Hub."""
+"""Reads a model from its `config.json`, its folder or its repository on the Hugging Face Hub.
+
+    {"model_type": "llama", "hidden_size": 4096, "num_hidden_layers": 32, ...}
+
+This module finds or downloads the file. `planner.models.descriptions.hf_config` interprets it.
+"""
 
 import importlib
 import logging
@@ -45,24 +50,34 @@ def read_model(source: Path) -> "tuple[Transformer, list[str], int | None]":
 
     document = load_document(_local_file(source))
     described, shape = read_description(document, Transformer)
-    if is_hf_config(document.data):  # Every config.json has some, such as `bos_token_id`.
+
+    # Unread keys get no warning, since every config.json has some, such as `bos_token_id`.
+    if is_hf_config(document.data):
         note_unused_keys(unread_keys(document.data), is_warning=False)
-    return shape, list(described.notes), shape.positions or longest_sequence(document.data)
+
+    max_sequence = shape.positions or longest_sequence(document.data)
+    return shape, list(described.notes), max_sequence
 
 
 def read_checkpoint(source: str | Path) -> "Transformer":
     """Return the shape in a file, folder or repository, with the place of its weights."""
     path = Path(source)
     shape, notes, _ = read_model(path)
-    for each in notes:
-        logging.getLogger(__name__).warning("%s", each)
+    for note in notes:
+        logging.getLogger(__name__).warning("%s", note)
+
+    # The weights are in the folder of a config.json. A file of another name tells nothing of them.
     place = path.parent if path.name == FILE else source
-    return shape if is_document(str(place)) else with_checkpoint(shape, place)
+    if is_document(str(place)):
+        return shape
+    return with_checkpoint(shape, place)
 
 
 def _local_file(source: Path) -> Path:
+    """Return the file to read; a repository id has its `config.json` downloaded."""
     if source.is_dir():
         return source / FILE
+
     # A mistyped path must not be sent to the Hub.
     is_path = source.exists() or source.parent.exists() or is_document(source.name)
     if is_path or not REPOSITORY.fullmatch(source.as_posix()):
@@ -78,6 +93,7 @@ def _download(repository: str) -> Path:
         message = f"`{repository}` is not a file, and a repository id needs `huggingface_hub`"
         fix = "Install the extra `hub`: pip install '.[hub]' in the repository; or give the file."
         raise refuse("hub-unavailable", message, fix) from None
+
     try:
         return Path(hub.hf_hub_download(repository, FILE))
     except Exception as error:  # Its errors and those of its HTTP client have no common base.

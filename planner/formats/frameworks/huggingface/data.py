@@ -1,4 +1,15 @@
-"""What a Trainer configuration says of its data: lengths, preference pairs, images and epochs."""
+"""What a Trainer configuration says of its data: lengths, preference pairs, images and epochs.
+
+In the YAML file of LLaMA-Factory, for example:
+
+    stage: dpo
+    cutoff_len: 2048
+    max_samples: 1000
+    num_train_epochs: 3
+
+Other programs have other names, so settings are looked up by their role, such as `sequence`.
+`settings.supplied` holds what the user gives on our command line, which overrides the file.
+"""
 
 import re
 from typing import Any
@@ -17,31 +28,45 @@ def data_fields(settings: Settings) -> dict[str, Any]:
     if preference and settings.is_on("packing"):
         text = "pairs are priced without packing"
         settings.remark("unpriced", text, settings.name("packing"), affects=("memory", "time"))
+
     fields = _lengths(settings, is_packed=settings.is_on("packing") and not preference)
-    fields |= _run_length(settings) | _encoder(settings)
-    return fields | ({"preference": preference} if preference else {})
+    fields |= _run_length(settings)
+    fields |= _encoder(settings)
+    if preference:
+        fields["preference"] = preference
+    return fields
 
 
 def _preference(settings: Settings) -> str | None:
+    """Return `Job.preference`, which is `None` for supervised tuning."""
     trainer = (settings.text("trainer") or "").lower()
-    is_open = settings.program.startswith("TRL") and not settings.names("only_sft")
+
+    # TRL selects its trainer on the command line, so its file may be for any of them.
+    fits_any_trainer = settings.program.startswith("TRL") and not settings.names("only_sft")
     if settings.supplied.data.get("preference"):
         trainer = "dpo"  # The user's value replaces it once it is validated.
-    elif not trainer and (is_open or settings.active("(dpo_)?beta")):
+    elif not trainer and (fits_any_trainer or settings.active("(dpo_)?beta")):
         trainer = _guessed_trainer(settings)
+
     if trainer in ("dpo", "ipo"):
         return "reference_free" if settings.is_on("no_reference") else "dpo"
-    return "reference_free" if trainer in ("orpo", "cpo", "simpo") else None
+    if trainer in ("orpo", "cpo", "simpo"):
+        return "reference_free"
+    return None
 
 
 def _guessed_trainer(settings: Settings) -> str:
-    """Return the trainer of a TRL file, which only the command line selects."""
+    """Return the trainer of a file that names none, and remark on the guess."""
+    # The last clue counts: a quoted command, else the file's name, else the output folder.
     commands = re.findall(r"\btrl \w+", Source(settings.path).text)
     clues = " ".join([settings.value("output_dir"), settings.path.stem, *commands])
-    trainer: str = ["sft", *re.findall(_TRAINER, clues.lower())][-1]
-    if trainer == "sft" and settings.names("not_sft"):
+    mentioned: list[str] = re.findall(_TRAINER, clues.lower())
+    trainer = mentioned[-1] if mentioned else "sft"
+    if trainer == "sft" and settings.names("not_sft"):  # Settings such as `beta` rule it out.
         trainer = "dpo"
-    fix = f"if not, give `--define trainer={'dpo' if trainer == 'sft' else 'sft'}`"
+
+    alternative = "dpo" if trainer == "sft" else "sft"
+    fix = f"if not, give `--define trainer={alternative}`"
     text = f"the file names no trainer, and is read as {trainer.upper()}"
     if trainer in ("sft", "dpo", "orpo", "cpo", "simpo"):
         settings.premise(f"{text}; {fix}")
@@ -51,62 +76,110 @@ def _guessed_trainer(settings: Settings) -> str:
 
 
 def _lengths(settings: Settings, *, is_packed: bool) -> dict[str, Any]:
-    name, supplied = settings.name("sequence"), settings.supplied
-    # An explicit null switches truncation off, so the user must give a length.
+    """Return the longest sequence, and how the samples fill it."""
+    supplied = settings.supplied
+
+    # A setting that is written and yet got a default is an explicit null. That switches truncation
+    # off, so the user must give a length.
+    name = settings.name("sequence")
     is_unlimited = name in settings.written and name in settings.defaults
     limit = None if is_unlimited else settings.count("sequence")
-    fields: dict[str, Any] = {"sequence": limit} if limit else {}
+    fields: dict[str, Any] = {}
+    if limit:
+        fields["sequence"] = limit
+
+    # A job's sequences are full by default, so `packing` is needed only to count the samples.
     if is_packed:
-        counts_samples = {"mean_sequence", "samples"} & supplied.data.keys()
-        return fields | ({"packing": True} if counts_samples or settings.names("samples") else {})
+        describes_samples = "mean_sequence" in supplied.data or "samples" in supplied.data
+        if describes_samples or settings.names("samples"):
+            fields["packing"] = True
+        return fields
+
     if settings.is_on("full_padding"):
         settings.remark("assumed", "all samples get the full length", settings.name("full_padding"))
-        return fields | {"mean_sequence": None}
+        fields["mean_sequence"] = None  # This also discards the user's `--mean-sequence`.
+        return fields
+
+    # Otherwise the time depends on the lengths of the samples, which only the user knows.
     if supplied.sequence and (limit is None or supplied.sequence < limit):
         settings.premise(f"no sample may exceed {supplied.sequence:,} tokens, as `--sequence` says")
     if "mean_sequence" not in supplied.data:
         settings.premise(FULL_LENGTH)
-    return fields | ({"sequence_variation": 0} if settings.is_on("unpadded") else {})
+    if settings.is_on("unpadded"):
+        fields["sequence_variation"] = 0
+    return fields
 
 
 def _run_length(settings: Settings) -> dict[str, float]:
-    """Return the steps, or the samples and epochs; the programs write -1 for no limit."""
-    texts = {role: settings.text(role) or "" for role in ("steps", "samples", "epochs")}
-    texts["epochs"] = texts["epochs"] or ("1" if settings.program == "Axolotl" else "3")
-    found = {role: float(x) for role, x in texts.items() if _NUMBER.fullmatch(x) and float(x)}
-    given = settings.supplied.data
-    if "steps" in found:
+    """Return the steps, or the samples and epochs, or nothing if the length is unknown."""
+    counts = _run_counts(settings)
+    if "steps" in counts:
         settings.remark("assumed", "it decides the duration", settings.name("steps"))
-        return {"steps": found["steps"]}
-    if "samples" in given and "epochs" not in {*found, *given}:
-        settings.stop(settings.name("epochs"), "is no positive number")
-    if "samples" in given:
-        return found
-    if not {"samples", "epochs"} <= found.keys():
+        return {"steps": counts["steps"]}
+
+    supplied_data = settings.supplied.data
+    if "samples" in supplied_data:
+        if "epochs" not in counts and "epochs" not in supplied_data:
+            settings.stop(settings.name("epochs"), "is no positive number")
+        return counts
+
+    if "samples" not in counts or "epochs" not in counts:
         return {}
-    limits_each_dataset = settings.program == "LLaMA-Factory"
-    datasets = len(settings.value("dataset").split(",")) if limits_each_dataset else 1
-    found["samples"] *= datasets
-    scope = f"for each of {datasets} datasets; " if datasets > 1 else ""
-    settings.remark("assumed", scope + SAMPLE_LIMIT, settings.name("samples"))
-    return found
+
+    # The file gives only an upper limit on the samples. LLaMA-Factory applies it to each dataset.
+    datasets = 1
+    if settings.program == "LLaMA-Factory":
+        datasets = len(settings.value("dataset").split(","))
+    counts["samples"] *= datasets
+
+    text = SAMPLE_LIMIT
+    if datasets > 1:
+        text = f"for each of {datasets} datasets; {text}"
+    settings.remark("assumed", text, settings.name("samples"))
+    return counts
+
+
+def _run_counts(settings: Settings) -> dict[str, float]:
+    """Return those of steps, samples and epochs that are positive; -1 stands for no limit."""
+    default_epochs = "1" if settings.program == "Axolotl" else "3"
+    texts = {
+        "steps": settings.text("steps") or "",
+        "samples": settings.text("samples") or "",
+        "epochs": settings.text("epochs") or default_epochs,
+    }
+    numbers = {role: float(text) for role, text in texts.items() if _NUMBER.fullmatch(text)}
+    return {role: number for role, number in numbers.items() if number > 0}
 
 
 def _encoder(settings: Settings) -> dict[str, float]:
     """Return the size of the vision encoder, if the file trains on images."""
-    model = settings.supplied.model
-    name = (model and model.name) or settings.text("model") or ""
-    name = name.lower().replace("_", "-").replace("qwen-", "qwen")
-    size = next((size for key, size in KEYS["encoders"].items() if re.search(key, name)), 0)
-    if not (settings.names("images") or (size and settings.text("encoder_switch"))):
+    parameters = _encoder_parameters(settings)
+
+    # A model may have an encoder and yet train on text, so some setting must refer to it.
+    configures_encoder = parameters > 0 and settings.text("encoder_switch")
+    if not settings.names("images") and not configures_encoder:
         return {}
-    if not (size or "frozen_encoder" in settings.supplied.data):
+
+    if not parameters and "frozen_encoder" not in settings.supplied.data:
         text = "the size of the encoder is unknown; give it as in `--set job.frozen_encoder=600M`"
         settings.remark("unpriced", text, affects=("memory",))
-    # Only LLaMA-Factory and ms-swift freeze the encoder by default.
-    is_frozen = settings.program in ("LLaMA-Factory", "ms-swift") or settings.is_on("lora")
-    if settings.matching(settings.roles["trained_encoder"]) or not is_frozen:
+
+    # Without LoRA, only LLaMA-Factory and ms-swift freeze the encoder by default.
+    freezes_by_default = settings.program in ("LLaMA-Factory", "ms-swift") or settings.is_on("lora")
+    if settings.matching(settings.roles["trained_encoder"]) or not freezes_by_default:
         text = "the vision encoder is trained, but priced as frozen"
         settings.remark("unpriced", text, affects=("memory", "time"))
+
     settings.premise("image tokens count in the length; only the encoder's weights are priced")
-    return {"frozen_encoder": size}
+    return {"frozen_encoder": parameters}
+
+
+def _encoder_parameters(settings: Settings) -> float:
+    """Return the size of the vision encoder by the name of the model; 0 if it is not listed."""
+    name = settings.text("model") or ""
+    if settings.supplied.model and settings.supplied.model.name:
+        name = settings.supplied.model.name
+    name = name.lower().replace("_", "-").replace("qwen-", "qwen")
+
+    sizes: dict[str, float] = KEYS["encoders"]
+    return next((size for pattern, size in sizes.items() if re.search(pattern, name)), 0)
