@@ -1,4 +1,8 @@
-"""DeepSpeed's JSON configuration for a layout."""
+"""DeepSpeed's JSON configuration for a layout.
+
+{"gradient_accumulation_steps": 4, "train_micro_batch_size_per_gpu": 2,
+ "bf16": {"enabled": true}, "zero_optimization": {"stage": 2, "overlap_comm": true}}
+"""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
@@ -22,7 +26,9 @@ def bucket_settings(stage: int, *, overlap: bool) -> dict[str, Any]:
     if stage in (1, 2):
         # By default DeepSpeed all-reduces each bucket, which sends twice the planned bytes.
         settings["use_multi_rank_bucket_allreduce"] = False
-    return settings | (STAGE_3 if stage == 3 else {})
+    if stage == 3:
+        settings |= STAGE_3
+    return settings
 
 
 def deepspeed_config(layout: "Layout", zero: Mapping[str, Any] | None = None) -> dict[str, Any]:
@@ -34,11 +40,13 @@ def deepspeed_config(layout: "Layout", zero: Mapping[str, Any] | None = None) ->
         # Without `bf16` DeepSpeed trains in 4 bytes throughout.
         "bf16": {"enabled": layout.recipe.parameter_bytes == 2},
     }
+
     if layout.recipe.gradient_bytes == 4:
         config["data_types"] = {"grad_accum_dtype": "fp32"}
         config["communication_data_type"] = "fp32"
     if "zero_quantized_gradients" in zero:
-        # The kernels take gradients for half precision, whatever they are.
+        # The quantisation kernels read gradients as fp16, whatever their real type is.
         config["communication_data_type"] = "fp16"
+
     config["zero_optimization"] = {"stage": layout.zero_stage, **zero}
     return config

@@ -1,4 +1,15 @@
-"""Spells an edit of a setting as the argument, variable or key that a script has for it."""
+"""Rewrites the change of a setting as the argument, variable or key that the user's script has.
+
+Changes are computed on dotted names, as if all settings stood in one YAML file. For a script, they
+are rewritten as in these examples:
+
+    gradient_checkpointing: true           ->  --gradient_checkpointing true
+    env.ACCELERATE_USE_FSDP: true          ->  export ACCELERATE_USE_FSDP=true
+    deepspeed.zero_optimization.stage: 3   ->  --deepspeed '{"zero_optimization": {"stage": 3}}'
+
+The *root* of a dotted name is its first part. `command.spelled` holds the flag of each setting that
+the script's command already has.
+"""
 
 import json
 import re
@@ -8,60 +19,108 @@ from contextlib import suppress
 from typing import Any
 
 from planner.formats.frameworks.configuration import Change
-from planner.formats.frameworks.huggingface.command import COMMANDS
+from planner.formats.frameworks.huggingface.command import COMMANDS, Command
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 
 
 def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str, str]) -> Change:
     """Return the change of the setting `name`; `wanted` holds all settings after the edits."""
-    command, root = settings.command, name.partition(".")[0]
-    spelled = command.spelled if command else {}
+    command = settings.command
+    root = name.partition(".")[0]
+    is_nested = root != name
+    flags = command.spelled if command else {}
+
+    # In a script, a variable of the environment is exported.
     if command and (root == "env" or name.isupper()):
         return change.model_copy(update={"name": name.removeprefix("env.")})
-    is_swift = settings.program == "ms-swift"
-    is_flag = command and (name in spelled or root in spelled or not settings.config_file)
-    if root != name and name not in spelled and settings.files.get(root):
+
+    # A key of a linked file, such as DeepSpeed's JSON, is edited there, unless a flag overrides it.
+    if is_nested and name not in flags and settings.files.get(root):
         return change
-    if not (is_flag or is_swift):
-        return change.model_copy(update={"name": name, "file": settings.config_file})
-    new = change.new
-    if is_swift and root.startswith("fsdp"):  # One argument holds both settings.
+
+    # A setting goes on the command line if it is there already, or if there is no YAML file.
+    if command and (name in flags or root in flags or not settings.config_file):
+        argument, value = _as_argument(settings, name, change.new, wanted)
+        return _flag_change(settings, command, argument, value, change, root=root)
+
+    # The YAML file of ms-swift holds command-line arguments, so it takes no dotted names either.
+    if settings.program == "ms-swift":
+        argument, value = _as_argument(settings, name, change.new, wanted)
+        return change.model_copy(
+            update=_place(settings, argument) | {"name": argument, "new": value}
+        )
+    return change.model_copy(update={"name": name, "file": settings.config_file})
+
+
+def _as_argument(
+    settings: Settings, name: str, value: str | None, wanted: Mapping[str, str]
+) -> tuple[str, str | None]:
+    """Return the argument that holds a setting, and its whole new value; `None` removes it."""
+    root = name.partition(".")[0]
+
+    # ms-swift has one argument for both `fsdp` and `fsdp_config`.
+    if settings.program == "ms-swift" and root.startswith("fsdp"):
         both = {"fsdp": "full_shard auto_wrap", "fsdp_config": _nested("fsdp_config", wanted)}
-        name, new = "fsdp", json.dumps(both) if "fsdp" in wanted else None
-    elif root != name and root != "accelerate":
-        name, new = root, _inline(settings, root, wanted)
-    old, line, file = settings.written.get(name, (None, None, settings.config_file))
-    place = {"old": old, "line": line, "file": file}
-    if not (command and is_flag):
-        return change.model_copy(update=place | {"name": name, "new": new})
+        return "fsdp", json.dumps(both) if "fsdp" in wanted else None
+
+    # A nested setting is part of its root's argument. Only Accelerate has a flag for each key.
+    if root != name and root != "accelerate":
+        return root, _inline(settings, root, wanted)
+    return name, value
+
+
+def _flag_change(
+    settings: Settings, command: Command, name: str, value: str | None, change: Change, *, root: str
+) -> Change:
+    """Return the change of the argument `name` on the command line."""
+    # A user's own program may lack any flag beyond the standard ones and those that the command
+    # already has. Other settings must then be changed in its code.
     is_standard = re.fullmatch(COMMANDS["training_arguments"], name) and settings.accepts(name)
-    if settings.program == "Trainer" and not (
-        is_standard or root == "accelerate" or name in spelled
-    ):
+    has_flag = is_standard or root == "accelerate" or name in command.spelled
+    if settings.program == "Trainer" and not has_flag:
         return change.model_copy(update={"file": command.name or "your program"})
-    flag = spelled.get(name, f"--{name.rpartition('.')[2]}")
-    if re.match("--no[-_]|--use.(fsdp|deepspeed)", flag):  # These take no value.
-        new = None
-    elif new is not None:
-        new = shlex.join(new[1:-1].split(", ") if new.startswith("[") else [new.strip("'")])
-    return change.model_copy(update=place | {"name": flag, "new": new})
+
+    flag = command.spelled.get(name, f"--{name.rpartition('.')[2]}")
+    if value is None or re.match("--no[-_]|--use.(fsdp|deepspeed)", flag):
+        new = None  # These flags take no value, so the only way to change one is to remove it.
+    elif value.startswith("["):
+        new = shlex.join(value[1:-1].split(", "))
+    else:
+        new = shlex.quote(value.strip("'"))
+    return change.model_copy(update=_place(settings, name) | {"name": flag, "new": new})
+
+
+def _place(settings: Settings, name: str) -> dict[str, object]:
+    """Return the fields of a `Change` that give the old value of a setting and where it stands."""
+    old, line, file = settings.written.get(name, (None, None, settings.config_file))
+    return {"old": old, "line": line, "file": file}
 
 
 def _inline(settings: Settings, name: str, wanted: Mapping[str, str]) -> str:
     """Return a mapping as one argument: the name of the preset that equals it, or JSON."""
+    # The key of a preset has the form `deepspeed=zero3`.
     for setting, preset in settings.table("presets").items():
         if preset == {name: _nested(name, wanted)}:
             return setting.partition("=")[2]
+
+    # The JSON replaces a whole mapping, so it must repeat what was implied before: the values that
+    # DeepSpeed takes from Trainer, and a default of ms-swift.
     implied = {f"deepspeed.{key}": "auto" for key in KEYS["automatic"]}
-    if settings.program == "ms-swift":  # Its default, which an argument replaces as a whole.
+    if settings.program == "ms-swift":
         implied["accelerator_config.dispatch_batches"] = "false"
     return json.dumps(_nested(name, {**implied, **wanted}))
 
 
 def _nested(name: str, values: Mapping[str, str]) -> Any:
-    """Return the JSON value of a setting, from those with dotted names below it."""
-    text, prefix = values.get(name, MAPPING), f"{name}."
+    """Return the JSON value of a setting: for `a`, {"a.b": "1"} gives {"b": 1}."""
+    text = values.get(name, MAPPING)
     with suppress(ValueError):
         return json.loads(text)
-    keys = [each.removeprefix(prefix).split(".")[0] for each in values if each.startswith(prefix)]
-    return {key: _nested(prefix + key, values) for key in dict.fromkeys(keys)} or text
+
+    # It is no JSON literal. So it is a mapping if there are settings below it, and else plain text.
+    prefix = f"{name}."
+    paths = [each.removeprefix(prefix) for each in values if each.startswith(prefix)]
+    keys = dict.fromkeys(path.split(".")[0] for path in paths)
+    if not keys:
+        return text
+    return {key: _nested(prefix + key, values) for key in keys}

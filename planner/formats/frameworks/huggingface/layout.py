@@ -18,14 +18,17 @@ def is_mixed_precision(layout: "Layout") -> bool:
 
 def loaded_dtype(layout: "Layout", precision: str) -> str:
     """Return the type in which the weights are loaded."""
-    # FSDP and DeepSpeed make their own master weights; otherwise the loaded ones are trained.
-    return "float32" if layout.uses_autocast and not layout.recipe.adapter else DTYPES[precision]
+    # FSDP and DeepSpeed make their own 32-bit master weights. Under plain autocast, the loaded
+    # weights are the master weights, unless they are frozen beneath an adapter.
+    if layout.uses_autocast and not layout.recipe.adapter:
+        return "float32"
+    return DTYPES[precision]
 
 
 def optimizer_name(layout: "Layout") -> str:
     """Return the value of `optim` for AdamW."""
     if layout.recipe.optimizer == "adamw_8bit":
-        # That of bitsandbytes cannot update FSDP2's DTensors; torchao's can.
+        # The optimizer of bitsandbytes cannot update FSDP2's DTensors; torchao's can.
         return "adamw_torch_8bit" if layout.uses_trainer_fsdp else "adamw_bnb_8bit"
     return "adamw_torch_fused" if layout.recipe.fused_optimizer else "adamw_torch"
 
@@ -45,8 +48,11 @@ def deepspeed_settings(layout: "Layout", precision: str) -> dict[str, Any]:
         zero["offload_optimizer"] = {"device": "cpu", "pin_memory": True}
     if layout.recipe.offload_weights:
         zero["offload_param"] = {"device": "cpu", "pin_memory": True}
+
     config: dict[str, Any] = deepspeed_config(layout, zero) | {"gradient_clipping": "auto"}
     if layout.recipe.moment_bytes == 2:
         config["bf16"] |= {"bf16_master_weights_and_grads": True, "bf16_optimizer_states": True}
+
+    # The section is named after the precision, `bf16` or `fp16`.
     config[precision] = config.pop("bf16")
     return config

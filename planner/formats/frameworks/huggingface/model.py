@@ -1,4 +1,8 @@
-"""What Hugging Face's libraries call a model: its checkpoint, attention kernel and LoRA modules."""
+"""What Hugging Face's libraries call a model: its checkpoint, attention kernel and LoRA modules.
+
+A *checkpoint* is the repository or folder with a model's weights. A model records it in its field
+`source`, in the form "meta-llama/Llama-2-7b-hf, config.json".
+"""
 
 import re
 from collections.abc import Mapping
@@ -20,17 +24,19 @@ def checkpoint(model: "Transformer", written: object) -> str | None:
     """Return the repository or folder of a model, from the field `model` as the user wrote it."""
     from planner.models.descriptions.catalog import model_catalog
 
-    given = written if isinstance(written, Mapping) else {"base": written}
-    name, source = str(given.get("architecture") or given.get("base")), given.get("source")
+    fields = written if isinstance(written, Mapping) else {"base": written}
+    name = str(fields.get("architecture") or fields.get("base"))
     with suppress(ValueError):  # It is not named after a model of the catalog.
-        named = model.named(name)
-        if named.parameters != model.parameters:
-            return None
+        catalog_model = model.named(name)
+        if catalog_model.parameters != model.parameters:
+            return None  # The user has changed the shape, so the published weights do not fit.
         if "/" in name:
             return name
-        usual = model_catalog()[str(named.name)].get("repository") or _place(named.source)
-        return _variant(usual, name) if usual else None
-    return _place(source)
+
+        entry = model_catalog()[str(catalog_model.name)]
+        repository = entry.get("repository") or _cited_checkpoint(catalog_model.source)
+        return _variant(repository, name) if repository else None
+    return _cited_checkpoint(fields.get("source"))
 
 
 def with_checkpoint(model: "Transformer", place: object) -> "Transformer":
@@ -38,34 +44,45 @@ def with_checkpoint(model: "Transformer", place: object) -> "Transformer":
     return model.model_copy(update={"source": f"{place}{_CITATION}"})
 
 
-def _place(source: object) -> str | None:
+def _cited_checkpoint(source: object) -> str | None:
     place, is_config, _ = str(source).partition(_CITATION)
     return place if is_config else None
 
 
 def _variant(repository: str, name: str) -> str | None:
     """Return the sibling of a repository that a name such as `llama-3-8b-instruct` asks for."""
-    asked, present = (set(re.findall(r"[a-z]{2,}|\d{4}", x.lower())) for x in (name, repository))
-    if asked <= present:
+    extra_words = _words(name) - _words(repository)
+    if not extra_words:
         return repository
+
+    # Only the instruction-tuned sibling is known. Its word goes before a suffix such as `-hf`.
     for family, word in _TUNED.items():
-        if re.search(family, repository) and asked - present == {word.lower()}:
+        if re.search(family, repository) and extra_words == {word.lower()}:
             return re.sub(r"(-hf|-v[\d.]+)?$", rf"-{word}\1", repository, count=1)
     return None
 
 
+def _words(name: str) -> set[str]:
+    """Return the words and the dates, such as `2507`, in the name of a model."""
+    return set(re.findall(r"[a-z]{2,}|\d{4}", name.lower()))
+
+
 def is_trainable(repository: str, *, in_nf4: bool) -> bool:
     """Return whether TRL can train a checkpoint, as far as its name tells its number format."""
+    if re.search(r"(?i)-(awq|gptq|gguf|nvfp4)(-int\d)?$", repository):
+        return False
+
     # TRL expands FP8 and MXFP4 to 16 bits, but cannot then quantise them again.
     expanded = r"(?i)-(fp8|mxfp4)$|^openai/gpt-oss|^deepseek-ai/deepseek-(v3|r1$)"
-    is_packed = re.search(r"(?i)-(awq|gptq|gguf|nvfp4)(-int\d)?$", repository)
-    return not (is_packed or (in_nf4 and re.search(expanded, repository)))
+    return not (in_nf4 and re.search(expanded, repository))
 
 
 def attention_kernel(model: "Transformer") -> str:
     """Return the `attn_implementation` that keeps packed examples apart without a dense mask."""
+    # No such kernel has the wider heads (512) of some full-attention layers, or sparse attention.
     if model.full_head_size or model.index_heads:
-        return "sdpa"  # No such kernel has heads of 512, or sparse attention.
+        return "sdpa"
+
     # FlashAttention 2 has no sinks, chunks or masks for images.
     needs_flex = has_sinks(model) or model.chunked or has_vision_encoder(model)
     return "flex_attention" if needs_flex else "flash_attention_2"
@@ -78,6 +95,8 @@ def has_vision_encoder(model: "Transformer", label: str = "") -> bool:
     """
     if re.search(r"(?i)(?<![a-z])(qwen)?vl(?![a-z])", label):
         return True
+
+    # The other families are recognised by two settings that are typical of them.
     settings = model.settings
     return bool(settings and (settings.window_rope_base or settings.query_scaling_after))
 
@@ -86,29 +105,36 @@ def lora_settings(model: "Transformer", adapter: "Adapter", label: str = "") -> 
     """Return an adapter by the names of TRL's arguments."""
     from planner.models.descriptions.hf_modules import family_of
 
-    tables = {"embedding": family_of(model)["embedding"].rpartition(".")[2], "output": "lm_head"}
-    names = {
-        "lora_target_parameters": list(adapter.target_parameters),
-        "lora_modules_to_save": [*map(tables.get, adapter.also_trained), *adapter.modules_to_save],
-    }
-    return {
+    embedding = family_of(model)["embedding"].rpartition(".")[2]
+    module_of = {"embedding": embedding, "output": "lm_head"}
+    trained_modules = [module_of[layer] for layer in adapter.also_trained]
+    trained_modules += adapter.modules_to_save
+
+    arguments: dict[str, Any] = {
         "lora_r": adapter.rank,
         "lora_alpha": 2 * adapter.rank,
         "lora_dropout": adapter.dropout,
         "lora_target_modules": target_modules(model, adapter, label),
-        **{key: value for key, value in names.items() if value},
     }
+    if adapter.target_parameters:
+        arguments["lora_target_parameters"] = list(adapter.target_parameters)
+    if trained_modules:
+        arguments["lora_modules_to_save"] = trained_modules
+    return arguments
 
 
 def target_modules(model: "Transformer", adapter: "Adapter", label: str = "") -> list[str] | str:
     """Return PEFT's `target_modules`: the ends of module names, or a regular expression."""
     from planner.models.costs.adapters import module_names
 
-    is_named = adapter.named_targets is not None
-    names = module_names(model, adapter) if is_named else _dense_names(model, adapter)
+    # An adapter either names PEFT's modules, or has our short `targets`, such as `q` and `v`.
+    names_modules = adapter.named_targets is not None
+    names = module_names(model, adapter) if names_modules else _dense_names(model, adapter)
     if isinstance(names, str):
         return names
-    if names and has_vision_encoder(model, label):  # It repeats these names.
+
+    # A vision encoder has modules of the same names, which only a regular expression can exclude.
+    if names and has_vision_encoder(model, label):
         return rf"(?!.*vision|.*visual).*\.({'|'.join(names)})"
     return list(names)
 
@@ -117,14 +143,18 @@ def _dense_names(model: "Transformer", adapter: "Adapter") -> tuple[str, ...]:
     """Return the shortest names that select the `targets`, but no other matrix or expert."""
     from planner.models.costs.widths import widths_of
 
-    matrices = [each for kind in widths_of(model).kinds for each in kind.projections]
-    chosen = [
-        each.path for target in adapter.targets for each in matrices if target in each.targets
-    ]
-    others = " ".join(each.path for each in matrices if each.path not in chosen)
-    # PEFT would extend a bare `gate_proj` or `up_proj` to the `gate_up_proj` of routed experts.
-    taken = re.split("[ .]", others.replace("gate_up_proj", "gate_proj up_proj"))
-    ends = (path.split(".")[-2:] for path in chosen)
-    return tuple(
-        dict.fromkeys(f"{block}.{name}" if name in taken else name for block, name in ends)
-    )
+    matrices = [matrix for kind in widths_of(model).kinds for matrix in kind.projections]
+    target_paths = []
+    for target in adapter.targets:
+        target_paths += [matrix.path for matrix in matrices if target in matrix.targets]
+
+    # A bare name is ambiguous if it occurs in the path of another matrix. PEFT would also extend a
+    # bare `gate_proj` or `up_proj` to the `gate_up_proj` of routed experts.
+    other_paths = " ".join(matrix.path for matrix in matrices if matrix.path not in target_paths)
+    ambiguous = re.split("[ .]", other_paths.replace("gate_up_proj", "gate_proj up_proj"))
+
+    names = []
+    for path in target_paths:
+        block, name = path.split(".")[-2:]
+        names.append(f"{block}.{name}" if name in ambiguous else name)
+    return tuple(dict.fromkeys(names))

@@ -1,4 +1,12 @@
-"""The arguments that a user's training program declares, and their defaults; it is only parsed."""
+"""The arguments that a user's training program declares, and their defaults.
+
+The program is parsed, but never run. Both of these forms declare `max_length` with the default 512:
+
+    class TrainingArguments:
+        max_length: int = field(default=512)
+
+    parser.add_argument("--max-length", default=512)
+"""
 
 import ast
 import re
@@ -6,6 +14,9 @@ import warnings
 from contextlib import suppress
 
 _LONGEST = 300_000
+"""Characters of a program that are parsed."""
+_ARGUMENT_CLASSES = ("Arguments", "Args", "Config")
+"""How the names of classes end whose fields are arguments."""
 _UNREADABLE = (SyntaxError, ValueError, TypeError, RecursionError, MemoryError)
 
 
@@ -14,8 +25,9 @@ def has_only_own_flags(source: str) -> bool:
     if parser := re.search(r"HfArgumentParser\(([^)]{1,500})\)", source):
         # An imported or derived class may have the fields of `TrainingArguments`.
         return all(f"class {name}:" in source for name in re.findall(r"[\w.]+", parser[1]))
-    is_open = re.search("HfArgumentParser|TrlParser|parse_known_args", source)
-    return ".add_argument(" in source and ".parse_args(" in source and not is_open
+
+    may_take_others = re.search("HfArgumentParser|TrlParser|parse_known_args", source)
+    return ".add_argument(" in source and ".parse_args(" in source and not may_take_others
 
 
 def declared_defaults(source: str) -> dict[str, object]:
@@ -23,25 +35,34 @@ def declared_defaults(source: str) -> dict[str, object]:
     nodes: list[ast.AST] = []
     with suppress(*_UNREADABLE), warnings.catch_warnings(action="ignore"):
         nodes = list(ast.walk(ast.parse(source[:_LONGEST])))
-    declared: dict[str, ast.expr] = {}
+
+    declarations: dict[str, ast.expr] = {}
     for node in nodes:
         match node:
-            case ast.ClassDef(name=name, body=body) if name.endswith(
-                ("Arguments", "Args", "Config")
-            ):
-                fields = (each for each in body if isinstance(each, ast.AnnAssign))
-                declared |= {ast.unparse(x.target): x.value for x in fields if x.value}
+            case ast.ClassDef(name=name, body=body) if name.endswith(_ARGUMENT_CLASSES):
+                for statement in body:
+                    if isinstance(statement, ast.AnnAssign) and statement.value:
+                        declarations[ast.unparse(statement.target)] = statement.value
             case ast.Call(ast.Attribute(attr="add_argument"), [ast.Constant(str(flag)), *_]):
-                declared[flag.lstrip("-").replace("-", "_")] = node
-    defaults: dict[str, object] = dict.fromkeys(declared)
-    for name, value in declared.items():
-        keywords = value.keywords if isinstance(value, ast.Call) else []
-        default = next(
-            (x.value for x in keywords if x.arg in ("default", "default_factory")), value
-        )
-        literal = default.body if isinstance(default, ast.Lambda) else default
-        with suppress(*_UNREADABLE):
-            if "store_true" in ast.unparse(value):
-                defaults[name] = False
-            defaults[name] = ast.literal_eval(literal)
-    return defaults
+                declarations[flag.lstrip("-").replace("-", "_")] = node
+    return {name: _default(declaration) for name, declaration in declarations.items()}
+
+
+def _default(declaration: ast.expr) -> object:
+    """Return the default in `512`, `f(default=512)` or `f(default_factory=lambda: [512])`."""
+    expression = declaration
+    if isinstance(declaration, ast.Call):
+        for keyword in declaration.keywords:
+            if keyword.arg in ("default", "default_factory"):
+                expression = keyword.value
+                break
+    if isinstance(expression, ast.Lambda):
+        expression = expression.body
+
+    # If the expression is no literal, a switch is off, and any other default is unknown.
+    default: object = None
+    with suppress(*_UNREADABLE):
+        if "store_true" in ast.unparse(declaration):
+            default = False
+        default = ast.literal_eval(expression)
+    return default
