@@ -78,7 +78,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
 
     gpus_per_node = settings.count("gpus_per_node")
     required = [settings.name(role) for role in ("sync", "sequence", "accumulation")]
-    required += priced_settings(settings, layout)
+    required += priced_settings(settings, layout).keys()
     return Configuration(
         program=settings.program,
         model=model_name if catalog_model else (checkpoint or None),

@@ -1,4 +1,12 @@
-"""A plan as settings of Hugging Face's Trainer, for `trl`, `accelerate` and `deepspeed`."""
+"""A plan as settings of Hugging Face's Trainer, for `trl`, `accelerate` and `deepspeed`.
+
+The exports of these names share `TrainerJob`. Its `arguments` have the names of TRL's YAML file:
+
+    dtype: bfloat16
+    max_length: 4096
+    per_device_train_batch_size: 2
+    gradient_accumulation_steps: 8
+"""
 
 import logging
 import textwrap
@@ -22,7 +30,19 @@ log = logging.getLogger(__name__)
 
 
 class TrainerJob:
-    """A data-parallel plan; raises `CapabilityError` unless Trainer runs it as it was priced."""
+    """A data-parallel plan; raises `CapabilityError` unless Trainer runs it as it was priced.
+
+    Attributes
+    ----------
+    checkpoint
+        The repository or folder of the model's weights; empty if it is unknown.
+    label
+        All names of the checkpoint, including the user's, which may show a vision encoder.
+    needs_sockets
+        Whether the pools have different networks, so that all must use TCP.
+    pool_variables
+        The environment variables that select the NICs, for each pool.
+    """
 
     def __init__(self, launch: Launch, options: Options) -> None:
         from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
@@ -32,36 +52,49 @@ class TrainerJob:
         if not (launch.model and launch.sequence and self.recipe.uses_trainer):
             fix = "plan with `--framework transformers` (`training.framework` in a file)"
             raise launch.refusal("a plan for another framework, or for `profiles`", fix)
-        self.model, self.sequence, self.nodes = launch.model, launch.sequence, launch.nodes()
+
+        self.model = launch.model
+        self.sequence = launch.sequence
+        self.nodes = launch.nodes()
         self.checkpoint = checkpoint(self.model, launch.written_model) or ""
         self.label = f"{self.checkpoint} {options.text('model', '')}"
+
         self.uses_deepspeed = self.layout.framework == "deepspeed"
         self.uses_fsdp = self.layout.uses_trainer_fsdp
         self.is_distributed = self.layout.data > 1 or self.uses_deepspeed
         self.is_quantised = self.recipe.is_quantised
         self.is_mixed_precision = rules.is_mixed_precision(self.layout)
         self.precision = "fp16" if trains_in_fp16(launch.costs.view, launch.costs) else "bf16"
+
         self.needs_sockets = launch.costs.transports.is_mixed
         self.pool_variables = pool_variables(launch, options)
         launch.allow_only("mixed", "fsdp", "experts", "fine_tuning", obstacles=self._obstacles())
 
     def _obstacles(self) -> Iterator[Obstacle]:
+        """Yield what Trainer cannot run as planned, each with the `--set` that avoids it."""
         layout, recipe = self.layout, self.recipe
         own_file = "plan your own configuration with `planner train --from FILE`"
         if recipe.preference:
             yield Obstacle("preference tuning in a file for supervised tuning", advice=own_file)
         if recipe.frozen_encoder:
             yield Obstacle("images with a frozen encoder in a file for text", advice=own_file)
+
+        # Trainer's bytes per parameter follow from the other settings. Only DeepSpeed's 32-bit
+        # gradients have a setting of their own.
         implied = recipe.implied_bytes
         if self.uses_deepspeed and recipe.gradient_bytes == 4:
-            del implied["gradient_bytes"]  # The only width with a setting of its own.
-        wrong = [name for name in implied if getattr(recipe, name) != implied[name]]
-        if changes := tuple(f"training.{name}={implied[name]:g}" for name in wrong):
+            del implied["gradient_bytes"]
+        differing = [name for name in implied if getattr(recipe, name) != implied[name]]
+        if differing:
+            changes = tuple(f"training.{name}={implied[name]:g}" for name in differing)
             yield Obstacle(other_bytes(*layout.byte_widths), changes)
+
+        # A plan has fp16 only on old GPUs, which lack bf16.
         if self.precision == "fp16" and not (recipe.master_weights or recipe.adapter):
             yield Obstacle("optimizer state in fp16", ("training.master_weights=true",))
         if self.precision == "fp16" and recipe.flash_attention:
             yield Obstacle("FlashAttention on these GPUs", ("training.flash_attention=false",))
+
         if self.needs_sockets and layout.shards < layout.data:
             yield Obstacle("HSDP across fabrics", (f"search.shard_group={layout.data}",))
         yield from self._weight_obstacles()
@@ -70,18 +103,22 @@ class TrainerJob:
         from planner.models.costs.adapters import adapts_experts, trained_copies
 
         recipe = self.recipe
-        for name, matters in {
-            "quantised_experts": self.model.moe_layers,
+        has_effect = {
+            "quantised_experts": bool(self.model.moe_layers),
             "sharded_loading": self.is_quantised and self.uses_fsdp,
-        }.items():
-            if matters and getattr(recipe, name):
+        }
+        for name, is_effective in has_effect.items():
+            if is_effective and getattr(recipe, name):
                 yield Obstacle(f"`{name}`, which only Axolotl has", (f"training.{name}=false",))
+
         if recipe.offload_weights and self.uses_fsdp:
             yield Obstacle("offloading under FSDP2", ("training.framework=deepspeed",))
         if recipe.adapter and recipe.adapter.dropout and adapts_experts(self.model, recipe):
             yield Obstacle("dropout in adapters of experts", ("training.adapter.dropout=0",))
-        _, in_output = trained_copies(self.model, recipe)
-        if recipe.adapter and in_output and "output" not in recipe.adapter.also_trained:
+
+        # If the output layer has trained parameters but is not trained in full, it has an adapter.
+        _, output_parameters = trained_copies(self.model, recipe)
+        if recipe.adapter and output_parameters and "output" not in recipe.adapter.also_trained:
             yield Obstacle("an adapter on `lm_head`", ("training.adapter.target_modules=null",))
 
     def environment(self) -> dict[str, str]:
@@ -90,25 +127,36 @@ class TrainerJob:
         variables = {"PYTORCH_ALLOC_CONF": "expandable_segments:True"}
         if self.recipe.offload == "optimizer":
             variables["OMP_NUM_THREADS"] = "8"  # The launchers would give the update one core.
-        return variables | ({"NCCL_NET": "Socket"} if self.needs_sockets else {})
+        if self.needs_sockets:
+            variables["NCCL_NET"] = "Socket"
+        return variables
+
+    def _attention(self) -> str:
+        """Return the value of `attn_implementation`."""
+        if self.recipe.flash_attention:
+            return attention_kernel(self.model)
+
+        # On GPUs without bf16, SDPA stores the scores as eager attention does, but in 32 bits,
+        # which do not overflow. It has neither sinks nor a soft cap.
+        settings = self.model.settings
+        needs_eager = has_sinks(self.model) or (settings and settings.attention_soft_cap)
+        return "sdpa" if self.precision == "fp16" and not needs_eager else "eager"
 
     def arguments(self) -> dict[str, Any]:
         """Return how the model is loaded and trained, by the names of TRL's arguments."""
-        layout, recipe, settings = self.layout, self.recipe, self.model.settings
-        # On GPUs without bf16, SDPA stores the scores too, but in 32 bits, which do not overflow.
-        is_plain = not (has_sinks(self.model) or (settings and settings.attention_soft_cap))
-        unfused = "sdpa" if self.precision == "fp16" and is_plain else "eager"
-        attention = attention_kernel(self.model) if recipe.flash_attention else unfused
+        layout, recipe = self.layout, self.recipe
         arguments: dict[str, Any] = {
             "dtype": rules.loaded_dtype(layout, self.precision),
             self.precision: self.is_mixed_precision,
-            "attn_implementation": attention,
+            "attn_implementation": self._attention(),
             "use_liger_kernel": recipe.effective_kernels == "fused",
             "max_length": self.sequence,
+            # Without a mean length, the plan is priced with full sequences.
             "packing": recipe.packing or not recipe.mean_sequence,
             "packing_strategy": "bfd",
             "per_device_train_batch_size": layout.micro_batch,
             "gradient_accumulation_steps": layout.micro_batches,
+            # FSDP has its own switch, in `fsdp`.
             "gradient_checkpointing": layout.recompute == "full" and not self.uses_fsdp,
             "optim": rules.optimizer_name(layout),
         }
@@ -116,6 +164,7 @@ class TrainerJob:
             # Otherwise each GPU accumulates the gradients of the whole model.
             accumulation = {"sync_each_batch": True}
             arguments["accelerator_config"] = {"gradient_accumulation_kwargs": accumulation}
+
         if recipe.adapter:
             arguments |= {"use_peft": True, **lora_settings(self.model, recipe.adapter, self.label)}
         if recipe.frozen_precision == "int8":
@@ -139,8 +188,12 @@ class TrainerJob:
     def mesh(self) -> dict[str, int]:
         """Return Accelerate's `parallelism_config`, which only HSDP needs."""
         copies = self.layout.data // self.layout.shards
-        sizes = {"dp_replicate_size": copies, "dp_shard_size": self.layout.shards}
-        return {f"parallelism_config_{key}": size for key, size in sizes.items() if copies > 1}
+        if copies <= 1:
+            return {}
+        return {
+            "parallelism_config_dp_replicate_size": copies,
+            "parallelism_config_dp_shard_size": self.layout.shards,
+        }
 
     def deepspeed(self) -> dict[str, Any]:
         """Return DeepSpeed's configuration; the optimizer comes from Trainer."""
@@ -158,8 +211,10 @@ class TrainerJob:
         """Return the instruction to run a launcher, which has these flags for several nodes."""
         if len(self.nodes) == 1:
             return f"Start it with:\n  {command}"
-        first = self.nodes[0][0].host
-        address = "FIRST_HOST" if first.startswith("<") else first
+
+        first_host = self.nodes[0][0].host
+        is_placeholder = first_host.startswith("<")
+        address = "FIRST_HOST" if is_placeholder else first_host
         return (
             f"Start it on each node I, from 0 to {len(self.nodes) - 1} in the order of the export "
             f"`hostfile`:\n  {command} {rank_flag} I {address_flag} {address}"
@@ -168,11 +223,17 @@ class TrainerJob:
     def write(
         self, path: Path, config: dict[str, Any], notes: list[str], **beside: str
     ) -> list[Path]:
-        """Write a YAML file that starts with the notes, and log them."""
+        """Write a YAML file that starts with the notes, and log them.
+
+        `beside` holds the texts of further files, by the ending that they add to the name.
+        """
+        notes = list(notes)
         if self.is_quantised and self.recipe.wide_adapters and self.precision == "bf16":
-            notes = [*notes, "The plan allows for 32-bit adapters; TRL casts them to bf16."]
-        pools = self.pool_variables.items()
-        notes = notes + [f"In pool {pool}, set {assigned(own)}" for pool, own in pools if own]
+            notes.append("The plan allows for 32-bit adapters; TRL casts them to bf16.")
+        for pool, variables in self.pool_variables.items():
+            if variables:
+                notes.append(f"In pool {pool}, set {assigned(variables)}")
+
         lines = "\n".join(notes).splitlines()  # Not wrapped, so that commands can be copied.
         header = "".join(f"# {printable(line)}\n" for line in lines)
         written = save(path, f"{header}\n{yaml.safe_dump(config, sort_keys=False)}", **beside)
