@@ -1,4 +1,9 @@
-"""What a plan may use that not every launch file can express, and the `--set` that avoids it."""
+"""What a plan may use that not every launch file can express, and the `--set` that avoids it.
+
+An export refuses a plan that uses a feature which its framework lacks. The refusal lists the
+changes for solving again. These also exclude the features that this plan does not use, but that the
+search might choose next time, so that one further solve is enough.
+"""
 
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -8,6 +13,7 @@ from planner.formats.frameworks.obstacles import Obstacle
 
 if TYPE_CHECKING:
     from planner.formats.frameworks.launch.ranks import Launch
+    from planner.models.heterogeneous_training.input.machines import Nic
 
 FeatureName = Literal[
     "tensor",
@@ -26,12 +32,17 @@ FeatureName = Literal[
     "muon",
 ]
 
+_FSDP_SHARDINGS = frozenset({"gradients", "parameters"})
+_USUAL_MAX_TENSOR = 8
+"""The largest TP degree that a search is expected to choose: the GPUs of a usual node."""
+
 
 class Feature(NamedTuple):
     """Something beyond equal degrees of tensor, pipeline and data parallelism."""
 
     name: FeatureName
     is_used: bool
+    """Whether the plan uses it."""
     is_searched: bool
     """Whether another plan of the instance might use it."""
     obstacle: Obstacle
@@ -49,7 +60,8 @@ def features_of(launch: "Launch") -> list[Feature]:
 
 def limit(is_used: bool, what: str, *changes: str, is_fatal: bool = True) -> Feature:
     """Return what a fork of Megatron-LM lacks; every refusal names the changes that avoid it."""
-    return Feature("software", is_used, True, Obstacle(what, changes, is_fatal=is_fatal))
+    obstacle = Obstacle(what, changes, is_fatal=is_fatal)
+    return Feature("software", is_used=is_used, is_searched=True, obstacle=obstacle)
 
 
 slowdown = partial(limit, is_fatal=False)
@@ -57,76 +69,96 @@ slowdown = partial(limit, is_fatal=False)
 
 
 def dividing(field: str, degree: int, count: int, what: str, most: int | None = None) -> Feature:
-    """Return the limit that a degree must divide a count; the next one is to be at `most`."""
-    divisors = ",".join(str(x) for x in range(1, (most or count) + 1) if count % x == 0)
-    what = f"a {field} degree that does not divide the {count} {what}"
-    return limit(count % degree > 0, what, f"search.{field}=[{divisors}]")
+    """Return the limit that the `degree` in `search.<field>` must divide a `count` of `what`.
+
+    The suggested change lists the divisors of `count`, up to `most`.
+    """
+    largest = most or count
+    divisors = ",".join(str(size) for size in range(1, largest + 1) if count % size == 0)
+    text = f"a {field} degree that does not divide the {count} {what}"
+    return limit(count % degree > 0, text, f"search.{field}=[{divisors}]")
 
 
 def head_limit(launch: "Launch", tensor: int) -> Iterator[Feature]:
     """Yield the limit on TP if a search can exceed it: no fork replicates key-value heads."""
-    if launch.model and (heads := launch.model.effective_key_value_heads) < max(8, tensor):
+    if launch.model is None:
+        return
+    heads = launch.model.effective_key_value_heads
+    if heads < max(_USUAL_MAX_TENSOR, tensor):
         yield dividing("tensor", tensor, heads, "key-value heads")
 
 
 def lacks_common_rdma(launch: "Launch", clusters: Sequence[int]) -> bool:
     """Return whether NCCL would choose RDMA for a group that only TCP can connect."""
-    nics = [launch.nic(clusters[0], tuple(clusters)), *(launch.nic(at, (at,)) for at in clusters)]
-    between, *inside = (nic is not None and nic.protocol != "tcp" for nic in nics)
-    return any(inside) and not between
+    nic_between = launch.nic(clusters[0], tuple(clusters))
+    nics_within = [launch.nic(cluster, (cluster,)) for cluster in clusters]
+    return any(map(_has_rdma, nics_within)) and not _has_rdma(nic_between)
+
+
+def _has_rdma(nic: "Nic | None") -> bool:
+    return nic is not None and nic.protocol != "tcp"
 
 
 def _stage_features(launch: "Launch") -> list[Feature]:
     plan, search = launch.plan, launch.view.search
     stages = plan.stages
+
+    # A pinned search allows a single layout. The user must lift it to solve again, and the search
+    # may then choose anything that it tries by default.
     return [
         Feature(
             "tensor",
-            len({stage.tensor for stage in stages}) > 1,
-            "tensor" in search.per_stage,
-            Obstacle("a TP degree per stage (supported by FlagScale)", ("search.per_stage=[]",)),
+            is_used=len({stage.tensor for stage in stages}) > 1,
+            is_searched="tensor" in search.per_stage,
+            obstacle=Obstacle(
+                "a TP degree per stage (supported by FlagScale)", ("search.per_stage=[]",)
+            ),
         ),
         Feature(
             "recompute",
-            len({stage.recompute for stage in stages}) > 1,
-            "recompute" in search.per_stage,
-            Obstacle("recomputation per stage (supported by Galvatron)", ("search.per_stage=[]",)),
+            is_used=len({stage.recompute for stage in stages}) > 1,
+            is_searched="recompute" in search.per_stage,
+            obstacle=Obstacle(
+                "recomputation per stage (supported by Galvatron)", ("search.per_stage=[]",)
+            ),
         ),
         Feature(
             "selective",
-            any(stage.recompute == "selective" for stage in stages),
-            search.is_pinned or "selective" in launch.view.recomputes,
-            Obstacle("selective recomputation", ("search.recompute=[none,full]",)),
+            is_used=any(stage.recompute == "selective" for stage in stages),
+            is_searched=search.is_pinned or "selective" in launch.view.recomputes,
+            obstacle=Obstacle("selective recomputation", ("search.recompute=[none,full]",)),
         ),
         Feature(
             "interleave",
-            plan.interleave > 1,
-            launch.may_widen or max(search.interleave) > 1,
-            Obstacle("an interleaved schedule", ("search.interleave=1",)),
+            is_used=plan.interleave > 1,
+            is_searched=launch.may_widen or max(search.interleave) > 1,
+            obstacle=Obstacle("an interleaved schedule", ("search.interleave=1",)),
         ),
         Feature(
             "mixed",
-            any(len(stage.hosts) > 1 for stage in stages),
-            len(launch.view.clusters) > 1 and search.mixed_stages is not False,
-            Obstacle("a stage in several clusters", ("search.mixed_stages=false",)),
+            is_used=any(len(stage.hosts) > 1 for stage in stages),
+            is_searched=len(launch.view.clusters) > 1 and search.mixed_stages is not False,
+            obstacle=Obstacle("a stage in several clusters", ("search.mixed_stages=false",)),
         ),
         Feature(
             "spread",
-            bool(plan.spread),
-            bool(search.spread_stages),
-            Obstacle("stages spread over nodes", ("search.spread_stages=false",)),
+            is_used=bool(plan.spread),
+            is_searched=bool(search.spread_stages),
+            obstacle=Obstacle("stages spread over nodes", ("search.spread_stages=false",)),
         ),
         Feature(
             "warmup",
-            launch.first.extra_warmup > 0,
-            search.extra_warmup > 0,
-            Obstacle("a deeper warm-up than that of 1F1B", ("search.extra_warmup=0",)),
+            is_used=launch.first.extra_warmup > 0,
+            is_searched=search.extra_warmup > 0,
+            obstacle=Obstacle("a deeper warm-up than that of 1F1B", ("search.extra_warmup=0",)),
         ),
         Feature(
             "hierarchy",
-            any(stage.ring and stage.ring.is_hierarchical for stage in launch.costs.stages),
-            launch.view.training.collectives != "flat",
-            Obstacle("a hierarchical reduction of gradients", ("training.collectives=flat",)),
+            is_used=any(stage.ring and stage.ring.is_hierarchical for stage in launch.costs.stages),
+            is_searched=launch.view.training.collectives != "flat",
+            obstacle=Obstacle(
+                "a hierarchical reduction of gradients", ("training.collectives=flat",)
+            ),
         ),
     ]
 
@@ -134,26 +166,29 @@ def _stage_features(launch: "Launch") -> list[Feature]:
 def _model_features(launch: "Launch") -> list[Feature]:
     layout, model, search = launch.layout(), launch.model, launch.view.search
     has_model = model is not None
-    offers_fsdp = search.sharding is None or {"gradients", "parameters"} & set(search.sharding)
-    may_shard = search.is_pinned or bool(offers_fsdp)
+    lists_fsdp = search.sharding is None or not _FSDP_SHARDINGS.isdisjoint(search.sharding)
+    may_shard = search.is_pinned or lists_fsdp
+
+    # An explicit `sharded_optimizer` limits the search to ZeRO-0 and ZeRO-1.
+    searches_fsdp = has_model and may_shard and search.sharded_optimizer is None
     return [
         Feature(
             "context",
-            layout.context > 1,
-            has_model and (search.is_pinned or search.context != (1,)),
-            Obstacle("context parallelism", ("search.context=1",)),
+            is_used=layout.context > 1,
+            is_searched=has_model and (search.is_pinned or search.context != (1,)),
+            obstacle=Obstacle("context parallelism", ("search.context=1",)),
         ),
         Feature(
             "fsdp",
-            layout.zero_stage > 1,
-            has_model and search.sharded_optimizer is None and may_shard,
-            Obstacle("FSDP", ("search.sharding=optimizer",)),
+            is_used=layout.zero_stage > 1,
+            is_searched=searches_fsdp,
+            obstacle=Obstacle("FSDP", ("search.sharding=optimizer",)),
         ),
         Feature(
             "experts",
-            bool(model and (model.moe_layers or model.prediction_layers)),
-            False,
-            Obstacle(
+            is_used=bool(model and (model.moe_layers or model.prediction_layers)),
+            is_searched=False,
+            obstacle=Obstacle(
                 "experts or multi-token prediction layers",
                 advice="export `megatron` for such a model",
             ),
@@ -162,17 +197,16 @@ def _model_features(launch: "Launch") -> list[Feature]:
 
 
 def _software_features(launch: "Launch") -> Iterator[Feature]:
-    layout = launch.layout()
+    recipe = launch.layout().recipe
     settings = (
-        ("precision", "bf16", layout.recipe.precision != "bf16"),
-        ("overlap_tensor", "false", layout.recipe.overlap_tensor),
-        ("cuda_graphs", "none", layout.recipe.cuda_graphs != "none"),
-        ("native_loss", "true", layout.recipe.native_loss is False),
-        ("recompute_modules", "[]", bool(layout.recipe.recompute_modules)),
+        ("precision", "bf16", recipe.precision != "bf16"),
+        ("overlap_tensor", "false", recipe.overlap_tensor),
+        ("cuda_graphs", "none", recipe.cuda_graphs != "none"),
+        ("native_loss", "true", recipe.native_loss is False),
+        ("recompute_modules", "[]", bool(recipe.recompute_modules)),
     )
-    for field, default, is_set in settings:
-        obstacle = Obstacle(f"`training.{field}`", (f"training.{field}={default}",))
-        yield Feature("software", is_set, False, obstacle)
+    for field, default, is_used in settings:
+        yield _training_field("software", field, default, is_used=is_used)
 
 
 def _fine_tuning_features(launch: "Launch") -> Iterator[Feature]:
@@ -188,8 +222,14 @@ def _fine_tuning_features(launch: "Launch") -> Iterator[Feature]:
         ("offload_weights", "false", recipe.offload_weights),
         ("sharded_loading", "false", recipe.sharded_loading),
     )
-    for field, default, is_set in settings:
-        obstacle = Obstacle(f"`training.{field}`", (f"training.{field}={default}",))
-        yield Feature("fine_tuning", is_set, False, obstacle)
+    for field, default, is_used in settings:
+        yield _training_field("fine_tuning", field, default, is_used=is_used)
+
     obstacle = Obstacle("Muon", ("training.optimizer=adamw",))
-    yield Feature("muon", recipe.optimizer == "muon", False, obstacle)
+    yield Feature("muon", is_used=recipe.optimizer == "muon", is_searched=False, obstacle=obstacle)
+
+
+def _training_field(name: FeatureName, field: str, default: str, *, is_used: bool) -> Feature:
+    """Return a feature that the user sets under `training`, and that its default avoids."""
+    obstacle = Obstacle(f"`training.{field}`", (f"training.{field}={default}",))
+    return Feature(name, is_used=is_used, is_searched=False, obstacle=obstacle)

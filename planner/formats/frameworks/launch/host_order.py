@@ -36,19 +36,32 @@ def ordered_hosts(result: "Result") -> tuple[str, ...]:
 
 def gpus_by_host(result: "Result", instance: Any, options: Options) -> dict[str, int]:
     """Return the GPUs that the job uses on each node, in rank order, under shell-safe names."""
-    is_training = instance.problem == "heterogeneous_training"
-    if (foreign := "gpus_per_node" if is_training else "hosts") in options:
-        raise options.refuse(foreign, "the plan has its own", "Leave it out.")
-    if is_training:
-        launch = Launch(result, instance, "A hostfile", options)
-        if not all(launch.pools[rank.cluster].hosts for rank in launch.ranks()):
-            log.warning(PLACEHOLDERS)
-        if launch.renumbering():
-            log.warning(
-                "warning: the ranks of a node are not consecutive. Start the export `megatron` or "
-                "`torchtitan` with torchrun, or solve with `--set search.consecutive_ranks=true`."
-            )
-        return {node[0].host: len(node) for node in launch.nodes(may_renumber=True)}
+    if instance.problem == "heterogeneous_training":
+        return _training_gpus(result, instance, options)
+    return _placement_gpus(result, instance, options)
+
+
+def _training_gpus(result: "Result", instance: Any, options: Options) -> dict[str, int]:
+    """Return the GPUs by host of a training plan, which decides how many each node uses."""
+    if "gpus_per_node" in options:
+        raise options.refuse("gpus_per_node", "the plan has its own", "Leave it out.")
+
+    launch = Launch(result, instance, "A hostfile", options)
+    if not all(launch.pools[rank.cluster].hosts for rank in launch.ranks()):
+        log.warning(PLACEHOLDERS)
+    if launch.renumbering():
+        log.warning(
+            "warning: the ranks of a node are not consecutive. Start the export `megatron` or "
+            "`torchtitan` with torchrun, or solve with `--set search.consecutive_ranks=true`."
+        )
+    return {ranks[0].host: len(ranks) for ranks in launch.nodes(may_renumber=True)}
+
+
+def _placement_gpus(result: "Result", instance: Any, options: Options) -> dict[str, int]:
+    """Return the GPUs by host of a `rank_placement` plan, which only orders the hosts."""
+    if "hosts" in options:
+        raise options.refuse("hosts", "the plan has its own", "Leave it out.")
+
     hosts = ordered_hosts(result)
     for host in hosts:
         if not is_host_name(host):
@@ -56,24 +69,33 @@ def gpus_by_host(result: "Result", instance: Any, options: Options) -> dict[str,
                 f"{quote(host)} is not a host name or an IP address. Name the node as the "
                 "launcher knows it, or leave it out of `workload.training.hosts`, and solve again."
             )
+
+    # The count comes from the option, else from the description of the cluster, else from a guess.
     if "gpus_per_node" in options:
         return dict.fromkeys(hosts, options.whole("gpus_per_node", 1, least=1, most=1024))
+
     cluster = descriptions_in(result.instance.written or {}, get(instance.problem)).cluster
     pools = cluster.selected if cluster else ()
-    known = {host: pool.gpus_per_node for pool in pools for host in pool.host_names}
-    if known.keys() >= set(hosts):
-        return {host: known[host] for host in hosts}
-    assumed = 1
-    if instance.topology.kind != "groups":
+    described_gpus = {host: pool.gpus_per_node for pool in pools for host in pool.host_names}
+    if all(host in described_gpus for host in hosts):
+        return {host: described_gpus[host] for host in hosts}
+    return dict.fromkeys(hosts, _assumed_gpus(instance, hosts[0]))
+
+
+def _assumed_gpus(instance: Any, host: str) -> int:
+    """Return one GPU per network port of a host, and warn of this assumption."""
+    gpus = 1
+    if instance.topology.kind != "groups":  # Groups of hosts, as from Slurm, have no ports.
         from planner.models.topologies.fabrics.servers import server_ports
 
-        assumed = len(server_ports(instance.topology)[hosts[0]])
+        gpus = len(server_ports(instance.topology)[host])
+
     log.warning(
         "warning: assumed `gpus_per_node=%d`%s, because the instance does not describe the GPUs",
-        assumed,
-        " (one per port)" * (assumed > 1),
+        gpus,
+        " (one per port)" if gpus > 1 else "",
     )
-    return dict.fromkeys(hosts, assumed)
+    return gpus
 
 
 def shown_path(path: Path) -> str:
@@ -82,7 +104,10 @@ def shown_path(path: Path) -> str:
 
 
 def torchrun(gpus: dict[str, int], node_rank: str) -> str:
-    """Return the torchrun command; its static rendezvous keeps the order, which c10d sorts."""
+    """Return the torchrun command for the GPUs of each host, which are in rank order.
+
+    It uses the static rendezvous, since the c10d rendezvous would sort the hosts.
+    """
     counts = set(gpus.values())
     per_node = min(counts) if len(counts) == 1 else "GPUS_OF_THIS_NODE"
     return (
@@ -92,7 +117,7 @@ def torchrun(gpus: dict[str, int], node_rank: str) -> str:
 
 
 def sbatch_usage(path: Path) -> str:
-    """Return how a batch job gets the order in a host file. The shell reads it for `hosts`."""
+    """Return the instructions for giving the order in a host file to a Slurm batch job."""
     file = shown_path(path)
     return (
         f"With the layout's export `sbatch` for these nodes:\nHOSTFILE={file} sbatch job.sbatch\n"

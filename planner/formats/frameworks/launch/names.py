@@ -26,12 +26,16 @@ _WORD = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:+/@-]*")
 def by_pool(options: Options, option: str, pools: list[str]) -> dict[str, str]:
     """Return the values of an option such as `a=X b=Y`; a value without a pool is for all."""
     text = " ".join(options.text(option, "").split())
-    common, *pairs = re.split(r"(?:^|[ ,;]+)([^ ,;=]+)=", text)
-    given = dict(zip(pairs[::2], pairs[1::2], strict=True))
-    if 2 * len(given.keys() & pools) < len(pairs):
+
+    # Splitting `Z a=X b=Y` gives ["Z", "a", "X", "b", "Y"].
+    common_value, *names_and_values = re.split(r"(?:^|[ ,;]+)([^ ,;=]+)=", text)
+    names, values = names_and_values[::2], names_and_values[1::2]
+    if len(set(names)) < len(names) or not set(names) <= set(pools):
         fix = f"Write `POOL=VALUE` at most once for each of {', '.join(map(quote, pools))}."
         raise options.refuse(option, "a pool is unknown or repeated", fix)
-    return dict.fromkeys(pools if common else (), common) | given
+
+    defaults = dict.fromkeys(pools, common_value) if common_value else {}
+    return defaults | dict(zip(names, values, strict=True))
 
 
 def with_hosts(
@@ -40,7 +44,8 @@ def with_hosts(
     """Yield the pools that the option `hosts` names, with hosts for at least the `used` nodes."""
     for name, text in by_pool(options, "hosts", list(pools)).items():
         hosts = tuple(listed_hosts(options, "hosts", text))
-        if not used[name] <= len(hosts) <= pools[name].nodes or not all(map(is_host_name, hosts)):
+        has_valid_count = used[name] <= len(hosts) <= pools[name].nodes
+        if not has_valid_count or not all(map(is_host_name, hosts)):
             sizes = ", ".join(f"{nodes} of {quote(pool)}" for pool, nodes in used.items() if nodes)
             fix = f"List the job's nodes of each pool ({sizes}), as in `a=gpu[01-04] b=gpu[11-18]`."
             fix += " A host file is given at launch instead, as `HOSTFILE=FILE`."

@@ -1,4 +1,12 @@
-"""Writes an instance of a network problem with the files that it needs, in any folder."""
+"""Writes an instance of a network problem with the files that it needs, in any folder.
+
+    problem: rank_placement
+    cluster: {file: job.cluster.yaml}
+    workload: {training: {...}}
+
+The description of a cluster may refer to data files (*side-cars*), such as forwarding tables. Their
+paths are relative, so the arrays in them are copied to a file beside the new instance.
+"""
 
 import functools
 import os
@@ -36,44 +44,59 @@ def write_network_instance(
     It refers to the file of the option `cluster` if that is in the same folder. Raises
     `CapabilityError` if the instance is invalid or the tables are not found.
     """
-    site = Path(options.text("cluster", "")) if "cluster" in options else None
-    readers: list[SidecarReader] = [KnownReader(instance, result._sidecars), FolderReader(Path())]
-    read = functools.partial(_read, [FolderReader(site.parent)] if site else readers)
     values = {"schema_version": 1, "name": result.instance.name, **fields}
+
+    # Side-cars are beside the user's cluster file; otherwise in the result or the current folder.
+    cluster_file = Path(options.text("cluster", "")) if "cluster" in options else None
+    readers: list[SidecarReader] = [KnownReader(instance, result._sidecars), FolderReader(Path())]
+    if cluster_file:
+        readers = [FolderReader(cluster_file.parent)]
+    read = functools.partial(_read, readers)
+
     try:
         build_instance(from_data(values), (), read, Origin(), "--set")
     except InputError as error:
-        first = error.findings[0]
-        fix = first.fix
-        is_cabled = "fabrics" in values.get("cluster", ())
-        if not site and instance.problem == "heterogeneous_training" and not is_cabled:
+        finding = error.findings[0]
+        fix = finding.fix
+
+        # A training plan needs no description of the switches, so its cluster may lack one.
+        is_training = instance.problem == "heterogeneous_training"
+        if is_training and not cluster_file and "fabrics" not in values.get("cluster", ()):
             fix = "Name a cluster with one fabric for all nodes with `--option cluster=FILE`."
         raise CapabilityError(
-            f"`{fields['problem']}` cannot take this job: {first.message}. {fix}"
+            f"`{fields['problem']}` cannot take this job: {finding.message}. {fix}"
         ) from None
 
     arrays: dict[str, Any] = {}
-    files = {}
-    if site and site.resolve().parent == path.parent.resolve():
-        selection = {key: each for key, each in values["cluster"].items() if key in SELECTORS}
-        values["cluster"] = {"file": site.resolve().name, **selection}
+    cluster_output: dict[Path, str] = {}
+    if cluster_file and cluster_file.resolve().parent == path.parent.resolve():
+        # Refer to the file, and keep only the fields that select the job's part of the cluster.
+        selection = {key: value for key, value in values["cluster"].items() if key in SELECTORS}
+        values["cluster"] = {"file": cluster_file.resolve().name, **selection}
     else:
         values = _with_copied_arrays(values, read, arrays_file(path).name, arrays)
-        cluster = values.get("cluster")
-        if isinstance(cluster, Mapping) and "base" not in cluster:
-            text = instance_text({"kind": "cluster", **cluster})
-            if text.count("\n") > _INLINE_LINES:
-                file = path.with_name(f"{path.stem}.cluster.yaml")
-                files[file] = text
-                values["cluster"] = {"file": file.name}
+        if cluster_text := _long_cluster_text(values.get("cluster")):
+            cluster_path = path.with_name(f"{path.stem}.cluster.yaml")
+            cluster_output[cluster_path] = cluster_text
+            values["cluster"] = {"file": cluster_path.name}
+
     text = instance_text(InstanceData(values, comments=fields.comments))
-    contents = {path: text, **files, **arrays_output(path, arrays)}
-    if site and os.path.realpath(site) in map(os.path.realpath, contents):
+    contents = {path: text, **cluster_output, **arrays_output(path, arrays)}
+    if cluster_file and os.path.realpath(cluster_file) in map(os.path.realpath, contents):
         raise options.refuse("cluster", "the output would replace it", "Choose another output.")
     return write_files(contents)
 
 
+def _long_cluster_text(cluster: object) -> str | None:
+    """Return the text of a cluster file if the description is too long to stay inline."""
+    if not isinstance(cluster, Mapping) or "base" in cluster:  # `base` names one of the catalog.
+        return None
+    text = instance_text({"kind": "cluster", **cluster})
+    return text if text.count("\n") > _INLINE_LINES else None
+
+
 def _read(readers: list[SidecarReader], file: str) -> SidecarContent:
+    """Return a side-car from the first reader that finds it."""
     for reader in readers:
         with suppress(PydanticCustomError):
             return reader(file)
@@ -87,8 +110,12 @@ def _with_copied_arrays(value: Any, read: SidecarReader, file: str, arrays: dict
     """Return a value whose `{file, array}` entries refer to `file`, and add them to `arrays`."""
     if not isinstance(value, Mapping):
         return value
-    if not isinstance(value.get("file"), str) or "array" not in value:
+    is_reference = isinstance(value.get("file"), str) and "array" in value
+    if not is_reference:
         return {key: _with_copied_arrays(each, read, file, arrays) for key, each in value.items()}
-    name = value["array"] if value["array"] not in arrays else f"{value['array']}_{len(arrays)}"
+
+    name = value["array"]
+    if name in arrays:  # Arrays from different files may have the same name.
+        name = f"{name}_{len(arrays)}"
     arrays[name] = read(value["file"]).arrays[value["array"]]
     return {**value, "file": file, "array": name}

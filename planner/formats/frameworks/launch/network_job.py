@@ -1,12 +1,21 @@
-"""The cluster, hosts and traffic of a training plan, as fields of a network problem."""
+"""The cluster, hosts and traffic of a training plan, as fields of a network problem.
+
+    problem: rank_placement
+    cluster: {...}
+    workload: {training: {hosts: "gpu[01-16]", step_time: 4.2 s, ...}}
+
+The *site* is the cluster of the new instance: the one that the plan was made for, or the file in
+the option `cluster`. Each pool of the plan is mapped to a pool of the site with as many GPUs per
+node. The problem `rank_placement` chooses the order of the hosts, and may also use spare ones.
+"""
 
 import logging
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from planner.formats.fabrics.hosts import HOST_OPTIONS, selected_hosts
-from planner.formats.frameworks.launch.ranks import Launch
+from planner.formats.frameworks.launch.ranks import Launch, Rank
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading import load_document
@@ -35,6 +44,15 @@ _WORKLOAD = (
 log = logging.getLogger(__name__)
 
 
+class _Target(NamedTuple):
+    """Where a pool of the plan runs."""
+
+    pool: Pool
+    """A pool of the site."""
+    hosts: list[str]
+    """Its usable hosts, of which the job takes the first."""
+
+
 def job_fields(
     result: "Result", instance: "Instance", options: Options, problem: str
 ) -> InstanceData:
@@ -45,61 +63,105 @@ def job_fields(
     )
 
     launch = Launch(result, instance, f"A `{problem}` instance")
-    fields = _cluster_fields(result, launch, options)
-    site = ClusterSource.model_validate(fields)
-    pools = _pools(launch, site, options)
-    nics = [_fastest_nic(pool) for pool, _ in pools.values()]
+    cluster_fields = _cluster_fields(result, launch, options)
+    site = ClusterSource.model_validate(cluster_fields)
+    targets = _targets(launch, site, options)
+    chooses_order = problem == "rank_placement"
+
+    # Traffic is given per NIC. A plan on several fabrics is accepted only if it is moved to a site
+    # with a single one.
+    nics = [_fastest_nic(target.pool) for target in targets.values()]
     ports = nics[0].count if nics[0] else 1  # Slurm's groups have no NICs.
-    is_moved = "cluster" in options and len({nic and nic.fabric for nic in nics}) == 1
+    fabrics = {nic.fabric if nic else None for nic in nics}
+    is_moved = "cluster" in options and len(fabrics) == 1
     traffic = training_traffic(launch.costs, ports, is_moved=is_moved)
-    if problem == "rank_placement":  # Without them, an order could split tensor groups among racks.
+    if chooses_order:  # Without their traffic, an order could split tensor groups among racks.
         other = traffic.other + tensor_rings(launch.costs, ports)
         traffic = traffic.model_copy(update={"other": other})
 
     nodes = launch.nodes()
-    unused = {name: iter(hosts) for name, (_, hosts) in pools.items()}
-    hosts = [next(unused[node[0].cluster]) for node in nodes]
-    has_list = any(name in options for name in HOST_OPTIONS)
-    has_racks = any(pool.nodes_per_domain > 1 for pool, _ in pools.values())
-    usual = "all" if has_racks else "job"  # Idle nodes let an order keep groups within racks.
-    takes_all = options.choice("candidates", ("job", "all"), usual) == "all" or has_list
-    spare = [host for rest in unused.values() for host in rest if problem == "rank_placement"]
-    if takes_all:
-        hosts += spare
-    elif spare and "candidates" not in options:
+    hosts, spare_hosts = _assign_hosts(nodes, targets)
+    has_racks = any(target.pool.nodes_per_domain > 1 for target in targets.values())
+    takes_spare_hosts = _takes_spare_hosts(options, has_racks=has_racks)
+    if chooses_order and takes_spare_hosts:
+        hosts += spare_hosts
+    elif chooses_order and spare_hosts and "candidates" not in options:
         log.warning("To let the order use the spare nodes too, add `--option candidates=all`.")
-    selected = {pool.name: set(pool.host_names) for pool in site.selected}
-    is_selected = set().union(*selected.values()).issuperset(hosts)
-    if not is_selected or selected.keys() != {pool.name for pool, _ in pools.values()}:
-        fields |= {key: None for key in SELECTORS if key in fields} | {"hosts": hostlist(hosts)}
+
+    if not _selects_job(site, targets, hosts):
+        cluster_fields |= {key: None for key in SELECTORS if key in cluster_fields}
+        cluster_fields["hosts"] = hostlist(hosts)
+    _warn_of_limits(site, targets, nodes)
+
+    step_time = result.objectives[0].value
+    assert step_time is not None
+    job = {"hosts": hostlist(hosts)} | _with_units(traffic)
+    job["step_time"] = readable(step_time, DURATION)
+    values: dict[str, Any] = {
+        "problem": problem,
+        "cluster": cluster_fields,
+        "workload": {"training": job},
+    }
+    comments = {"workload": _workload_comment(ports, lists_flows=bool(traffic.flows))}
+
+    if chooses_order and has_racks:
+        values["schema_version"] = 2  # Version 1 ignores NVLink domains.
+    if chooses_order and len(targets) > 1:
+        values["limits"] = {"pools": [_hosts_in(target, hosts) for target in targets.values()]}
+        comments["limits"] = "A position keeps its kind of node, for which its layers were planned."
+    return InstanceData(values | {"description": _description(launch)}, comments=comments)
+
+
+def _assign_hosts(
+    nodes: list[list[Rank]], targets: dict[str, _Target]
+) -> tuple[list[str], list[str]]:
+    """Return a host for each node of the plan, and the usable hosts that are left."""
+    unused = {name: iter(target.hosts) for name, target in targets.items()}
+    hosts = [next(unused[ranks[0].cluster]) for ranks in nodes]
+    spare_hosts = [host for remaining in unused.values() for host in remaining]
+    return hosts, spare_hosts
+
+
+def _takes_spare_hosts(options: Options, *, has_racks: bool) -> bool:
+    """Return whether an order may use all usable hosts, as it may if the user has listed them."""
+    # If NVLink spans racks, idle nodes let an order keep groups within them.
+    default = "all" if has_racks else "job"
+    candidates = options.choice("candidates", ("job", "all"), default)
+    return candidates == "all" or any(name in options for name in HOST_OPTIONS)
+
+
+def _selects_job(site: Cluster, targets: dict[str, _Target], hosts: list[str]) -> bool:
+    """Return whether the site's `SELECTORS` give exactly the job's pools, with all its hosts."""
+    selected_pools = {pool.name for pool in site.selected}
+    hosts_of_pools = {host for pool in site.selected for host in pool.host_names}
+    job_pools = {target.pool.name for target in targets.values()}
+    return selected_pools == job_pools and hosts_of_pools.issuperset(hosts)
+
+
+def _hosts_in(target: _Target, hosts: list[str]) -> str:
+    """Return those of `hosts` that belong to a target, as a range such as `gpu[01-08]`."""
+    members = set(target.hosts)
+    return hostlist(host for host in hosts if host in members)
+
+
+def _warn_of_limits(site: Cluster, targets: dict[str, _Target], nodes: list[list[Rank]]) -> None:
     if not (site.fabrics or getattr(site, "groups", None)):
         log.warning(
             "warning: the cluster describes no switches, so every order and routing is equally "
             "good; name a cluster file that does with `--option cluster=FILE`"
         )
-
-    if any(len(node) < pools[node[0].cluster][0].gpus_per_node for node in nodes):
+    if any(len(ranks) < targets[ranks[0].cluster].pool.gpus_per_node for ranks in nodes):
         log.warning(
             "warning: the plan leaves GPUs of some nodes idle, but host files of a rank order list "
             "all; start it with the export `megatron`, which knows the GPUs of each node rank"
         )
 
-    job = {"hosts": hostlist(hosts)} | _with_units(traffic)
-    step_time = result.objectives[0].value
-    assert step_time is not None
-    job["step_time"] = readable(step_time, DURATION)
-    values: dict[str, Any] = {"problem": problem, "cluster": fields, "workload": {"training": job}}
-    if problem == "rank_placement" and has_racks:
-        values["schema_version"] = 2  # Version 1 ignores NVLink domains.
+
+def _workload_comment(ports: int, *, lists_flows: bool) -> str:
     stages = "Stages that share a node count as one."
-    if traffic.flows:
+    if lists_flows:
         stages = "The flows are listed because stages or groups do not line up with the nodes."
-    comments = {"workload": _WORKLOAD.format(nics=counted(ports, "NIC"), stages=stages)}
-    if problem == "rank_placement" and len(pools) > 1:
-        members = [set(own) for _, own in pools.values()]
-        values["limits"] = {"pools": [hostlist(x for x in hosts if x in own) for own in members]}
-        comments["limits"] = "A position keeps its kind of node, for which its layers were planned."
-    return InstanceData(values | {"description": _description(launch)}, comments=comments)
+    return _WORKLOAD.format(nics=counted(ports, "NIC"), stages=stages)
 
 
 def _description(launch: Launch) -> str:
@@ -109,58 +171,83 @@ def _description(launch: Launch) -> str:
 
 
 def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[str, Any]:
+    """Return the site's description: the option's file, or else the instance's own `cluster`."""
     if "cluster" in options:
         path = Path(options.text("cluster", ""))
         document = with_cluster_rows(load_document(path), (), FolderReader(path.parent))
         document, _ = read_description(document, Cluster)
         return dict(document.data)
+
     if written := (result.instance.written or {}).get("cluster"):
         return named_cluster(written) if isinstance(written, str) else dict(written)
-    data = result.instance.data
-    kept = {"name", "nodes", "hosts", "gpus_per_node", "nodes_per_domain", "gpu", "nics"}
+
+    # The instance lists its pools directly, so build a description from them.
+    pool_fields = {"name", "nodes", "hosts", "gpus_per_node", "nodes_per_domain", "gpu", "nics"}
     pools = [
-        pool.model_dump(mode="json", include=kept, exclude_none=True)
+        pool.model_dump(mode="json", include=pool_fields, exclude_none=True)
         for pool in launch.view.clusters
     ]
-    return {"pools": pools} | {key: data[key] for key in ("links",) if key in data}
+    fields: dict[str, Any] = {"pools": pools}
+    if "links" in result.instance.data:
+        fields["links"] = result.instance.data["links"]
+    return fields
 
 
-def _pools(launch: Launch, site: Cluster, options: Options) -> dict[str, tuple[Pool, list[str]]]:
-    """Return for each pool of the plan a pool of the site and its usable hosts, the job's first."""
-    pools = {pool.name: pool for pool in site.pools if pool.hosts or not site.nodes}
-    pools = {pool.name: pool for pool in site.selected} | pools
-    pool_of = {host: name for name, pool in pools.items() for host in pool.host_names}
-    usable = listed = list(selected_hosts(options, pool_of))
-    nodes = [node[0] for node in launch.nodes(may_renumber=True)]
-    if not usable:
-        selected = [host for pool in site.selected for host in pool.host_names]
-        planned = [node.host for node in nodes if node.host in pool_of]
-        usable = [host for host in dict.fromkeys(planned + selected) if host in pool_of]
-    found = {}
-    for name, count in Counter(node.cluster for node in nodes).items():
-        own = launch.view.clusters[launch.view.index[name]]
-        hosts = {key: [host for host in usable if pool_of[host] == key] for key in pools}
-        fitting = [
-            pool
-            for pool in pools.values()
-            if pool.gpus_per_node == own.gpus_per_node and len(hosts[pool.name]) >= count
+def _targets(launch: Launch, site: Cluster, options: Options) -> dict[str, _Target]:
+    """Map each pool of the plan, by its name, to a different pool of the site."""
+    # Take the site's pools whole, since the user may list hosts that its selection leaves out.
+    # But `nodes` can enlarge a pool without host names, so such a pool is taken as selected.
+    free_pools = {pool.name: pool for pool in site.selected}
+    free_pools |= {pool.name: pool for pool in site.pools if pool.hosts or not site.nodes}
+    pool_of = {host: name for name, pool in free_pools.items() for host in pool.host_names}
+
+    listed_hosts = list(selected_hosts(options, pool_of))
+    first_ranks = [ranks[0] for ranks in launch.nodes(may_renumber=True)]  # One for each node.
+    usable_hosts = listed_hosts
+    if not listed_hosts:
+        # The plan's own hosts come first, so that the job stays on them.
+        preferred = [rank.host for rank in first_ranks]
+        preferred += [host for pool in site.selected for host in pool.host_names]
+        usable_hosts = [host for host in dict.fromkeys(preferred) if host in pool_of]
+
+    targets = {}
+    for name, node_count in Counter(rank.cluster for rank in first_ranks).items():
+        candidates = [
+            _Target(pool, [host for host in usable_hosts if pool_of[host] == pool.name])
+            for pool in free_pools.values()
         ]
-        if not fitting:
-            have = ", ".join(f"{len(each):,} in `{key}`" for key, each in hosts.items() if each)
-            raise CapabilityError(
-                f"The plan needs {counted(count, 'node')} with {own.gpus_per_node} GPUs for "
-                f"`{name}`, and no pool has that many among the selected hosts ({have}); "
-                "select more hosts, or plan for these with `planner train --cluster FILE`"
-            )
-        pool = max(fitting, key=lambda each: (each.gpu.name == own.gpu.name, each.name == name))
-        if pool.gpu.name != own.gpu.name:
-            log.warning("warning: a plan for %s is placed on %s", own.gpu.name, pool.gpu.name)
-        found[name] = pools.pop(pool.name), hosts[pool.name]
-    if others := [host for host in listed if pool_of[host] in pools]:
+        targets[name] = _best_target(launch, name, node_count, candidates)
+        del free_pools[targets[name].pool.name]
+
+    if left_out := [host for host in listed_hosts if pool_of[host] in free_pools]:
         log.warning(
-            "warning: left out %s, whose GPUs or NICs differ from the job's", hostlist(others)
+            "warning: left out %s, whose GPUs or NICs differ from the job's", hostlist(left_out)
         )
-    return found
+    return targets
+
+
+def _best_target(launch: Launch, name: str, node_count: int, candidates: list[_Target]) -> _Target:
+    """Return a candidate that can hold the plan's pool `name`; raises `CapabilityError`."""
+    planned = launch.view.clusters[launch.view.index[name]]
+    fitting = [
+        target
+        for target in candidates
+        if target.pool.gpus_per_node == planned.gpus_per_node and len(target.hosts) >= node_count
+    ]
+    if not fitting:
+        sizes = ", ".join(f"{len(hosts):,} in `{pool.name}`" for pool, hosts in candidates if hosts)
+        raise CapabilityError(
+            f"The plan needs {counted(node_count, 'node')} with {planned.gpus_per_node} GPUs for "
+            f"`{name}`, and no pool has that many among the selected hosts ({sizes}); "
+            "select more hosts, or plan for these with `planner train --cluster FILE`"
+        )
+
+    # Prefer the same GPU, and then the same name.
+    gpu = planned.gpu.name
+    best = max(fitting, key=lambda target: (target.pool.gpu.name == gpu, target.pool.name == name))
+    if best.pool.gpu.name != gpu:
+        log.warning("warning: a plan for %s is placed on %s", gpu, best.pool.gpu.name)
+    return best
 
 
 def _fastest_nic(pool: Pool) -> PoolNic | None:
