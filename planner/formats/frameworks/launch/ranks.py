@@ -1,4 +1,11 @@
-"""What all launch files need of a plan: its ranks and hosts, and what a framework cannot run."""
+"""What all launch files need of a plan: its ranks and hosts, and what a framework cannot run.
+
+Each export of a training plan starts with a `Launch`. It calls `allow_only` with the features that
+its framework has, which refuses any other plan, and then writes its file from `ranks` or `nodes`.
+
+"Cluster" and "pool" both mean a set of equal nodes. An instance describes its model either by its
+shape, or by *profiles*, which are measured times and sizes of its layers.
+"""
 
 import logging
 from collections.abc import Iterable, Iterator, Mapping
@@ -60,6 +67,7 @@ class Rank(NamedTuple):
     host: str
     """A placeholder, `<POOL:NODE>`, if its pool has no `hosts`."""
     gpu: int
+    """Its index within the node."""
     stage: int
     replica: int
     """Its data-parallel rank."""
@@ -70,7 +78,27 @@ class Rank(NamedTuple):
 
 
 class Launch:
-    """A pipeline within its limits, for a `target`; all refusals are `CapabilityError`."""
+    """A feasible pipeline plan that is being exported; all refusals are `CapabilityError`.
+
+    Attributes
+    ----------
+    target
+        The export, as the subject of a refusal, such as "A hostfile".
+    pools
+        The clusters by name, with any host names from the option `hosts`.
+    model, sequence
+        The model and its sequence length; `None` for an instance with profiles.
+    written_model
+        The field `model` as the user wrote it: a name or a mapping.
+    may_widen
+        Whether solving again may search more layouts than the instance of this result lists.
+    costs
+        The priced iteration, with the layout and the GPUs of each stage.
+    first, stages
+        The first stage, and the number of stages.
+    members
+        The indices of the clusters that the pipeline uses, in the order in which it enters them.
+    """
 
     def __init__(
         self, result: "Result", instance: "Instance", target: str, options: Options | None = None
@@ -85,24 +113,33 @@ class Launch:
                 f"{target} needs a feasible pipeline plan over `clusters`, and the result has none"
             )
         assert isinstance(instance, HeterogeneousTraining)
-        self.target, self.plan, self.view = target, result.plan, instance.view
-        self.pools = {cluster.name: cluster for cluster in self.view.clusters}
+
+        self.target = target
+        self.plan = result.plan
+        self.view = instance.view
         self.written_model = (result.instance.written or result.instance.data).get("model")
         self.model = _transformer(instance.model, self.written_model) if instance.model else None
         self.sequence = instance.model.sequence if instance.model else None
-        # An instance of cost model 1 that is solved again from its file gets the wider defaults.
-        # So does an older result of `train`, which has a pinned search.
+
+        # Solving again brings today's wider defaults for two kinds of stored results: those of cost
+        # model 1, and those of `planner train` whose search is pinned to their one layout.
         self.may_widen = self.model is not None and (
             instance.search.is_pinned or not self.view.costs.prices_layouts
         )
+
         self.costs = Iteration(self.view, self.plan, simulate=False)
-        self.first, self.stages = self.plan.stages[0], len(self.plan.stages)
+        self.first = self.plan.stages[0]
+        self.stages = len(self.plan.stages)
         self.batch = self.costs.layouts[0].global_batch
         self.members = self.costs.transports.members
-        used = dict.fromkeys(self.pools, 0)
-        for at, nodes in used_nodes(self.view, self.costs.places).items():
-            used[self.view.clusters[at].name] = max(nodes) + 1
-        self.pools.update(with_hosts(self.pools, used, options) if options else ())
+
+        # The option `hosts` must name the nodes of each pool up to the last one in use.
+        self.pools = {cluster.name: cluster for cluster in self.view.clusters}
+        needed_hosts = dict.fromkeys(self.pools, 0)
+        for cluster_index, nodes in used_nodes(self.view, self.costs.places).items():
+            needed_hosts[self.view.clusters[cluster_index].name] = max(nodes) + 1
+        if options:
+            self.pools.update(with_hosts(self.pools, needed_hosts, options))
 
     def refusal(self, what: str, fix: str) -> CapabilityError:
         """Return the error for what the target cannot express."""
@@ -111,28 +148,50 @@ class Launch:
     def allow_only(
         self, *names: FeatureName, obstacles: Iterable[Obstacle] = (), own: Iterable[Feature] = ()
     ) -> None:
-        """Refuse a plan with other features than these, with `own` ones, or with obstacles.
+        """Refuse a plan that the target cannot express, and name every `--set` that it needs.
 
-        The error names every `--set` that the target needs, also against features that only the
-        next plan might have. What changes only time or memory is a warning for profiles and for
-        results of cost model 1, which have always been exported.
+        Parameters
+        ----------
+        names
+            The common features (`features_of`) that the target supports.
+        obstacles
+            Further things in this plan that the target cannot express.
+        own
+            Further features that the target lacks, whether or not this plan uses them.
         """
-        if self.view.training.uses_trainer and "fine_tuning" not in names:
+        uses_trainer = self.view.training.uses_trainer
+        if uses_trainer and "fine_tuning" not in names:
             fix = "export `trl`, or solve with another `training.framework`"
             raise self.refusal("a plan for Hugging Face's Trainer", fix)
-        lacking = [each for each in features_of(self) if each.name not in names] + list(own)
-        found = [*(each.obstacle for each in lacking if each.is_used), *obstacles]
-        if any(each.is_fatal or self.view.costs.prices_layouts for each in found):
-            further = [x for each in lacking if each.is_searched for x in each.obstacle.changes]
-            if self.view.training.uses_trainer:  # Its search has none of these features.
-                further = []
-            raise CapabilityError(f"{self.target} cannot express {described(found, further)}")
-        if found:
+
+        lacking = [feature for feature in features_of(self) if feature.name not in names]
+        lacking += own
+        blocking = [feature.obstacle for feature in lacking if feature.is_used]
+        blocking += obstacles
+        if not blocking:
+            return
+
+        # An obstacle that is not fatal changes only time or memory. It refuses a plan of cost model
+        # 2 (`prices_layouts`), but stored results of profiles or cost model 1 must stay exportable.
+        is_fatal = any(obstacle.is_fatal for obstacle in blocking)
+        if not is_fatal and not self.view.costs.prices_layouts:
             log.warning(
                 "Time and memory will differ from the plan. %s cannot express %s.",
                 self.target,
-                described(found),
+                described(blocking),
             )
+            return
+
+        # Also exclude the lacking features that only the next plan might use. The search for
+        # Hugging Face's Trainer has none of these.
+        further_changes: list[str] = []
+        if not uses_trainer:
+            for feature in lacking:
+                if feature.is_searched:
+                    further_changes += feature.obstacle.changes
+        raise CapabilityError(
+            f"{self.target} cannot express {described(blocking, further_changes)}"
+        )
 
     def broken_rules(self, framework: "Framework", layout: "Layout") -> Iterator[Obstacle]:
         """Yield the rules of a framework that the model breaks in a layout."""
@@ -140,20 +199,26 @@ class Launch:
 
         if self.model is None or self.sequence is None:
             return
-        for rule in broken_rules(
-            self.model, self.sequence, layout.with_recipe(framework=framework)
-        ):
+        in_framework = layout.with_recipe(framework=framework)
+        for rule in broken_rules(self.model, self.sequence, in_framework):
             if rule.is_broken:
                 what = f"a layout that conflicts with `{rule.field}` ({rule.text})"
                 yield Obstacle(what, (f"training.framework={framework}",))
 
     def byte_obstacles(self, gradient_bytes: tuple[int, ...] = (2, 4)) -> Iterator[Obstacle]:
-        """Yield an obstacle unless parameters are in bfloat16 and the optimizer is in float32."""
+        """Yield an obstacle unless the bytes per parameter are those of mixed precision.
+
+        These are 2 for the weight, one of `gradient_bytes`, and 12 for the float32 optimizer.
+        """
         training = self.view.training
         widths = training.parameter_bytes, training.gradient_bytes, training.optimizer_bytes
-        if widths not in [(2, each, 12) for each in gradient_bytes]:
-            changes = (x.replace("bytes=4", f"bytes={max(gradient_bytes)}") for x in USUAL_BYTES)
-            yield Obstacle(other_bytes(*widths), tuple(changes), is_fatal=False)
+        if widths in [(2, gradient, 12) for gradient in gradient_bytes]:
+            return
+
+        # `USUAL_BYTES` asks for 4-byte gradients; ask for the target's widest instead.
+        widest = f"bytes={max(gradient_bytes)}"
+        changes = tuple(change.replace("bytes=4", widest) for change in USUAL_BYTES)
+        yield Obstacle(other_bytes(*widths), changes, is_fatal=False)
 
     def framework_notes(self, framework: "Framework") -> list[str]:
         """Return a note if the plan was priced for another framework."""
@@ -168,7 +233,10 @@ class Launch:
     def layers(self, options: Options) -> list[int]:
         """Return the transformer layers of each chunk, in the order of the model."""
         counts = [end - start for start, end in self.costs.spans]
-        if "ends" not in options and any(len(x.layers) > 1 for x in self.view.profiles.values()):
+
+        # If the profiled layers differ, the first and the last may be the embedding and the loss.
+        has_unequal_layers = any(len(profile.layers) > 1 for profile in self.view.profiles.values())
+        if has_unequal_layers and "ends" not in options:
             raise options.refuse(
                 "ends",
                 "embedding and loss may be among the profiled layers",
@@ -188,26 +256,31 @@ class Launch:
     def ranks(self) -> Iterator[Rank]:
         """Yield the GPUs in Megatron's order: by stage, replica, context and tensor rank."""
         plan = self.plan
-        nodes: dict[str, tuple[int, int]] = {}
+        node_of_host: dict[str, tuple[int, int]] = {}
         for stage, place in enumerate(self.costs.places):
+            # A stage has one part in each of its clusters, whose GPUs are numbered node by node.
             tensor = place.tensor
             gpus = (
                 (part.cluster, gpu)
                 for part in place.parts
                 for gpu in self.view.network.gpus(place, part).tolist()
             )
-            for number, (at, gpu) in enumerate(gpus):
-                cluster = self.view.clusters[at]
-                node, local = divmod(gpu, cluster.gpus_per_node)
-                host = host_name(self.pools[cluster.name], at, node)
-                if nodes.setdefault(host.lower(), (at, node)) != (at, node):
-                    fix = f"give each its own name in `clusters[{at}].hosts` or the option `hosts`"
+            for number, (index, gpu) in enumerate(gpus):
+                cluster = self.view.clusters[index]
+                node, gpu_in_node = divmod(gpu, cluster.gpus_per_node)
+                host = host_name(self.pools[cluster.name], index, node)
+
+                first_with_name = node_of_host.setdefault(host.lower(), (index, node))
+                if first_with_name != (index, node):
+                    field = f"clusters[{index}].hosts"
+                    fix = f"give each its own name in `{field}` or the option `hosts`"
                     raise self.refusal(f"two nodes called `{host}`", fix)
+
                 yield Rank(
-                    cluster.name,
-                    host,
-                    local,
-                    stage,
+                    cluster=cluster.name,
+                    host=host,
+                    gpu=gpu_in_node,
+                    stage=stage,
                     replica=number // (tensor * plan.context),
                     tensor_rank=number % tensor,
                     context_rank=number // tensor % plan.context,
@@ -217,8 +290,8 @@ class Launch:
 
     def check_cluster_names(self) -> None:
         """Refuse the names of the plan's clusters unless they can stand in a shell command."""
-        for at in self.members:
-            check_word(self.view.clusters[at].name, f"`clusters[{at}].name`")
+        for index in self.members:
+            check_word(self.view.clusters[index].name, f"`clusters[{index}].name`")
 
     def check_networks(self) -> None:
         """Refuse a plan that is priced on networks that unmodified NCCL cannot give it."""
@@ -227,15 +300,18 @@ class Launch:
 
     def nodes(self, *, may_renumber: bool = False) -> list[list[Rank]]:
         """Return the ranks of each node, which must be consecutive unless `renumbering` runs."""
-        nodes = [list(own) for _, own in groupby(self.ranks(), lambda rank: rank.host)]
-        if len({node[0].host for node in nodes}) == len(nodes):
-            return nodes
+        runs = [list(ranks) for _, ranks in groupby(self.ranks(), lambda rank: rank.host)]
+        hosts = {run[0].host for run in runs}
+        if len(runs) == len(hosts):  # No host appears twice, so each run is a whole node.
+            return runs
         if not may_renumber:
             field = "consecutive_ranks=true" if self.model else "mixed_stages=false"
             raise self.refusal(
                 "a node whose ranks are not consecutive",
                 f"start each rank by `rank-table`, or solve with `--set search.{field}`",
             )
+
+        # Collect the ranks by host, and keep the nodes of a pool together.
         pools: dict[str, dict[str, list[Rank]]] = {}
         for rank in self.ranks():
             pools.setdefault(rank.cluster, {}).setdefault(rank.host, []).append(rank)
@@ -254,7 +330,7 @@ class Launch:
         return _RENUMBERING.format(rows="".join(f"    {row},\n" for row in rows))
 
     def nic(self, at: int, members: tuple[int, ...]) -> "Nic | None":
-        """Return the cards with which a cluster takes part in a group of clusters."""
+        """Return the NICs of cluster `at` on the fabric that joins `members`, if one does."""
         hop = self.view.network.hop(members)
         return self.view.network.nics[at][hop.fabric] if hop else None
 
@@ -263,8 +339,9 @@ class Launch:
         layout = self.costs.layouts[0]
         if layout.replicas == 1 and layout.zero_stage > 1 and layout.framework != "torchtitan":
             layout = replace(layout, sharding="optimizer")  # FSDP has nothing to divide.
-        has_tensor_groups = any(stage.tensor > 1 for stage in self.plan.stages)
-        return layout if has_tensor_groups else layout.with_recipe(sequence_parallel=False)
+        if all(stage.tensor == 1 for stage in self.plan.stages):
+            layout = layout.with_recipe(sequence_parallel=False)  # It needs tensor groups.
+        return layout
 
     def log_notes(self, *usage: str) -> None:
         """Say what the model's arguments assume, and how to start a fork of Megatron-LM."""
@@ -288,40 +365,50 @@ class Launch:
 def _transformer(model: "Model", written: object) -> "Transformer":
     """Return the model with its biases, learned positions and settings.
 
-    No cost depends on them, so that in earlier results only the name that the user wrote has them.
+    No cost depends on these, so a stored result may lack them. They are then taken from the entry
+    of the catalog that the user named in `written`, the original field `model`.
     """
     transformer = model.transformer()
-    given = written if isinstance(written, Mapping) else {"architecture": written}
-    known: dict[str, object] = {"biases": given.get("biases") is True, "positions": model.positions}
+    fields = written if isinstance(written, Mapping) else {"architecture": written}
+    update: dict[str, object] = {
+        "biases": fields.get("biases") is True,
+        "positions": model.positions,
+    }
     with suppress(ValueError):  # It is not named after a model of the catalog.
-        named = transformer.named(str(given.get("architecture") or given.get("base")))
-        known = {"biases": named.biases, "positions": model.positions or named.positions}
-        if model.settings is None and "settings" not in given:
-            known["settings"] = named.settings
-    return transformer.model_copy(update=known)
+        entry = transformer.named(str(fields.get("architecture") or fields.get("base")))
+        update = {"biases": entry.biases, "positions": model.positions or entry.positions}
+        if model.settings is None and "settings" not in fields:
+            update["settings"] = entry.settings
+    return transformer.model_copy(update=update)
 
 
 def nccl_variables(nic: "Nic | None", options: Options) -> dict[str, str]:
-    """Return the variables with which NCCL picks these cards; `=` asks for exact names."""
-    found = {}
+    """Return the environment variables with which NCCL picks these NICs."""
+    variables = {}
     gid_index = options.whole("gid_index", 0, least=0, most=255)
     if "gid_index" in options and nic and nic.protocol == "roce":
-        found["NCCL_IB_GID_INDEX"] = str(gid_index)
-    if nic and nic.devices and nic.nccl_network:  # A plugin finds its own.
-        if nic.protocol != "tcp" and len(nic.devices) < nic.count:
-            raise CapabilityError(
-                f"The plan uses {nic.count} NICs on fabric `{nic.fabric}`, but NCCL would be "
-                f"limited to {len(nic.devices)}. List all in `devices`, or none, and solve again."
-            )
-        for device in nic.devices:
-            check_word(device, f"`devices` of the NIC on fabric `{nic.fabric}`")
-        found["NCCL_SOCKET_IFNAME" if nic.protocol == "tcp" else "NCCL_IB_HCA"] = "=" + ",".join(
-            nic.devices
+        variables["NCCL_IB_GID_INDEX"] = str(gid_index)
+
+    # NICs without an `nccl_network` are driven by a plugin, which finds its own devices.
+    if not (nic and nic.devices and nic.nccl_network):
+        return variables
+
+    if nic.protocol != "tcp" and len(nic.devices) < nic.count:
+        raise CapabilityError(
+            f"The plan uses {nic.count} NICs on fabric `{nic.fabric}`, but NCCL would be "
+            f"limited to {len(nic.devices)}. List all in `devices`, or none, and solve again."
         )
-    return found
+    for device in nic.devices:
+        check_word(device, f"`devices` of the NIC on fabric `{nic.fabric}`")
+
+    name = "NCCL_SOCKET_IFNAME" if nic.protocol == "tcp" else "NCCL_IB_HCA"
+    variables[name] = "=" + ",".join(nic.devices)  # The `=` asks for exact names, not prefixes.
+    return variables
 
 
 def save(path: Path, text: str, **beside: str) -> list[Path]:
-    """Write a file, and others whose names are its own with a further ending."""
-    files = {path: text} | {path.with_name(f"{path.name}.{end}"): x for end, x in beside.items()}
+    """Write a file, and others beside it: for `a.yaml`, `json=...` writes `a.yaml.json`."""
+    files = {path: text}
+    for ending, content in beside.items():
+        files[path.with_name(f"{path.name}.{ending}")] = content
     return write_files(files)

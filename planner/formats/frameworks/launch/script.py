@@ -1,4 +1,16 @@
-"""The shell script that finds a node's rank, checks the node against the plan and runs torchrun."""
+"""The shell script that finds a node's rank, checks the node against the plan and runs torchrun.
+
+The same script is started on every node. In outline, it is:
+
+    hosts='gpu01 gpu02'
+    nodes=2
+    ...                    # `_NODE_RANK` sets $node_rank and $master.
+    case "$node_rank" in
+      (0|1) pool=a100 gpus=8 kind=A100 model=A100 least_mib=... ;;
+    esac
+    ...                    # `_CHECK` compares these values with the GPUs that the node shows.
+    exec torchrun ... pretrain_gpt.py --num-layers 32 ... "$@"
+"""
 
 import re
 import shlex
@@ -6,7 +18,7 @@ from collections.abc import Mapping
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.launch.ranks import Launch
+from planner.formats.frameworks.launch.ranks import Launch, Rank
 from planner.formats.frameworks.megatron.entry import Command
 from planner.formats.frameworks.megatron.job import VERSION
 from planner.formats.frameworks.megatron.layout import arguments, comment
@@ -18,6 +30,7 @@ if TYPE_CHECKING:
 
 MEMORY_TOLERANCE = 0.1
 """ECC, or GB for GiB, changes a GPU's size by up to 7 %; two sizes of one model differ by more."""
+_MIB = 2**20
 
 _VARIANTS = "PCIE|NVL|ADA|MAX|SUPER| TI"
 """Words that tell the cards of one model apart, in the catalog and for nvidia-smi."""
@@ -33,6 +46,7 @@ case "$*" in
       {TRIAL_ARGUMENTS} "$@" ;;
 esac
 """
+"""The lines that add the arguments for a short run on mock data, unless the user gives data."""
 _TORCHRUN = """torchrun --nnodes "$nodes" --node-rank "$node_rank" --nproc-per-node "$gpus" \\
   --master-addr "$master" --master-port "${MASTER_PORT:-29500}\""""
 
@@ -98,37 +112,55 @@ else
   echo "$0: warning: without nvidia-smi, rocm-smi or amd-smi, $name is not checked for $kind." >&2
 fi
 """
-"""Of AMD's GPUs only the memory is read: their names depend on the driver, and may be missing."""
+"""The lines that check the node. The last `awk` counts `gpus` down for each GPU of the planned
+model, variant and memory. Of AMD's GPUs only the memory is read: their names depend on the driver,
+and may be missing."""
 
 
 def launch_script(launch: Launch, command: Command, usage: str = _USAGE, start: str = "") -> str:
-    """Return the script for each node; a batch job has its own lines to `start` and set `hosts`."""
+    """Return the script for each node.
+
+    `usage` begins the comment at the top. A batch job gives its own lines as `start`, which must
+    set `hosts`.
+    """
     nodes = launch.nodes(may_renumber=True)
-    is_named = all(launch.pools[node[0].cluster].hosts for node in nodes)
-    hosts = " ".join(node[0].host for node in nodes) if is_named else ""
-    start = start or f"set -e\n\nhosts={shlex.quote(hosts)}"
-    notes, cases = [usage, *command.notes], ""
-    kinds = [(launch.pools[node[0].cluster], [rank.gpu for rank in node]) for node in nodes]
-    for (pool, gpus), group in groupby(range(len(nodes)), kinds.__getitem__):
-        own = list(group)
-        ranks = f"ranks {own[0]}-{own[-1]}" if len(own) > 1 else f"rank {own[0]}"
-        where = f", on {hostlist(nodes[at][0].host for at in own)}" if pool.hosts else ""
-        notes.append(f"Node {ranks}: pool {pool.name}, {len(gpus)} x {pool.gpu.name}{where}")
-        cases += f"  ({'|'.join(map(str, own))})\n{_node_lines(launch, command, pool, gpus)} ;;\n"
-    if len(nodes) > 1 and any(x.protocol == "slingshot" for pool, _ in kinds for x in pool.nics):
+    pools = [launch.pools[ranks[0].cluster] for ranks in nodes]
+    if not start:
+        has_host_names = all(pool.hosts for pool in pools)
+        hosts = " ".join(ranks[0].host for ranks in nodes) if has_host_names else ""
+        start = f"set -e\n\nhosts={shlex.quote(hosts)}"
+
+    # Megatron-LM needs arguments for its data, whereas a recipe of TorchTitan has its own.
+    setup = f"export {assigned(command.environment)}\n{command.prologue}"
+    is_megatron = command.program.endswith(".py")
+    if is_megatron:
+        usage = f"For {VERSION}, in its checkout. {usage} Without data: 20 steps on mock data."
+        setup += _MOCK_RUN
+
+    # The script writes the entry point, so that it is the only file to copy.
+    program = command.program
+    if command.patches:
+        program = '"$folder/entry_point.py"'
+        setup += "folder=$(mktemp -d 2>/dev/null || TMPDIR=/tmp mktemp -d)\n"
+        setup += f"printf %s {shlex.quote(command.entry_point())} > {program}\n"
+
+    # Consecutive nodes of one pool that use the same GPUs share a note and an arm of the `case`.
+    notes = [usage, *command.notes]
+    cases = ""
+    kinds = [(pool, [rank.gpu for rank in ranks]) for pool, ranks in zip(pools, nodes, strict=True)]
+    for (pool, gpus), group in groupby(range(len(nodes)), key=lambda node_rank: kinds[node_rank]):
+        node_ranks = list(group)
+        notes.append(_node_note(nodes, node_ranks, pool, len(gpus)))
+        pattern = "|".join(map(str, node_ranks))
+        cases += f"  ({pattern})\n{_node_lines(launch, command, pool, gpus)} ;;\n"
+
+    has_slingshot = any(nic.protocol == "slingshot" for pool in pools for nic in pool.nics)
+    if has_slingshot and len(nodes) > 1:
         notes.append("Without its libfabric plugin (Frontier: rccl-net-plugin), RCCL uses TCP.")
-    exports = f"export {assigned(command.environment)}\n{command.prologue}"
-    rows = "".join(
+
+    argument_lines = "".join(
         f"  {arguments({name: value}).rstrip()} \\\n" for name, value in command.settings.items()
     )
-    program = command.program
-    if program.endswith(".py"):  # Megatron-LM; a recipe of TorchTitan has its own data.
-        notes[0] = f"For {VERSION}, in its checkout. {usage} Without data: 20 steps on mock data."
-        exports += _MOCK_RUN
-    if command.patches:  # The script writes the entry point, so that it is the only file to copy.
-        program = '"$folder/entry_point.py"'
-        exports += "folder=$(mktemp -d 2>/dev/null || TMPDIR=/tmp mktemp -d)\n"
-        exports += f"printf %s {shlex.quote(command.entry_point())} > {program}\n"
     return f"""\
 #!/bin/sh
 {comment(notes)}
@@ -140,42 +172,71 @@ case "$node_rank" in
   (*) fail "Set NODE_RANK to a number from 0 to {len(nodes) - 1}." ;;
 esac
 {_CHECK}
-{exports}
+{setup}
 exec {_TORCHRUN if command.uses_torchrun else "python3"} \\
   {program} \\
-{rows}\
+{argument_lines}\
   "$@"
 """
 
 
+def _node_note(nodes: list[list[Rank]], node_ranks: list[int], pool: "Cluster", gpus: int) -> str:
+    """Return a note such as "Node ranks 0-1: pool a, 8 x A100, on gpu[01-02]"."""
+    first, last = node_ranks[0], node_ranks[-1]
+    span = f"rank {first}" if first == last else f"ranks {first}-{last}"
+    note = f"Node {span}: pool {pool.name}, {gpus} x {pool.gpu.name}"
+    if pool.hosts:
+        note += f", on {hostlist(nodes[node_rank][0].host for node_rank in node_ranks)}"
+    return note
+
+
 def _node_lines(launch: Launch, command: Command, pool: "Cluster", gpus: list[int]) -> str:
-    """Return what a node of a pool must have, and its environment."""
-    # Sites may share short names, which then do not tell the pool.
-    own = {host.partition(".")[0].lower() for host in pool.hosts}
-    hosts = (host for each in launch.pools.values() for host in each.hosts)
-    others = " ".join(host for host in hosts if host.partition(".")[0].lower() not in own)
+    """Return the lines that say what a node of a pool must have, and set its environment."""
+    # The script compares hosts without their domains. Sites may share such short names, which then
+    # do not tell the pool.
+    pool_names = {_short_name(host) for host in pool.hosts}
+    all_hosts = (host for each in launch.pools.values() for host in each.hosts)
+    other_hosts = " ".join(host for host in all_hosts if _short_name(host) not in pool_names)
+    node = {"pool": pool.name, "gpus": len(gpus), "kind": pool.gpu.name, "other_hosts": other_hosts}
+    lines = f"    {assigned(node)}\n    {assigned(_expected_gpu(pool.gpu))}"
+
+    # torchrun takes the first GPUs of a node, so any others must be selected. HIP's variable counts
+    # within ROCR_VISIBLE_DEVICES, which is left to Slurm.
     variables = dict(command.pool_environment.get(pool.name, {}))
     if gpus != list(range(len(gpus))):
-        # HIP's variable counts within ROCR_VISIBLE_DEVICES, which is left to Slurm.
         devices = ",".join(map(str, gpus))
         variables |= {"CUDA_VISIBLE_DEVICES": devices, "HIP_VISIBLE_DEVICES": devices}
-    node = {"pool": pool.name, "gpus": len(gpus), "kind": pool.gpu.name, "other_hosts": others}
-    exports = f"\n    export {assigned(variables)}" if variables else ""
-    return f"    {assigned(node)}\n    {assigned(_signature(pool.gpu))}{exports}"
+    if variables:
+        lines += f"\n    export {assigned(variables)}"
+    return lines
 
 
-def _signature(gpu: "Gpu") -> dict[str, object]:
-    """Return what the query must show; a GPU that is not in the catalog only needs its memory."""
-    model, variant, most = "", "", 0.0
-    if keys := names.matches(gpu.name, hardware.catalog("gpus")):
-        cards = [hardware.Gpu.model_validate(hardware.look_up("gpus", key)) for key in keys]
-        model = "AMD" if keys[0].startswith("MI") else re.findall(r"[A-Z]*\d\w*", keys[0])[0]
-        most = max(gpu.memory, *(card.memory for card in cards)) * (1 + MEMORY_TOLERANCE)
-        # With other links, the name of one card may have been borrowed for another.
-        if all(card.link_bandwidth == gpu.link_bandwidth for card in cards):
-            variant = next(iter(re.findall(_VARIANTS, keys[0].upper().replace("-", " "))), "plain")
-    least, most = round(gpu.memory * (1 - MEMORY_TOLERANCE) / 2**20), round(most / 2**20)
-    return {"model": model, "variant": variant, "least_mib": least, "most_mib": most}
+def _short_name(host: str) -> str:
+    return host.partition(".")[0].lower()
+
+
+def _expected_gpu(gpu: "Gpu") -> dict[str, object]:
+    """Return the values that `_CHECK` compares with each GPU; an empty or zero one is skipped."""
+    least_mib = round(gpu.memory * (1 - MEMORY_TOLERANCE) / _MIB)
+    keys = names.matches(gpu.name, hardware.catalog("gpus"))
+    if not keys:  # A GPU that is not in the catalog only needs its memory.
+        return {"model": "", "variant": "", "least_mib": least_mib, "most_mib": 0}
+
+    # The model is the first word with a digit, such as `A100`. The check calls any Instinct "AMD".
+    key = keys[0]
+    model = "AMD" if key.startswith("MI") else re.findall(r"[A-Z]*\d\w*", key)[0]
+
+    # The name may match several entries, which differ in their memory.
+    entries = [hardware.Gpu.model_validate(hardware.look_up("gpus", each)) for each in keys]
+    largest_memory = max(gpu.memory, *(entry.memory for entry in entries))
+    most_mib = round(largest_memory * (1 + MEMORY_TOLERANCE) / _MIB)
+
+    # If the user gave other links than the catalog has, the name may stand for another variant.
+    variant = ""
+    if all(entry.link_bandwidth == gpu.link_bandwidth for entry in entries):
+        word = re.search(_VARIANTS, key.upper().replace("-", " "))
+        variant = word[0] if word else "plain"
+    return {"model": model, "variant": variant, "least_mib": least_mib, "most_mib": most_mib}
 
 
 def assigned(variables: Mapping[str, object]) -> str:

@@ -1,4 +1,15 @@
-"""Python source that gives each process group its NCCL network, and the NICs of each pool."""
+"""Python source that gives each process group its NCCL network, and the NICs of each pool.
+
+If pools have different networks, such as InfiniBand within each and TCP between them, no value of
+`NCCL_NET` suits all groups. The exported job therefore starts with up to two patches:
+
+1. `_GROUPS` wraps PyTorch's creation of process groups, and names each group's network in its
+   options, from the pools of its ranks.
+2. `_SENDS` gives each pair of neighbouring pipeline ranks of Megatron-LM a group of its own, so
+   that sends within a pool stay on RDMA. It relies on the first patch.
+
+Both are templates for `str.format`, so literal braces are doubled.
+"""
 
 from itertools import groupby
 
@@ -116,36 +127,45 @@ if not IS_INTERLEAVED:
 
 
 def pool_variables(launch: Launch, options: Options) -> dict[str, dict[str, str]]:
-    """Return the variables that select the NICs of each pool, by rank, or refuse the plan."""
+    """Return the variables that select the NICs of each pool, in rank order; or refuse the plan."""
     launch.check_networks()
-    pools: dict[str, dict[str, str]] = {}
-    for at in launch.members:
-        variables = pools[launch.view.clusters[at].name] = {}
-        for nic in launch.costs.transports.nics(at).values():
+    variables_by_pool = {}
+    for cluster_index in launch.members:
+        variables: dict[str, str] = {}
+        for nic in launch.costs.transports.nics(cluster_index).values():
             variables |= nccl_variables(nic, options)
             if nic.protocol == "tcp" and nic.devices:
                 variables["GLOO_SOCKET_IFNAME"] = nic.devices[0]
-    return pools
+        variables_by_pool[launch.view.clusters[cluster_index].name] = variables
+    return variables_by_pool
 
 
 def group_patch(launch: Launch, options: Options, notes: list[str]) -> str:
     """Return the source for any PyTorch program, if the job needs it, and add to the notes."""
-    transports, variables = launch.costs.transports, pool_variables(launch, options)
-    if not transports.is_mixed:
+    transports = launch.costs.transports
+    variables_by_pool = pool_variables(launch, options)
+    if not transports.is_mixed:  # One network serves all groups.
         return ""
-    if not all("NCCL_SOCKET_IFNAME" in each for each in variables.values()):
+
+    variables = list(variables_by_pool.values())
+    if not all("NCCL_SOCKET_IFNAME" in each for each in variables):
         notes.append(
             "Set NCCL_SOCKET_IFNAME and GLOO_SOCKET_IFNAME to the interface that joins the pools, "
             "or give `devices` for their TCP NICs."
         )
-    runs = groupby(list(variables).index(rank.cluster) for rank in launch.ranks())
+
+    # Write the index of each rank's pool as a list expression, such as `[0] * 16 + [1] * 8`.
+    pool_names = list(variables_by_pool)
+    runs = groupby(pool_names.index(rank.cluster) for rank in launch.ranks())
     pools = " + ".join(f"[{pool}] * {len(list(run))}" for pool, run in runs)
-    return _GROUPS.format(pools=pools, names=transports.names, variables=list(variables.values()))
+    return _GROUPS.format(pools=pools, names=transports.names, variables=variables)
 
 
 def send_patch(launch: Launch) -> str:
     """Return the source that keeps Megatron's sends inside a pool on RDMA, if there are any."""
-    transports, is_interleaved = launch.costs.transports, launch.plan.interleave > 1
-    if not transports.is_mixed or transports.sends <= {SOCKET}:
+    transports = launch.costs.transports
+    sends_only_over_tcp = transports.sends <= {SOCKET}
+    if not transports.is_mixed or sends_only_over_tcp:
         return ""
+    is_interleaved = launch.plan.interleave > 1
     return _SENDS.format(stage_gpus=launch.layout().stage_gpus, is_interleaved=is_interleaved)
