@@ -144,7 +144,7 @@ def _dense_names(model: "Transformer", adapter: "Adapter") -> tuple[str, ...]:
     from planner.models.costs.widths import widths_of
 
     matrices = [matrix for kind in widths_of(model).kinds for matrix in kind.projections]
-    target_paths = []
+    target_paths: list[str] = []
     for target in adapter.targets:
         target_paths += [matrix.path for matrix in matrices if target in matrix.targets]
 

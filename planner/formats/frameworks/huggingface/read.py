@@ -252,7 +252,7 @@ def _remark_on_defaults(settings: Settings) -> None:
 
 def _remark_on_wide_tensors(settings: Settings, job: Job) -> None:
     """Name the 32-bit tensors that are priced in 16 bits, with their factor of 2 in memory."""
-    wide_settings = []
+    wide_settings: list[str] = []
     if job.moment_bytes == 2:
         wide_settings += settings.active(r"optim\w*=.*32bit")
     if job.adapter and "dtype" in settings.roles and not settings.is_on("half_weights"):

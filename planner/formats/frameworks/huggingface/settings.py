@@ -242,7 +242,8 @@ class Settings(NamedValues):
         # A command may show a family, such as TRL. Its keys then tell the version, if they can.
         if self.command:
             rules = COMMANDS["programs"].items()
-            family = next((program for patterns, program in rules if self.matching(patterns)), "")
+            families = (program for patterns, program in rules if self.matching(patterns))
+            family: str = next(families, "")
             if family:
                 return next((name for name in recognised if name.startswith(family)), family)
 
@@ -371,7 +372,7 @@ class Settings(NamedValues):
 
     def _stop_unknown(self, names: list[str]) -> NoReturn:
         """Ask for the variables behind these settings, or for a setting itself if it has none."""
-        causes = []
+        causes: list[str] = []
         for name in names:
             causes += [variable or name for variable in MARK.findall(self.value(name))]
         options = " ".join(f"--define {cause}=VALUE" for cause in dict.fromkeys(causes))
@@ -487,7 +488,7 @@ class Settings(NamedValues):
         elif role == "deepspeed" and _STAGE.search(target.stem):
             stage = _STAGE.findall(target.stem)[0]
             device = "cpu" if _OFFLOAD.search(target.stem) else "none"
-            zero = {"stage": stage, "offload_optimizer": {"device": device}}
+            zero: dict[str, Any] = {"stage": stage, "offload_optimizer": {"device": device}}
             if stage == "3":
                 zero["offload_param"] = {"device": device}
             data = {"zero_optimization": zero}

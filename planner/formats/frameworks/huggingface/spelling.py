@@ -345,7 +345,9 @@ class Speller:
             and layout.recipe.master_weights == old.recipe.master_weights
             and layout.recipe.adapter == old.recipe.adapter
         )
-        if is_unchanged or settings.program == "Axolotl":  # Axolotl chooses the width itself.
+
+        # Axolotl has no separate setting for the loaded type: its `bf16` decides that too.
+        if is_unchanged or settings.program == "Axolotl":
             return {}
 
         # A program has either a type in which it loads the weights, or a switch for 16 bits.

@@ -103,8 +103,8 @@ def _stage_features(launch: "Launch") -> list[Feature]:
     plan, search = launch.plan, launch.view.search
     stages = plan.stages
 
-    # A pinned search allows a single layout. The user must lift it to solve again, and the search
-    # may then choose anything that it tries by default.
+    # A pinned search allows a single layout, as in some stored results of `planner train`. Solving
+    # again widens it, so any choice that is searched by default may then appear.
     return [
         Feature(
             "tensor",
