@@ -90,6 +90,7 @@ class Command(NamedValues):
 
     def _read_variables(self, launcher: str) -> None:
         """Add the settings in exported variables, and in assignments in front of the command."""
+        # The shell's state has a further key for each variable that is exported.
         state = self.shell.environments[self.place]
         variables = {name: value for name, value in state.items() if state.get(EXPORTED + name)}
         variables |= dict(re.findall(r"(\w+)=(\S+)", launcher))
@@ -243,10 +244,9 @@ def _remark_on_missing_backslashes(shell: Shell, reader: NamedValues) -> None:
     """Remark on each command that starts with a flag: it was meant to continue the line above."""
     for place, _ in shell.commands:
         if place.value.lstrip().startswith("--"):
-            message = f"the command ends before {MARK.sub('', place.value).split()[0]}"
-            reader.remark(
-                "unresolved", f"{message}: a \\ is missing", place, affects=_MEMORY_AND_TIME
-            )
+            flag = MARK.sub("", place.value).split()[0]
+            message = f"the command ends before {flag}: a \\ is missing"
+            reader.remark("unresolved", message, place, affects=_MEMORY_AND_TIME)
 
 
 def _either(

@@ -46,9 +46,9 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
     # The YAML file of ms-swift holds command-line arguments, so it takes no dotted names either.
     if settings.program == "ms-swift":
         argument, value = _as_argument(settings, name, change.new, wanted)
-        return change.model_copy(
-            update=_place(settings, argument) | {"name": argument, "new": value}
-        )
+        update = _place(settings, argument) | {"name": argument, "new": value}
+        return change.model_copy(update=update)
+
     return change.model_copy(update={"name": name, "file": settings.config_file})
 
 
@@ -82,7 +82,7 @@ def _flag_change(
 
     flag = command.spelled.get(name, f"--{name.rpartition('.')[2]}")
     if value is None or re.match("--no[-_]|--use.(fsdp|deepspeed)", flag):
-        new = None  # These flags take no value, so the only way to change one is to remove it.
+        new = None  # Remove the flag. One without a value, such as `--no_bf16`, has no other edit.
     elif value.startswith("["):
         new = shlex.join(value[1:-1].split(", "))
     else:

@@ -58,7 +58,7 @@ _OFFLOAD = re.compile(r"(?i)(?<!no)(?<![nw]o[-_])(?<!out[-_])offload")
 _LONGEST = 1000
 """Characters of a setting that patterns are matched with."""
 _MOST_FOLDERS = 12
-"""Ends of an absolute path that are tried."""
+"""The number of suffixes of an absolute path that are tried."""
 _MOST_SETTINGS = 5000
 
 
@@ -226,6 +226,7 @@ class Settings(NamedValues):
             self.written["stage"] = self.command.place._replace(value=stage)
 
     def _refuse_other_jobs(self) -> None:
+        """Raise `InputError` for a kind of job that cannot be planned, such as PPO."""
         for refusal in COMMANDS["refusals"]:
             for name in self.active(refusal["settings"]):
                 what = f"shows {refusal['job']}"

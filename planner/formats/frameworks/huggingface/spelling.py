@@ -288,7 +288,7 @@ class Speller:
         old, new = self.file_layout.recipe, layout.recipe
         changes_format = new.frozen_precision != old.frozen_precision
 
-        # Remove the old format, whose role has the format's name.
+        # Remove the old format, whose settings have the role `nf4` or `int8`.
         edits: Edits = {}
         if changes_format:
             if old.is_quantised:
@@ -333,7 +333,7 @@ class Speller:
                 elif isinstance(value, list):
                     edits[name] = ",".join(value)
 
-        # The first common pattern of each of these roles is TRL's name.
+        # In the table of roles that all programs share, the first pattern is TRL's name.
         name_in_file = {KEYS["roles"][role].split()[0]: settings.name(role) for role in _LORA_ROLES}
         return {name_in_file.get(name, name): value for name, value in edits.items()}
 
