@@ -235,8 +235,9 @@ class Launch:
         counts = [end - start for start, end in self.costs.spans]
 
         # If the profiled layers differ, the first and the last may be the embedding and the loss.
-        has_unequal_layers = any(len(profile.layers) > 1 for profile in self.view.profiles.values())
-        if has_unequal_layers and "ends" not in options:
+        if "ends" not in options and any(
+            len(profile.layers) > 1 for profile in self.view.profiles.values()
+        ):
             raise options.refuse(
                 "ends",
                 "embedding and loss may be among the profiled layers",
