@@ -1,1 +1,1 @@
-"""The command line: one file per verb, results on stdout, everything else on stderr."""
+"""The command line: one module per subcommand; results go to stdout, all else to stderr."""

@@ -1,4 +1,11 @@
-"""Several methods side by side: one table of what they reach, one of how their plans differ."""
+"""The text output of `planner compare`: several methods on one instance, side by side.
+
+The first table has each method's status, objective and ratio to the best bound. The second has the
+metrics in which the plans differ. Remarks below them explain special rows.
+
+A bound may be valid only for a class of plans, its *scope*, such as plans with contiguous stages.
+A randomised method reports each metric as a mean over its samples, and adds the `STATISTICS`.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
@@ -19,157 +26,234 @@ if TYPE_CHECKING:
 STATISTICS = ("p5", "p95", "stderr", "draws", "seed")
 """What a stochastic method gives beside the mean of a metric, as `<name>_p5` and so on."""
 MARK = "*"
-"""Marks a status that is valid for one class of plans; each further class repeats it."""
+"""Footnote mark of a status that holds only within a scope: `*` for the first, then `**`."""
 
 
-def comparison(found: "Comparison") -> None:
+def comparison(compared: "Comparison") -> None:
     """Write a comparison to stdout."""
-    first = next((row.objective for row in found.rows if row.objective), None)
-    bound = "none known"
-    if found.bound is not None:
-        solvers = (result.provenance.solver for result in found.results.values())
-        solver = next((name for name in solvers if name is not None), None)
-        who = bound_source(found.bound_source, solver, scope=found.bound_scope)
-        metrics = next((row.metrics for row in found.rows if row.objective), None)
-        bound = f"{shown.judged(found.bound, found.problem, first, metrics)} ({who})"
-    show.wrapped(f"{found.name}: best bound {bound}", indent=2)
-    warnings(found.warning_lines())
+    # All rows with a plan have the same objective, so any of them gives its name and unit.
+    objective = next((row.objective for row in compared.rows if row.objective), None)
+    bound = _best_bound_text(compared, objective)
+    show.wrapped(f"{compared.name}: best bound {bound}", indent=2)
+    warnings(compared.warning_lines())
+
     show.line()
-    name = "objective" if first is None else shown.label_in(found.problem, first.name)
-    columns = ("method", "type", "status", name, "vs bound", "verified", "time")
-    rows = [_row(row, found.problem, _marks(found)) for row in found.rows]
-    least_important = [columns.index(each) for each in ("type", "verified", "time", "vs bound")]
-    show.table(columns, rows, right=(3, 4, 6), drop=least_important)
-    _differences(found)
-    remarks = list(_remarks(found))
+    _show_methods(compared, objective)
+    _show_differences(compared)
+
+    remarks = list(_remarks(compared))
     if remarks:
         show.line()
     for remark in remarks:
         show.wrapped(remark, indent=2)
 
 
-def _row(row: "Row", problem: str, marks: Mapping[str, str]) -> tuple[str, ...]:
+def _best_bound_text(compared: "Comparison", objective: "Objective | None") -> str:
+    """Return the best bound of all methods, with its source in brackets."""
+    if compared.bound is None:
+        return "none known"
+
+    solvers = (result.provenance.solver for result in compared.results.values())
+    solver = next((name for name in solvers if name is not None), None)
+    source = bound_source(compared.bound_source, solver, scope=compared.bound_scope)
+
+    # The metrics hold the expected error of a predicted time, to which the bound is rounded.
+    metrics = next((row.metrics for row in compared.rows if row.objective), None)
+    return f"{shown.judged(compared.bound, compared.problem, objective, metrics)} ({source})"
+
+
+def _show_methods(compared: "Comparison", objective: "Objective | None") -> None:
+    """Write the table with the status and the objective of each method."""
+    label = "objective"
+    if objective is not None:
+        label = shown.label_in(compared.problem, objective.name)
+    columns = ("method", "type", "status", label, "vs bound", "verified", "time")
+    numeric = (3, 4, 6)  # The objective, "vs bound" and "time".
+    least_important = [columns.index(name) for name in ("type", "verified", "time", "vs bound")]
+
+    marks = _marks_by_scope(compared)
+    rows = [_method_cells(row, compared.problem, marks) for row in compared.rows]
+    show.table(columns, rows, right=numeric, drop=least_important)
+
+
+def _method_cells(row: "Row", problem: str, marks: Mapping[str, str]) -> tuple[str, ...]:
     status = "-" if row.status is None else status_words(row.status, None)
+    if row.bound_scope and _has_scoped_status(row):
+        status += marks[row.bound_scope]
+
     value = ratio = "-"
     if row.objective is not None:
-        value = _drawn(row.objective.name, row.metrics, row.objective, problem)
+        value = _objective_text(row.objective, row.metrics, problem)
         if row.objective.value is not None and row.best_bound:
             ratio = shown.number(row.objective.value / row.best_bound)
+
     seconds = "-" if row.seconds is None else f"{row.seconds:.3f} s"
-    mark = marks[row.bound_scope] if row.bound_scope and _is_marked(row) else ""
     verified = "yes" if row.verified else "no"
-    return (row.method, row.proves or "-", f"{status}{mark}", value, ratio, verified, seconds)
+    return (row.method, row.proves or "-", status, value, ratio, verified, seconds)
 
 
-def _marks(found: "Comparison") -> dict[str, str]:
-    scopes = {row.bound_scope for row in found.rows if _is_marked(row)}
-    return {scope: MARK * count for count, scope in enumerate(sorted(filter(None, scopes)), 1)}
+def _marks_by_scope(compared: "Comparison") -> dict[str, str]:
+    """Return the footnote mark of each scope that limits a status."""
+    scopes = {
+        row.bound_scope for row in compared.rows if row.bound_scope and _has_scoped_status(row)
+    }
+    return {scope: MARK * count for count, scope in enumerate(sorted(scopes), start=1)}
 
 
-def _is_marked(row: "Row") -> bool:
+def _has_scoped_status(row: "Row") -> bool:
+    """Return whether optimality or infeasibility was proved only within a scope."""
     return row.bound_scope is not None and row.status in ("optimal", "infeasible")
 
 
-def _drawn(name: str, metrics: Mapping[str, Any], objective: "Objective", problem: str) -> str:
-    """Return an objective; where it was drawn the mean, and p5 to p95 in brackets."""
+def _objective_text(objective: "Objective", metrics: Mapping[str, Any], problem: str) -> str:
+    """Return the objective's value; for a randomised method, `mean [p5 to p95]`."""
     text = shown.predicted(objective, problem, metrics)
-    if f"{name}_draws" not in metrics:
+    if f"{objective.name}_draws" not in metrics:
         return text
-    ends = (shown.judged(metrics[f"{name}_{end}"], problem, objective) for end in ("p5", "p95"))
-    return f"{text} [{' to '.join(ends)}]"
+
+    p5 = shown.judged(metrics[f"{objective.name}_p5"], problem, objective)
+    p95 = shown.judged(metrics[f"{objective.name}_p95"], problem, objective)
+    return f"{text} [{p5} to {p95}]"
 
 
-def _differences(found: "Comparison") -> None:
-    """Write later objectives and main metrics in which the plans differ, one line per method."""
-    cells = {row.method: _figures(row, found) for row in found.rows if row.metrics}
-    names = dict.fromkeys(name for row in cells.values() for name in row)
-    totals = {name for result in found.results.values() for name in _with_overhead(result)}
-    differing = {name for name in names if len({row.get(name) for row in cells.values()}) > 1}
-    listed = [name for name in names if name in totals | differing]
-    if listed:
-        show.line()
-        headings = ["method", *listed]
-        rows = [[method, *(row.get(name, "-") for name in listed)] for method, row in cells.items()]
-        show.table(headings, rows, right=range(1, len(headings)))
+def _method_name(row: "Row") -> str:
+    """Return a row's key in `Comparison.results`: `auto` for the row `auto (chosen method)`."""
+    return row.method.partition(" ")[0]
 
 
-def _figures(row: "Row", found: "Comparison") -> dict[str, str]:
-    """Return the figures of one method beside its first objective, in words."""
-    measures = shown.measures_of(found.problem)
-    # `auto` has its choice in brackets.
-    result = found.results[row.method.partition(" ")[0]]
-    figures = _with_overhead(result)
+def _show_differences(compared: "Comparison") -> None:
+    """Write a table of the values in which the plans differ, with one row per method."""
+    values_by_method = {row.method: _values(row, compared) for row in compared.rows if row.metrics}
+    all_values = values_by_method.values()
+    labels = dict.fromkeys(label for values in all_values for label in values)
+
+    # Totals are listed even if they are equal, since the first table shows only a part of them.
+    totals = {label for result in compared.results.values() for label in _totals(result)}
+    columns = []
+    for label in labels:
+        distinct_texts = {values.get(label) for values in all_values}
+        if label in totals or len(distinct_texts) > 1:
+            columns.append(label)
+    if not columns:
+        return
+
+    headings = ["method", *columns]
+    rows = [
+        [method, *(values.get(label, "-") for label in columns)]
+        for method, values in values_by_method.items()
+    ]
+    show.line()
+    show.table(headings, rows, right=range(1, len(headings)))
+
+
+def _values(row: "Row", compared: "Comparison") -> dict[str, str]:
+    """Return a method's totals, secondary objectives and main metrics, as texts by label."""
+    measures = shown.measures_of(compared.problem)
+    result = compared.results[_method_name(row)]
+    values = _totals(result)
+
     for objective in result.objectives[1:]:
-        unit = shown.objective_unit(found.problem, objective)
-        figures[shown.label_in(found.problem, objective.name)] = shown.quantity(
-            objective.value, unit
-        )
+        unit = shown.objective_unit(compared.problem, objective)
+        label = shown.label_in(compared.problem, objective.name)
+        values[label] = shown.quantity(objective.value, unit)
+
+    # Objectives are listed already, and statistics get no columns of their own.
     left_out = {objective.name for objective in result.objectives}
-    left_out |= {f"{name}_{part}" for name in row.metrics for part in STATISTICS}
+    left_out |= {f"{name}_{statistic}" for name in row.metrics for statistic in STATISTICS}
     for name, value in row.metrics.items():
         measure = measures.get(name)
         is_main = measure is None or measure.is_main
         if name in left_out or isinstance(value, list) or not is_main:
             continue
-        listed = [
+
+        text, p5, p95 = (
             shown.metric(row.metrics.get(key), measure, known_instance(result))
             for key in (name, f"{name}_p5", f"{name}_p95")
-        ]
-        is_drawn = f"{name}_draws" in row.metrics
-        figures[shown.label(name, measure)] = (
-            f"{listed[0]} [{listed[1]} to {listed[2]}]" if is_drawn else listed[0]
         )
-    return figures
+        if f"{name}_draws" in row.metrics:
+            text += f" [{p5} to {p95}]"
+        values[shown.label(name, measure)] = text
+    return values
 
 
-def _with_overhead(result: "Result") -> dict[str, str]:
-    """Return the figures of a result whose objective is only a part of the time that users see."""
+def _totals(result: "Result") -> dict[str, str]:
+    """Return a result's headline values by label, if one of them adds overheads to the objective.
+
+    For example, routing minimises the transfer time, but users see a total time that includes it.
+    A metric declares this by naming the objective in `extends`. Otherwise the mapping is empty.
+    """
     performance = figures_of(result)
     if performance is None or result.objective is None:
         return {}
+
     objective = result.objective.name
     measures = shown.measures_of(result.problem)
-    figures = [x for x in (performance.figure, *performance.others) if x.name != objective]
-    if not any(x.name in measures and measures[x.name].extends == objective for x in figures):
+    all_figures = (performance.figure, *performance.others)
+    figures = [figure for figure in all_figures if figure.name != objective]
+    extends_objective = any(
+        figure.name in measures and measures[figure.name].extends == objective for figure in figures
+    )
+    if not extends_objective:
         return {}
-    return {each.label: shown.figure_text(result.problem, each, each.value) for each in figures}
+
+    return {
+        figure.label: shown.figure_text(result.problem, figure, figure.value) for figure in figures
+    }
 
 
-def _remarks(found: "Comparison") -> Iterator[str]:
-    """Yield whose bound is another, which figures are means, and which methods failed and why."""
-    yield from (f"{row.method}: {row.meaning}" for row in found.rows if row.meaning)
-    yield from (f"{mark} among {plans_with(scope)}" for scope, mark in _marks(found).items())
-    yield from _other_bounds(found)
-    for row in found.rows:
-        result = found.results.get(row.method.partition(" ")[0])
+def _remarks(compared: "Comparison") -> Iterator[str]:
+    """Yield the lines below the tables: legends, footnotes, other bounds and failures."""
+    for row in compared.rows:
+        if row.meaning:
+            yield f"{row.method}: {row.meaning}"
+    for scope, mark in _marks_by_scope(compared).items():
+        yield f"{mark} among {plans_with(scope)}"
+    yield from _other_bounds(compared)
+
+    for row in compared.rows:
+        result = compared.results.get(_method_name(row))
         if result is not None and result.solver_bound is not None:
-            value = shown.judged(result.solver_bound, found.problem, result.objective)
+            value = shown.judged(result.solver_bound, compared.problem, result.objective)
             yield f"{row.method}: tighter bound {value} ({reported_by(result.solver_bound_by)})"
         if result is not None and result.violations:
-            first = violations_of(result)[0]
-            cause = first.code.replace("-", " ")
-            yield f"{row.method} violates `{first.constraint}`: {cause} ({first.where})"
+            violation = violations_of(result)[0]
+            cause = violation.code.replace("-", " ")
+            yield f"{row.method} violates `{violation.constraint}`: {cause} ({violation.where})"
         if row.message is not None:
             yield f"{row.method} did not run: {show.plain(row.message)}"
-    drawn = [x.method for x in found.rows if any(name.endswith("_draws") for name in x.metrics)]
-    if drawn:
-        text = "mean [5th to 95th percentile] over random samples"
-        yield f"{', '.join(drawn)}: {text}; values without brackets may be those of one sample"
+
+    randomised = [
+        row.method for row in compared.rows if any(name.endswith("_draws") for name in row.metrics)
+    ]
+    if randomised:
+        methods = ", ".join(randomised)
+        legend = "mean [5th to 95th percentile] over random samples"
+        yield f"{methods}: {legend}; values without brackets may be those of one sample"
 
 
-def _other_bounds(found: "Comparison") -> Iterator[str]:
-    """Yield which plans another bound is valid for, methods of the same bound together."""
-    methods: dict[str, list[str]] = {}
-    for row in found.rows:
-        if row.objective is not None and row.best_bound != found.bound:
-            bound = shown.judged(row.best_bound, found.problem, row.objective)
-            common = shown.judged(found.bound, found.problem, row.objective)
-            if found.bound_scope or bound != common:
-                methods.setdefault(bound, []).append(row.method)
-    for bound, names in methods.items():
-        whose, it = ("its plan is", "it") if len(names) == 1 else ("their plans are", "them")
-        if found.bound_scope is None:
-            yield f"{', '.join(names)}: status and ratio use the bound for such plans, {bound}"
+def _other_bounds(compared: "Comparison") -> Iterator[str]:
+    """Yield a remark for each bound that some rows use instead of the comparison's best bound."""
+    methods_by_bound: dict[str, list[str]] = {}
+    for row in compared.rows:
+        if row.objective is None or row.best_bound == compared.bound:
             continue
-        text = f"{whose} not among the {plans_with(found.bound_scope)}"
-        yield f"{', '.join(names)}: {text}; the best bound on {it} is {bound}"
+        bound = shown.judged(row.best_bound, compared.problem, row.objective)
+        common_bound = shown.judged(compared.bound, compared.problem, row.objective)
+        # A difference that rounding hides needs no remark, unless the plan is outside the scope.
+        if compared.bound_scope or bound != common_bound:
+            methods_by_bound.setdefault(bound, []).append(row.method)
+
+    for bound, names in methods_by_bound.items():
+        methods = ", ".join(names)
+        if compared.bound_scope is None:
+            yield f"{methods}: status and ratio use the bound for such plans, {bound}"
+            continue
+
+        scope = plans_with(compared.bound_scope)
+        if len(names) == 1:
+            yield f"{methods}: its plan is not among the {scope}; the best bound on it is {bound}"
+        else:
+            yield (
+                f"{methods}: their plans are not among the {scope}; "
+                f"the best bound on them is {bound}"
+            )

@@ -1,4 +1,8 @@
-"""What the shell offers when a name is typed half-way."""
+"""Shell completion of the names of problems, examples, methods, formats and schemas.
+
+Each public function is a `shell_complete` callback of click, and gets the word that has been typed
+so far as `incomplete`. Imports are local, so that `planner --help` does not pay for them.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -12,8 +16,8 @@ def problems(ctx: click.Context, param: click.Parameter, incomplete: str) -> "li
     """Complete the name of a problem."""
     from planner import catalog
 
-    named = [(problem.name, problem.title) for problem in catalog.problems()]
-    return _starting_with(incomplete, named)
+    candidates = [(problem.name, problem.title) for problem in catalog.problems()]
+    return _starting_with(incomplete, candidates)
 
 
 def examples(ctx: click.Context, param: click.Parameter, incomplete: str) -> "list[CompletionItem]":
@@ -31,9 +35,10 @@ def methods(ctx: click.Context, param: click.Parameter, incomplete: str) -> "lis
     """Complete the name of a method, of whichever problem; after a comma, the next one."""
     from planner import catalog
 
-    done, comma, start = incomplete.rpartition(",")
-    known = [method for problem in catalog.problems() for method in problem.choices()]
-    return _starting_with(start, [(each.name, each.summary) for each in known], done + comma)
+    earlier_names, comma, start = incomplete.rpartition(",")
+    all_methods = [method for problem in catalog.problems() for method in problem.choices()]
+    candidates = [(method.name, method.summary) for method in all_methods]
+    return _starting_with(start, candidates, prefix=earlier_names + comma)
 
 
 def formats_to_read(
@@ -42,8 +47,8 @@ def formats_to_read(
     """Complete the name of a format that instances are imported from."""
     from planner.formats import formats
 
-    named = [(each.name, each.summary) for each in formats() if each.reads]
-    return _starting_with(incomplete, named)
+    candidates = [(each.name, each.summary) for each in formats() if each.reads]
+    return _starting_with(incomplete, candidates)
 
 
 def formats_to_write(
@@ -52,8 +57,8 @@ def formats_to_write(
     """Complete the name of a format that results are exported to."""
     from planner.formats import formats
 
-    named = [(each.name, each.summary) for each in formats() if each.writes]
-    return _starting_with(incomplete, named)
+    candidates = [(each.name, each.summary) for each in formats() if each.writes]
+    return _starting_with(incomplete, candidates)
 
 
 def schemas(ctx: click.Context, param: click.Parameter, incomplete: str) -> "list[CompletionItem]":
@@ -64,10 +69,13 @@ def schemas(ctx: click.Context, param: click.Parameter, incomplete: str) -> "lis
 
 
 def _starting_with(
-    start: str, named: list[tuple[str, str]], before: str = ""
+    start: str, candidates: list[tuple[str, str]], prefix: str = ""
 ) -> "list[CompletionItem]":
+    """Return the candidates (name, help text) that begin with `start`, each after `prefix`."""
     from click.shell_completion import CompletionItem
 
     return [
-        CompletionItem(before + name, help=text) for name, text in named if name.startswith(start)
+        CompletionItem(prefix + name, help=text)
+        for name, text in candidates
+        if name.startswith(start)
     ]

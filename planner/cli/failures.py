@@ -1,4 +1,8 @@
-"""One place that turns exceptions into short messages and exit codes."""
+"""Turns the exceptions of a command into short messages and exit codes.
+
+`reported` wraps the whole command. An error becomes one or more *entries* with a `code` and a
+`message`, which are printed as text on stderr, or with `--json` as a document on stdout.
+"""
 
 import contextlib
 import enum
@@ -14,6 +18,7 @@ import click
 
 from planner.cli import show
 
+# These two tables document codes for the reference, as (meaning, example, suggested fix).
 INPUT_ERRORS = {
     "output": (
         "stdout is full or closed (exit code 1).",
@@ -45,20 +50,20 @@ ENDS = {
 }
 
 UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EBADF)
-"""What the system says when stdout takes no more."""
+"""The values of `errno` with which a write to a full or closed stdout fails."""
 MOST_LINES = 50
-"""Most findings written as text; `--json` gives them all."""
+"""The maximum number of errors that are written as text; `--json` gives them all."""
 
 
 class Exit(enum.IntEnum):
-    """What the exit code of the process says."""
+    """The exit codes of the process."""
 
     FINE = 0
     INTERNAL = 1
     INPUT = 2
     INFEASIBLE = 3
-    STOPPED = 4
-    REFUTED = 5
+    STOPPED = 4  # The search ended without a plan.
+    REFUTED = 5  # A plan or a result failed verification.
     INTERRUPTED = 130
     TERMINATED = 143
 
@@ -69,7 +74,7 @@ def reported(*, as_json: bool, debug: bool) -> Iterator[None]:
     try:
         yield
     except BrokenPipeError:
-        # Whoever read stdout has what it wanted.
+        # The reader of stdout, such as `head`, has closed the pipe; that needs no message.
         _silence_stdout()
         sys.exit(int(Exit.INTERNAL))
     except (Exception, KeyboardInterrupt) as error:
@@ -77,11 +82,13 @@ def reported(*, as_json: bool, debug: bool) -> Iterator[None]:
             import traceback
 
             traceback.print_exception(error)
+
         code, entries = describe(error)
+        # The code `output` means that stdout itself has failed, so it cannot take the JSON.
         if as_json and entries[0]["code"] != "output":
             click.echo(json.dumps({"errors": entries}, indent=2, ensure_ascii=False))
         else:
-            _write(error, entries)
+            _write_to_stderr(error, entries)
         sys.exit(int(code))
 
 
@@ -99,30 +106,39 @@ def describe(error: BaseException) -> tuple[Exit, list[dict[str, Any]]]:
         return Exit.REFUTED, [_entry("verification", error)]
     if isinstance(error, errors.BackendError):
         return Exit.INTERNAL, [_entry("backend", error)]
+
     if isinstance(error, click.ClickException):
         return Exit.INPUT, [_entry("usage", error.format_message())]
     if isinstance(error, click.Abort | KeyboardInterrupt):
-        reason = str(error.__cause__ if isinstance(error, click.Abort) else error)
-        return Exit.INTERRUPTED, [
-            _entry("interrupted", reason or "Interrupted; nothing was saved.")
-        ]
+        # click wraps Ctrl-C in `Abort`. The interrupt's text, if any, says what was saved.
+        interrupt = error.__cause__ if isinstance(error, click.Abort) else error
+        message = str(interrupt) or "Interrupted; nothing was saved."
+        return Exit.INTERRUPTED, [_entry("interrupted", message)]
+
     if isinstance(error, OSError) and error.errno in UNWRITABLE:
         _silence_stdout()
         message = f"the output cannot be written: {error.strerror}."
         return Exit.INTERNAL, [_entry("output", message)]
-    is_refused_fork = type(error) is BlockingIOError and not hasattr(error, "characters_written")
-    # Python has no exception type for a thread that the system refuses.
-    if is_refused_fork or str(error) == "can't start new thread":
+    if _is_process_limit(error):
         message = "the limit on processes and threads (`ulimit -u`) is reached."
-        fix = INPUT_ERRORS["process-limit"][-1]
+        _, _, fix = INPUT_ERRORS["process-limit"]
         return Exit.INTERNAL, [_entry("process-limit", f"{message} {fix}")]
+
     summary = f"{type(error).__name__}: {' '.join(str(error).split()) or 'no message'}"
     advice = "This is a bug in planner; run again with --debug for the traceback"
     return Exit.INTERNAL, [_entry("internal", f"{summary}. {advice}.")]
 
 
+def _is_process_limit(error: BaseException) -> bool:
+    """Return whether the system has refused to start another process or thread."""
+    # A refused fork and a blocked write raise the same error; only a write counts characters.
+    is_refused_fork = type(error) is BlockingIOError and not hasattr(error, "characters_written")
+    # Python has no exception type for a refused thread.
+    return is_refused_fork or str(error) == "can't start new thread"
+
+
 def _silence_stdout() -> None:
-    """Keep the interpreter from failing once more at its end, over what is left to be written."""
+    """Redirect stdout to the null device, so that Python's flush at exit does not fail again."""
     with contextlib.suppress(OSError, ValueError, AttributeError):
         null = os.open(os.devnull, os.O_WRONLY)
         os.dup2(null, sys.stdout.fileno())
@@ -133,23 +149,28 @@ def _entry(code: str, message: object) -> dict[str, Any]:
     return {"code": code, "message": str(message)}
 
 
-def _write(error: BaseException, entries: list[dict[str, Any]]) -> None:
+def _write_to_stderr(error: BaseException, entries: list[dict[str, Any]]) -> None:
     """Write one line per error to stderr."""
     if isinstance(error, click.UsageError) and error.ctx is not None:
         click.echo(error.ctx.get_usage(), err=True)
-    lines = [entry["message"] for entry in entries]
+
+    # An `InputError` has findings: validation errors, of which similar ones share a message.
+    messages = [entry["message"] for entry in entries]
     findings = getattr(error, "findings", None)
     if findings is not None:
         from planner.models.base.errors import grouped
 
-        lines = grouped(findings)
+        messages = grouped(findings)
+
     colour = None if os.environ.get("NO_COLOR") else "red"
-    for message in lines[:MOST_LINES]:
-        rows = f"error: {message}".split("\n")
-        for at, row in enumerate(rows):
-            # The indented rows of a finding are YAML, which wrapping would break.
-            if findings is None or not row.startswith("  "):
-                rows[at] = show.fitted(row, sys.stderr, indent=4)
-        click.secho("\n".join(rows), fg=colour, err=True)
-    if len(lines) > MOST_LINES:
-        click.echo(f"... and {len(lines) - MOST_LINES} more; --json lists all.", err=True)
+    for message in messages[:MOST_LINES]:
+        lines = f"error: {message}".split("\n")
+        for index, line in enumerate(lines):
+            # The indented lines of a finding are YAML, which wrapping would break.
+            is_yaml = findings is not None and line.startswith("  ")
+            if not is_yaml:
+                lines[index] = show.fitted(line, sys.stderr, indent=4)
+        click.secho("\n".join(lines), fg=colour, err=True)
+
+    if len(messages) > MOST_LINES:
+        click.echo(f"... and {len(messages) - MOST_LINES} more; --json lists all.", err=True)

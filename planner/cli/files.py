@@ -1,4 +1,8 @@
-"""Files the command writes: refused before the work, not after it."""
+"""Checks and writes the output files of a command.
+
+A command checks its output paths before it starts, so that a long solve is not lost to a missing
+folder or a read-only file.
+"""
 
 import os
 import re
@@ -17,7 +21,7 @@ if TYPE_CHECKING:
     from planner.loading.output import Content
 
 STDOUT = Path("-")
-"""As an output it means the standard output."""
+"""The output path that stands for the standard output."""
 
 
 def is_stdout(path: Path | None) -> bool:
@@ -28,24 +32,29 @@ def is_stdout(path: Path | None) -> bool:
 def check_output(path: Path | None, inputs: Sequence[Path] = (), *, with_npz: bool = False) -> None:
     """Refuse an output file that cannot be written, before anything is computed.
 
-    `inputs` are the files that the same command reads, none of which may be replaced, be it by
-    the `.npz` that lies beside some outputs (`with_npz`). Devices and pipes can be written to; what
-    else is no regular file cannot. Raises `InputError` (`file-unwritable`, `file-is-input`).
+    The output must not replace any of the `inputs`, which the same command reads. `with_npz` says
+    that a `.npz` file may be written next to the output; that must not replace an input either.
+    Raises `InputError` (`file-unwritable`, `file-is-input`).
     """
     if path is None or is_stdout(path):
         return
+
     from planner.api.exchange import keep_inputs
     from planner.loading.output import is_stream
 
     keep_inputs(path, inputs, with_npz=with_npz)
+
+    # A device or a pipe is written directly, so the checks of files do not apply.
     if is_stream(path):
         return
+
     if path.exists() and not path.is_file():
         message = f"`{path}` is not a regular file"
         raise refuse("file-unwritable", message, "Choose another name.", path=str(path))
     if path.exists() and not os.access(path, os.W_OK):
         fix = "Choose another name, or make it writable."
         raise refuse("file-unwritable", f"`{path}` is read-only", fix, path=str(path))
+
     folder = Path(os.path.realpath(path)).parent
     if not folder.is_dir():
         fix = f"Create the folder first: mkdir -p {folder}"
@@ -70,23 +79,34 @@ def hand_over(
     output: Path | None,
     document: Mapping[str, Any] | None,
     *,
-    following: str,
+    next_subcommand: str,
     beside: "Mapping[Path, Content] | None" = None,
 ) -> None:
-    """Write an instance and the files `beside` it, and show what was asked for on stdout.
+    """Deliver a new instance to a file or to stdout, for `planner new` and `planner import`.
 
-    That is the `document` if there is one (`--json`); else the text where there is no file; else
-    the verb `following`, to go on with.
+    Parameters
+    ----------
+    text
+        The instance.
+    output
+        The file to write; with `None`, the instance is printed.
+    document
+        With `--json`, the document that is printed instead of any other text.
+    next_subcommand
+        The subcommand that is suggested as the next step for the written file.
+    beside
+        The contents of further files, by path, that are written together with `output`.
     """
     if output is not None:
         save(output, text, beside)
+
     if document is not None:
         show.document(document)
     elif output is None:
         click.echo(text, nl=False)
     else:
         sys.stderr.flush()  # A report on the input comes first, also where stderr is buffered.
-        show.line(f"wrote {output}; next: {show.command(following, output)}")
+        show.line(f"wrote {output}; next: {show.command(next_subcommand, output)}")
 
 
 def say_written(path: Path, *, as_json: bool) -> None:
@@ -118,10 +138,13 @@ def unwritable(path: Path, error: OSError) -> InputError:
 def result_name(instance: Path, previous: Path | None = None) -> Path:
     """Return the default name of a result: `<stem>.result.json` in the current folder.
 
-    Where that is the previous result, which is read, a number is put into it.
+    If that file is the warm start `previous`, the name is `<stem>.2.result.json` instead.
     """
+    # A result may be solved again with changes: `a.result.json` gives `a.changed.result.json`.
     stem = re.sub(r"\.result$", ".changed", instance.stem)
-    name, number = Path(f"{stem}.result.json"), 1
+
+    name = Path(f"{stem}.result.json")
+    number = 1
     while previous is not None and name.is_file() and name.resolve() == previous.resolve():
         number += 1
         name = Path(f"{stem}.{number}.result.json")

@@ -1,4 +1,4 @@
-"""What `planner import` and `planner export` print where arguments are missing."""
+"""Lists of file formats and their options, for `import` and `export` with missing arguments."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal
@@ -11,15 +11,16 @@ if TYPE_CHECKING:
     from planner.formats import Format
 
 
-def list_formats(which: Literal["reads", "writes"], *, as_json: bool) -> None:
+def list_formats(direction: Literal["reads", "writes"], *, as_json: bool) -> None:
     """Write the formats that can be imported (`reads`) or exported (`writes`) to stdout."""
     from planner.formats import formats
 
-    found = [each for each in formats() if getattr(each, which)]
-    show_formats(found, as_json=as_json)
+    supported = [each for each in formats() if getattr(each, direction)]
+    show_formats(supported, as_json=as_json)
     if as_json:
         return
-    if which == "reads":
+
+    if direction == "reads":
         show.line("Recognise the format of a file: planner import FILE")
         show.line("Options of a format: planner import FORMAT")
     else:
@@ -27,7 +28,7 @@ def list_formats(which: Literal["reads", "writes"], *, as_json: bool) -> None:
         show.line("Options of a format: planner export FORMAT")
 
 
-def show_formats(found: "Sequence[Format]", *, as_json: bool) -> None:
+def show_formats(formats: "Sequence[Format]", *, as_json: bool) -> None:
     """Write formats with their summaries to stdout, grouped by problem."""
     if as_json:
         show.document(
@@ -40,14 +41,15 @@ def show_formats(found: "Sequence[Format]", *, as_json: bool) -> None:
                     "options": dict(each.options),
                     "required": list(each.required),
                 }
-                for each in found
+                for each in formats
             ]
         )
         return
-    for problems in sorted({each.problems for each in found}):
+
+    for problems in sorted({each.problems for each in formats}):
         show.line(click.style(", ".join(problems) or "any problem", bold=True))
-        listed = [(f"  {each.name}", each.summary) for each in found if each.problems == problems]
-        show.facts(listed)
+        rows = [(f"  {each.name}", each.summary) for each in formats if each.problems == problems]
+        show.facts(rows)
         show.line()
 
 
@@ -55,11 +57,11 @@ def missing(argument: str, format: str) -> click.UsageError:
     """Return the error for a missing argument; it says which options the format has."""
     from planner.formats.registry import get_format
 
-    return click.UsageError(f"Missing {argument}.{_options(get_format(format))}")
+    return click.UsageError(f"Missing {argument}.{_options_text(get_format(format))}")
 
 
-def _options(kind: "Format") -> str:
-    if not kind.options:
+def _options_text(format: "Format") -> str:
+    if not format.options:
         return " This format has no options."
-    lines = "".join(f"\n  {name}: {meaning}" for name, meaning in kind.options.items())
+    lines = "".join(f"\n  {name}: {meaning}" for name, meaning in format.options.items())
     return f" Options of this format, each given as `--option NAME=VALUE`:{lines}"

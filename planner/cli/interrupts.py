@@ -1,4 +1,4 @@
-"""SIGTERM, which ends a run the way Ctrl-C does, so that the best plan is kept."""
+"""Makes SIGTERM end a run as Ctrl-C does, so that the best plan found so far is saved."""
 
 import signal
 import sys
@@ -12,28 +12,31 @@ from planner.cli.failures import Exit
 
 @contextmanager
 def termination() -> Iterator[None]:
-    """Turn SIGTERM into Ctrl-C while the block runs, and the exit code 130 into 143 then.
+    """Turn SIGTERM into Ctrl-C while the block runs.
 
-    A handler that somebody else has set is left in charge.
+    If the block then exits as interrupted (130), the exit code becomes 143, that of SIGTERM.
     """
+    # Only the main thread may set a handler, and an existing handler is left in charge.
     is_main = threading.current_thread() is threading.main_thread()
     if not is_main or signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL:
         yield
         return
-    arrived: list[int] = []
 
-    def pass_on(number: int, frame: FrameType | None) -> None:
-        arrived.append(number)
-        # A shell lets the commands it starts with `&` ignore SIGINT.
+    is_terminated = False
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        nonlocal is_terminated
+        is_terminated = True
+        # A command that a shell starts with `&` ignores SIGINT, so that signal would be lost.
         if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
             raise KeyboardInterrupt
         signal.raise_signal(signal.SIGINT)
 
-    signal.signal(signal.SIGTERM, pass_on)
+    signal.signal(signal.SIGTERM, interrupt)
     try:
         yield
     except SystemExit as end:
-        if arrived and end.code == Exit.INTERRUPTED:
+        if is_terminated and end.code == Exit.INTERRUPTED:
             sys.exit(int(Exit.TERMINATED))
         raise
     finally:

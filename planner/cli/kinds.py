@@ -1,4 +1,8 @@
-"""Files of the wrong kind: an instance where a result belongs, and the reverse."""
+"""Detects a file of the wrong kind, such as an instance where a result is expected.
+
+Loading such a file gives a long list of missing and unknown fields. `noticed` replaces that list by
+one error. It tells instances, results and studies apart by a key near the start of the file.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -9,6 +13,7 @@ from pathlib import Path
 from planner.cli import show
 from planner.models.base.errors import Finding, InputError, refuse
 
+# For the reference: code -> (meaning, example, suggested fix).
 INPUT_ERRORS = {
     "file-kind": (
         "An instance was given where a result is expected, or the reverse.",
@@ -17,8 +22,10 @@ INPUT_ERRORS = {
     ),
 }
 
-_HEAD = 65_536
-"""Bytes that are looked at."""
+_HEAD_BYTES = 65_536
+"""How much of a file is searched for the keys."""
+
+# The keys are `"format": "planner-result/..."`, `problem: ...` and `study: 1`.
 _RESULT = re.compile(rb'"format"\s*:\s*"planner-result/')
 _INSTANCE = re.compile(rb'^\s*"?problem"?\s*[:=]', re.MULTILINE)
 _STUDY = re.compile(rb'(^|[{,]\s*)"?study"?\s*[:=]\s*\d', re.MULTILINE)
@@ -32,11 +39,20 @@ def noticed(
     results: Sequence[Path | None] = (),
     with_data: bool = False,
 ) -> Iterator[None]:
-    """Say in one line that a file is of the other kind, instead of everything it lacks.
+    """Replace an `InputError` of the block by `file-kind` if a file is of the wrong kind.
 
-    Files are looked at once the block has refused them. `with_data` says that the command has the
-    option `--data`, which is the fix for side-cars that are not found. Raises `InputError`
-    (`file-kind`, or what the block raises). `questions` may be instances or results.
+    The files are inspected only after the block has failed.
+
+    Parameters
+    ----------
+    instances
+        Files that must be instances.
+    questions
+        Files that may be instances or results, but not studies.
+    results
+        Files that must not be instances; `None` stands for an option that was not given.
+    with_data
+        Whether the command has `--data`, which is then suggested for missing data files.
     """
     try:
         yield
@@ -50,17 +66,20 @@ def noticed(
                 verify = show.command("verify", path)
                 fix = f"Pass the instance that was solved; `{verify}` takes a result."
                 raise refuse("file-kind", f"`{path}` is a result", fix) from None
+
         for path in filter(None, results):
             head = _head(path)
+            # A result has the key `problem` too, and so has a study that embeds its instance.
             if _INSTANCE.search(head) and not (_RESULT.search(head) or _STUDY.search(head)):
                 fix = f"Pass a result; `{show.command('solve', path)}` writes one."
                 raise refuse("file-kind", f"`{path}` is an instance", fix) from None
+
         if with_data:
-            raise InputError(map(_with_data, error.findings)) from None
+            raise InputError(map(_suggest_data_option, error.findings)) from None
         raise
 
 
-def _with_data(finding: Finding) -> Finding:
+def _suggest_data_option(finding: Finding) -> Finding:
     if finding.code != "sidecar-missing":
         return finding
     message = f"{finding.message}: not found next to the result"
@@ -68,10 +87,11 @@ def _with_data(finding: Finding) -> Finding:
 
 
 def _head(path: Path) -> bytes:
+    """Return the first bytes of a file; none if it is not a readable regular file."""
     try:
         if not path.is_file():
             return b""
         with path.open("rb") as file:
-            return file.read(_HEAD)
+            return file.read(_HEAD_BYTES)
     except OSError:
         return b""

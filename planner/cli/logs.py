@@ -1,4 +1,4 @@
-"""The logs of `planner.*` on stderr, while a verb runs."""
+"""Sends log records to stderr: all of them with `-v`, and otherwise only the warnings."""
 
 import logging
 import sys
@@ -9,7 +9,7 @@ from planner.cli import show
 
 
 class _Stderr(logging.Handler):
-    """Writes to what is stderr at that moment: the live line takes it over while it is shown."""
+    """Looks up `sys.stderr` for each record, since the live progress line replaces that stream."""
 
     def emit(self, record: logging.LogRecord) -> None:
         sys.stderr.write(self.format(record) + "\n")
@@ -29,33 +29,37 @@ class _Notes(logging.Handler):
             if text in self._emitted:
                 return
             self._emitted.add(text)
-            text = f"note: {text}"  # It stands above the answer, and is not its first sentence.
+            # The prefix keeps a note from being read as the first sentence of the answer.
+            text = f"note: {text}"
+
         for line in text.splitlines():
             sys.stderr.write(show.fitted(line, sys.stderr, indent=2) + "\n")
 
 
 @contextmanager
 def as_notes() -> Iterator[None]:
-    """Wrap the warnings that reach stderr because no logging was asked for."""
-    before = logging.lastResort
+    """Write warnings as notes while the block runs, unless logging is configured."""
+    # Python uses the handler `lastResort` when no other one is configured.
+    previous_handler = logging.lastResort
     logging.lastResort = _Notes(logging.WARNING)
     try:
         yield
     finally:
-        logging.lastResort = before
+        logging.lastResort = previous_handler
 
 
 @contextmanager
 def to_stderr(*, debug: bool) -> Iterator[None]:
-    """Send the logs of this package to stderr: what happens, or (`debug`) every detail."""
+    """Send the logs of this package to stderr, from level INFO, or with `debug` from DEBUG."""
     logger = logging.getLogger("planner")
-    level = logger.level
+    previous_level = logger.previous_level
     handler = _Stderr()
     handler.setFormatter(logging.Formatter("%(levelname).1s %(name)s: %(message)s"))
+
     logger.addHandler(handler)
     logger.setLevel(logging.DEBUG if debug else logging.INFO)
     try:
         yield
     finally:
         logger.removeHandler(handler)
-        logger.setLevel(level)
+        logger.setLevel(previous_level)

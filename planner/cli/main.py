@@ -1,7 +1,8 @@
-"""The command `planner`: finds the verb, runs it, and turns failures into exit codes.
+"""The command `planner`: finds the subcommand, runs it, and turns failures into exit codes.
 
-The verbs are listed here with their one-line help, so that `planner --help` imports click and the
-standard library alone.
+A subcommand is called a *verb* here, and has a module in `planner.cli.verbs`. The verbs are listed
+below with their one-line help, so that `planner --help` imports only click and the standard
+library.
 """
 
 import atexit
@@ -16,8 +17,9 @@ import click
 
 from planner.cli import failures
 from planner.cli.interrupts import termination
-from planner.cli.options import CONTEXT, say_more
+from planner.cli.options import CONTEXT, verbosity_options
 
+# Heading of the help page -> verb -> (module, one-line help).
 SECTIONS = {
     "Plan": {
         "new": ("new", "Write a commented instance file to start from."),
@@ -72,7 +74,8 @@ class VerbGroup(click.Group):
         """Import a verb, or return `None` for an unknown one."""
         if cmd_name not in VERBS:
             return None
-        module = importlib.import_module(f"planner.cli.verbs.{VERBS[cmd_name][0]}")
+        module_name, _ = VERBS[cmd_name]
+        module = importlib.import_module(f"planner.cli.verbs.{module_name}")
         command: click.Command = module.command
         return command
 
@@ -81,6 +84,7 @@ class VerbGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the verb; an unknown one is a usage error that names the nearest."""
         name = args[0]
+        # Parsing is resilient during shell completion, which must not fail.
         if name not in VERBS and not name.startswith("-") and not ctx.resilient_parsing:
             from difflib import get_close_matches
 
@@ -98,46 +102,62 @@ class VerbGroup(click.Group):
 
     def main(self, *args: Any, **settings: Any) -> Any:
         """Run the command line and exit; a verb returns its exit code."""
-        given = args[0] if args else settings.get("args")
-        words = list(sys.argv[1:] if given is None else given)
-        if given is None:
-            _own_process(words)
+        # A calling program, such as a test, passes the arguments; its process is left unchanged.
+        passed_arguments = args[0] if args else settings.get("args")
+        if passed_arguments is None:
+            words = list(sys.argv[1:])
+            _tune_process(words)
+        else:
+            words = list(passed_arguments)
+
+        # Outside its standalone mode, click leaves errors and the exit to the code below.
         settings |= {"standalone_mode": False}
         settings.setdefault("prog_name", self.name)
-        as_json, debug = "--json" in words, "--debug" in words
+
+        # These flags are read before parsing, so that they also apply to usage errors.
+        as_json = "--json" in words
+        debug = "--debug" in words
         with termination(), failures.reported(as_json=as_json, debug=debug):
             if sys.stdout is None:
                 raise OSError(errno.EBADF, "stdout is closed")
             code = super().main(*args, **settings)
-            # Here rather than at the very end, where a full disk could not be reported any more.
+            # A full disk could not be reported if it only showed in Python's flush at exit.
             sys.stdout.flush()
             sys.exit(int(code or 0))
 
 
-def _own_process(words: list[str]) -> None:
-    """Spare a short command what only a library must do, a good part of its processor time."""
+def _tune_process(words: list[str]) -> None:
+    """Save processor time through global settings, which a library must not change."""
     from planner.models.base import docstrings
     from planner.solvers.resources import THREAD_VARIABLES, blas_environment
 
-    # Imports make many objects and no garbage, and at the end none needs to be looked for.
-    gc.set_threshold(500_000 if words[:1] == ["train"] else 50_000)
+    verb = words[0] if words else None
+
+    # Imports make many objects and no garbage, so collect rarely, and not at all at exit.
+    # The thresholds are tuning values.
+    gc.set_threshold(500_000 if verb == "train" else 50_000)
     atexit.register(gc.freeze)
+
     # Idle threads of OpenBLAS spin for 2**20 cycles instead of 2**28.
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "20")
-    is_study = words[:1] == ["study"]
-    if is_study:  # Its workers are copies of this process, and have one thread each.
+    if verb == "study":
+        # The workers of a study are copies of this process, and have one thread each.
         os.environ.update(dict.fromkeys(THREAD_VARIABLES, "1"))
     os.environ.update(blas_environment())
+
+    # Keep pydantic from parsing the source of every record for the docstrings of its fields.
     docstrings.deferred.set()
-    if is_study or words[:1] in (["solve"], ["train"]):
+
+    if verb in ("study", "solve", "train"):
         from planner.solvers import forked
 
+        # Worker processes may be forked, which saves them the imports.
         forked.allowed.set()
         # pydantic would read the entry points of every installed package.
         os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")
 
 
-def _version(ctx: click.Context, option: click.Parameter, asked: bool) -> None:
+def _print_version(ctx: click.Context, option: click.Parameter, asked: bool) -> None:
     if asked:
         from planner.results.version import VERSION
 
@@ -145,7 +165,7 @@ def _version(ctx: click.Context, option: click.Parameter, asked: bool) -> None:
         ctx.exit()
 
 
-def _versions(ctx: click.Context, option: click.Parameter, asked: bool) -> None:
+def _print_versions(ctx: click.Context, option: click.Parameter, asked: bool) -> None:
     if asked:
         from planner.cli.versions import all_versions
 
@@ -162,9 +182,10 @@ def _versions(ctx: click.Context, option: click.Parameter, asked: bool) -> None:
     invoke_without_command=True,
     subcommand_metavar="SUBCOMMAND ...",
 )
-@click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=_version,
-              help="Print the version and exit.")  # fmt: skip
-@click.option("--versions", is_flag=True, is_eager=True, expose_value=False, callback=_versions,
+@click.option("--version", is_flag=True, is_eager=True, expose_value=False,
+              callback=_print_version, help="Print the version and exit.")  # fmt: skip
+@click.option("--versions", is_flag=True, is_eager=True, expose_value=False,
+              callback=_print_versions,
               help="Print the versions of solvers and libraries, and exit.")  # fmt: skip
 @click.pass_context
 def main(ctx: click.Context) -> None:
@@ -184,9 +205,10 @@ def main(ctx: click.Context) -> None:
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help(), err=True)
         ctx.exit(failures.Exit.INPUT)
+
     from planner.cli.logs import as_notes
 
     ctx.with_resource(as_notes())
 
 
-main.params += say_more()
+main.params += verbosity_options()

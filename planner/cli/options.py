@@ -1,4 +1,8 @@
-"""Options that several verbs share, so that they read and behave alike everywhere."""
+"""The click options that several subcommands share, and `verb`, which declares a subcommand.
+
+Most functions here are decorators. One that adds several options lists them in reverse, because the
+help page shows the option that was added last at the top.
+"""
 
 import math
 from collections.abc import Callable, Mapping
@@ -14,13 +18,13 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
 FILE = click.Path(path_type=Path)
-"""A file to read; whether it exists is for the loader to say, with every other error."""
+"""A file to read; the loader reports a missing file, together with all other errors."""
 OUTPUT = click.Path(path_type=Path, dir_okay=False)
 """A file to write."""
 
 
 class Limit(click.FloatRange):
-    """A time limit in seconds, above zero, or a gap: a number, or a text with a unit or `%`."""
+    """The type of a positive time limit (`90`, `10m`) or of a relative gap (`0.01`, `1%`)."""
 
     def __init__(self, what: Literal["time", "gap"]) -> None:
         super().__init__(min=0, min_open=what == "time")
@@ -33,13 +37,16 @@ class Limit(click.FloatRange):
         try:
             float(value)
         except ValueError:
-            value = self._read(value, param, ctx)
+            value = self._parse_with_unit(value, param, ctx)
+
         number = float(super().convert(value, param, ctx))
         if not math.isfinite(number):
             self.fail(f"{value} is not a finite number.", param, ctx)
         return number
 
-    def _read(self, text: str, param: click.Parameter | None, ctx: click.Context | None) -> float:
+    def _parse_with_unit(
+        self, text: str, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
         from planner.api.limits import read_gap, read_seconds
         from planner.models.base.errors import InputError
 
@@ -56,21 +63,27 @@ class _Command(click.Command):
     sections: Mapping[str, str]
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        options = (each for each in self.get_params(ctx) if isinstance(each, click.Option))
-        records = {each.opts[-1]: row for each in options if (row := each.get_help_record(ctx))}
+        help_by_flag = {}
+        for option in self.get_params(ctx):
+            if not isinstance(option, click.Option):
+                continue
+            if help_row := option.get_help_record(ctx):  # A hidden option has none.
+                long_flag = option.opts[-1]
+                help_by_flag[long_flag] = help_row
+
         for title, flags in self.sections.items():
             with formatter.section(title):
-                formatter.write_dl([records.pop(flag) for flag in flags.split()])
+                formatter.write_dl([help_by_flag.pop(flag) for flag in flags.split()])
         with formatter.section("Other options" if self.sections else "Options"):
-            formatter.write_dl(list(records.values()))
+            formatter.write_dl(list(help_by_flag.values()))
 
 
 def verb(
     name: str, *examples: str, sections: Mapping[str, str] | None = None
 ) -> Callable[[Callable[..., Any]], click.Command]:
-    """Make a function the command of a verb: `--json`, `-v` and `--debug` come with it.
+    """Return a decorator that makes a function a subcommand, with `--json`, `-v` and `--debug`.
 
-    The examples are what follows `planner` and the verb on the command line. `sections` maps
+    The examples are what follows `planner` and `name` on the command line. `sections` maps
     headings of the help page to their long options, separated by spaces.
     """
     lines = "".join(f"\n  planner {name} {example}".rstrip() for example in examples)
@@ -82,23 +95,23 @@ def verb(
         command.sections = sections or {}
         text = "Print one JSON document on stdout."
         command.params.append(click.Option(["--json", "as_json"], is_flag=True, help=text))
-        command.params += say_more()
+        command.params += verbosity_options()
         return command
 
     return decorate
 
 
-def say_more() -> list[click.Option]:
+def verbosity_options() -> list[click.Option]:
     """Return `-v` (logs on stderr) and `--debug` (tracebacks)."""
     return [
         click.Option(
             ["-v", "--verbose"],
             count=True,
             expose_value=False,
-            callback=_log,
+            callback=_enable_logging,
             help="Write logs to stderr; -vv for more.",
         ),
-        # Read by the group before anything is parsed, so that no failure comes too early for it.
+        # `main` looks for this flag itself before parsing, so click only has to accept it.
         click.Option(
             ["--debug"], is_flag=True, expose_value=False, help="Show tracebacks of errors."
         ),
@@ -112,8 +125,11 @@ def set_option(function: Function) -> Function:
     return option(function)
 
 
-def own_options(owner: str) -> Callable[[Function], Function]:
-    """Return a decorator that adds `--option`, passed as the tuple `options`."""
+def extra_options(owner: str) -> Callable[[Function], Function]:
+    """Return a decorator that adds `--option`, passed as the tuple `options`.
+
+    `owner` says in the help text what takes these options, such as `method` or `format`.
+    """
     text = f"Set an option of the {owner}; repeatable."
     return click.option("--option", "options", multiple=True, metavar="NAME=VALUE", help=text)
 
@@ -161,9 +177,8 @@ def progress_option(function: Function) -> Function:
     """Add `--progress`; `auto` is a line where stderr is a terminal, and `none` elsewhere."""
     kinds = click.Choice(["auto", "line", "json", "none"])
     text = "Progress on stderr: a live line or JSON lines; auto is a line on a terminal."
-    return click.option("--progress", type=kinds, default="auto", show_default=True, help=text)(
-        function
-    )
+    option = click.option("--progress", type=kinds, default="auto", show_default=True, help=text)
+    return option(function)
 
 
 def output_option(text: str) -> Callable[[Function], Function]:
@@ -188,8 +203,8 @@ def problem_argument(function: Function) -> Function:
     return click.argument("problem", shell_complete=complete.problems)(function)
 
 
-def _log(ctx: click.Context, option: click.Parameter, times: int) -> None:
-    if times:
+def _enable_logging(ctx: click.Context, option: click.Parameter, verbosity: int) -> None:
+    if verbosity:
         from planner.cli.logs import to_stderr
 
-        ctx.with_resource(to_stderr(debug=times > 1))
+        ctx.with_resource(to_stderr(debug=verbosity > 1))

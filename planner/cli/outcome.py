@@ -1,4 +1,4 @@
-"""From a result to the exit code of the process."""
+"""The exit code that reports the status of a result."""
 
 from typing import TYPE_CHECKING
 
@@ -8,13 +8,13 @@ if TYPE_CHECKING:
     from planner.results.result import Result
 
 
-def exit_code(found: "Result") -> Exit:
-    """Return what a result means to the caller of the command."""
-    if found.stopped_by == "interrupt":
+def exit_code(result: "Result") -> Exit:
+    """Return the exit code of a command that has produced this result."""
+    if result.stopped_by == "interrupt":
         return Exit.INTERRUPTED
-    if found.status == "infeasible":
+    if result.status == "infeasible":
         return Exit.INFEASIBLE
-    if found.status == "violates_limits":
+    if result.status == "violates_limits":
         return Exit.REFUTED
-    # A plan that was not evaluated in time is kept, but nobody knows what it is worth.
-    return Exit.STOPPED if found.status == "unknown" else Exit.FINE
+    # The status is `unknown` without a plan, and also for a plan that was not evaluated in time.
+    return Exit.STOPPED if result.status == "unknown" else Exit.FINE

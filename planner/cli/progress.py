@@ -1,4 +1,8 @@
-"""How far a run is, on stderr: one live line on a terminal, or JSON lines for programs."""
+"""Progress of a solve on stderr: one live line on a terminal, or JSON lines for programs.
+
+A solver reports to a *listener*: a function that takes the current `Progress` (phase, objective,
+bound and gap) and, optionally, the solver's current answer.
+"""
 
 import json
 import sys
@@ -20,13 +24,14 @@ if TYPE_CHECKING:
 
 @contextmanager
 def progress(kind: str, start: float | None = None) -> "Iterator[Listener | None]":
-    """Yield the listener of a run, or `None` where nobody wants to hear.
+    """Yield the listener for a value of `--progress`; `None` if no progress is shown.
 
-    `auto` is a line where stderr is a terminal and nothing where it is not. Its clock counts from
-    `start`, by `time.monotonic`, or else from now.
+    `auto` gives the live line if stderr is a terminal, and no progress otherwise. The line's clock
+    counts from `start`, a value of `time.monotonic`, or else from now.
     """
     if kind == "auto":
         kind = "line" if sys.stderr.isatty() else "none"
+
     if kind == "json":
         yield _write_json
     elif kind == "line":
@@ -42,15 +47,15 @@ class Display:
     def __init__(self, kind: str) -> None:
         self.start = time.monotonic()
         self._kind = kind
-        self._shown = ExitStack()
+        self._open_display = ExitStack()
 
     def open(self) -> "Listener | None":
         """Show the display, and return its listener."""
         self.close()
-        return self._shown.enter_context(progress(self._kind, self.start))
+        return self._open_display.enter_context(progress(self._kind, self.start))
 
     def resume(self, phase: str, result: "Result") -> None:
-        """Show a phase that follows the search."""
+        """Show the display again for a phase after the search, such as running baselines."""
         from planner.solvers.contract import Progress
 
         elapsed = time.monotonic() - self.start
@@ -61,7 +66,7 @@ class Display:
 
     def close(self) -> None:
         """Erase the live line."""
-        self._shown.close()
+        self._open_display.close()
 
 
 def _write_json(state: "Progress", answer: "Answer | None") -> None:
@@ -76,14 +81,14 @@ def _write_json(state: "Progress", answer: "Answer | None") -> None:
 
 
 class _Line:
-    """What the live line says; the clock runs on between two reports."""
+    """The text of the live line. rich redraws it regularly, so the clock runs between reports."""
 
     def __init__(self, start: float | None = None) -> None:
         self._start = time.monotonic() if start is None else start
         self._state: Progress | None = None
 
     def listen(self, state: "Progress", answer: "Answer | None") -> None:
-        """Take note of a report."""
+        """Store the latest report for the next redraw."""
         self._state = state
 
     def __rich__(self) -> "Text":
@@ -106,7 +111,7 @@ def _live_line(start: float | None) -> "Iterator[Listener]":
     from rich.console import Console
     from rich.live import Live
 
-    shown = _Line(start)
+    line = _Line(start)
     console = Console(stderr=True)
-    with Live(shown, console=console, refresh_per_second=8, transient=True, redirect_stdout=False):
-        yield shown.listen
+    with Live(line, console=console, refresh_per_second=8, transient=True, redirect_stdout=False):
+        yield line.listen

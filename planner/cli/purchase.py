@@ -1,4 +1,8 @@
-"""`planner train` with a range of GPUs or a deadline: the table of sizes, and the choice."""
+"""Cluster sizing: `planner train` with a range of GPU counts or a deadline.
+
+`planner.studies.sizing` runs a study with one case per cluster size, and chooses a size. This
+module checks the options, prints the table and the choice, and saves the study and its report.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -28,28 +32,36 @@ def run(
     **options: Any,
 ) -> int:
     """Size a cluster with the options of `planner train`, and return the exit code."""
-    for name in ("previous", "options", "seed"):
+    # These options apply only to a single solve.
+    for name, flag in (("previous", "--previous"), ("options", "--option"), ("seed", "--seed")):
         if options.pop(name, None):
-            flag = "option" if name == "options" else name
-            raise click.UsageError(f"--{flag} does not go with --deadline or a range of --gpus.")
+            raise click.UsageError(f"{flag} does not go with --deadline or a range of --gpus.")
+
     if files.is_stdout(output):
-        output, as_json = None, True
+        output = None
+        as_json = True
     if output is not None and output.suffix.lower() != ".html":
         raise click.BadParameter("Sizing writes a report: name a .html file.", param_hint="-o")
     files.check_output(output, inputs)
-    del options["fastest"]  # It is the default.
+
+    # Defaults are not passed on: `size` has no `fastest`, and writes any `gap` into the study.
+    del options["fastest"]
     if options["gap"] == Budget().gap:
         del options["gap"]
     with study_progress(progress) as listener:
         sizing = size(model, gpus, progress=listener, **options)
+
     try:
         _show(sizing, as_json=as_json)
-    finally:  # Also if the reader of stdout is gone.
+    finally:  # The files are saved even if stdout is a closed pipe.
         _save(sizing, save_instance, output)
+
     if sizing.stopped_by or any(row.has_failed for row in sizing.run.rows):
         show.note("not all sizes were solved, so a better one may exist")
         return Exit.INTERRUPTED if sizing.stopped_by == "interrupt" else Exit.STOPPED
-    if "," in gpus and ".." not in gpus:  # Without a deadline, this would be one mixed cluster.
+
+    # Without a deadline, a list such as `H100:8,A100:8` would be one mixed cluster.
+    if "," in gpus and ".." not in gpus:
         show.note("each entry of --gpus was tried alone; omit --deadline to use them together")
     if not as_json:
         # Not wrapped, so that the command can be copied.
@@ -67,30 +79,41 @@ def _save(sizing: Sizing, study: Path | None, report: Path | None) -> None:
 
 
 def _advice(sizing: Sizing) -> str:
+    """Return what to try when no size was chosen."""
+    # In a stalled case, checkpoints and lost work take all the time.
     if any(map(training.is_stalled, sizing.run)):
         return "check the MTBF, or use faster storage; more nodes fail more often"
+
     decision = sizing.run.decision
     if decision is None or decision.closest is None:
         return "try more GPUs; one size without --deadline lists the changes that make it fit"
-    factor = 1 + decision.limits[0].excess(decision.closest)
+
+    # `excess` is the fraction by which a case exceeds the limit.
+    deadline_limit = decision.limits[0]
+    factor = 1 + deadline_limit.excess(decision.closest)
     return f"try more GPUs; the deadline needs {factor:,.2f} times the speed of the closest size"
 
 
 def _show(sizing: Sizing, *, as_json: bool) -> None:
-    found = sizing.run
-    sheet = found.answer.sheet()
+    """Print the headline, the table of sizes, and the assumptions of the chosen size."""
+    study_run = sizing.run
+    sheet = study_run.answer.sheet()
     if as_json:
-        show.document(
-            document(found, found.answer, sheet) | {"gpus": sizing.gpus, "command": sizing.command}
-        )
+        study_document = document(study_run, study_run.answer, sheet)
+        show.document(study_document | {"gpus": sizing.gpus, "command": sizing.command})
         return
-    show.wrapped(found.study.name)
-    show.wrapped(found.headline)
+
+    show.wrapped(study_run.study.name)
+    show.wrapped(study_run.headline)
     show_sheet(sheet)
-    if found.decision and found.decision.chosen is not None:
-        premises = dict(training.premises(found[found.decision.chosen].result()))
+    if study_run.decision and study_run.decision.chosen is not None:
+        chosen_result = study_run[study_run.decision.chosen].result()
+        premises = dict(training.premises(chosen_result))
         show.facts([("assumed", premises["assumed"])])
-    # The headline says why the range of the chosen size is wide.
-    warnings([each for each in found.warnings if each.code != UNVALIDATED])
-    if (largest := found[-1]).row and largest.row.message:
+
+    # The headline already says if the chosen size is outside the cost model's validated range.
+    warnings([warning for warning in study_run.warnings if warning.code != UNVALIDATED])
+
+    largest = study_run[-1]
+    if largest.row and largest.row.message:
         show.wrapped(f"{largest.labels['GPUs']}: {largest.row.message}")

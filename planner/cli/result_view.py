@@ -1,4 +1,8 @@
-"""A result as text: the headline, its table and warnings, the plan, and the question."""
+"""Prints a result as text: the headline, a comparison table, warnings, and the plan.
+
+`planner.api.answer` decides what the answer says; this module lays it out for a terminal. The
+functions for single sections, such as `violations`, also serve `explain`, `verify` and `recertify`.
+"""
 
 import re
 from collections.abc import Sequence
@@ -23,39 +27,47 @@ if TYPE_CHECKING:
     from planner.results.result import Result
 
 MOST_ROWS = 20
-"""Rows of violations and reasons that are shown; `--json` gives them all."""
+"""The maximum number of violations or reasons that are shown; `--json` gives them all."""
 
 _CLUSTER = re.compile(r"(?<=node of )(`[^`]+`)|\[\d+\](?=\.gpu\.link_bandwidth)")
-"""What differs between the warnings about the GPU links of several clusters."""
+"""The parts that identify the cluster in a warning about GPU links.
+
+These are the name after "node of", which is the only group, and the index in the field's path.
+"""
 _COLOURS = {"optimal": "green", "feasible": "green", "unknown": "yellow"}
 
 
-def result(found: "Result", *, all_metrics: bool = False, is_new: bool = False) -> None:
-    """Write the answer of a result to stdout; with `all_metrics` every metric replaces the plan."""
-    answer = answer_of(found, is_short=True, is_new=is_new)
-    colour = _COLOURS.get(found.status, "red")
+def result(solved: "Result", *, all_metrics: bool = False, is_new: bool = False) -> None:
+    """Write the answer of a result to stdout.
+
+    With `all_metrics`, a list of every metric replaces the plan. `is_new` says that the result was
+    just solved: its time then includes the baselines, and advice is left to the caller.
+    """
+    answer = answer_of(solved, is_short=True, is_new=is_new)
+    colour = _COLOURS.get(solved.status, "red")
     if answer.warnings and colour == "green":
         colour = "yellow"
     show.wrapped(answer.headline, colour=colour)
+
     _table(answer.comparison)
     if answer.comparison.rows and answer.warnings:
         show.line()
     warnings(answer.warnings)
     faster(answer.faster)
-    violations(found.problem, violations_of(found))
-    reasons(further_reasons(found))
+    violations(solved.problem, violations_of(solved))
+    reasons(further_reasons(solved))
     fixes(answer.fixes)
 
-    # Notes on the instance went to stderr when it was read.
-    instance = known_instance(found)
-    printed = () if instance is None else instance.origin.notes
-    answer = replace(answer, notes=[note for note in answer.notes if note not in printed])
+    # Notes on the instance went to stderr when it was read, so they are not repeated.
+    instance = known_instance(solved)
+    printed_notes = () if instance is None else instance.origin.notes
+    answer = replace(answer, notes=[note for note in answer.notes if note not in printed_notes])
 
     if all_metrics:
-        labels = {label for label, _ in answer.metrics}
-        facts(
-            [(label, text) for label, text in metric_rows(found, every=True) if label not in labels]
-        )
+        # The closing rows have the main metrics, so only the others are listed here.
+        main_labels = {label for label, _ in answer.metrics}
+        all_rows = metric_rows(solved, every=True)
+        facts([(label, text) for label, text in all_rows if label not in main_labels])
         answer = replace(answer, plan=Section(""))
     elif answer.plan.head:
         _table(answer.plan, may_hide_columns=True)
@@ -70,53 +82,63 @@ def next_steps(
         click.echo(f"next: {show.plain(command)}", err=True)
 
 
-def warnings(found: Sequence[object]) -> None:
-    """Write warnings, one paragraph each; they belong directly under a headline."""
-    alike: dict[str, list[str]] = {}
-    for text in map(str, found):
-        alike.setdefault(_CLUSTER.sub("", text), []).append(text)
-    for first, *others in alike.values():
-        names = ", ".join(name for text in others for name in _CLUSTER.findall(text) if name)
-        show.wrapped(first + f" The same holds for {names}." * bool(names), "warning: ", indent=2)
+def warnings(messages: Sequence[object]) -> None:
+    """Write warnings, one paragraph each; those that differ only in their cluster are merged."""
+    groups: dict[str, list[str]] = {}
+    for text in map(str, messages):
+        without_cluster = _CLUSTER.sub("", text)
+        groups.setdefault(without_cluster, []).append(text)
+
+    for paragraph, *repeats in groups.values():
+        # `findall` gives an empty text for the index, which is outside the pattern's group.
+        other_clusters = [name for text in repeats for name in _CLUSTER.findall(text) if name]
+        if other_clusters:
+            paragraph += f" The same holds for {', '.join(other_clusters)}."
+        show.wrapped(paragraph, "warning: ", indent=2)
 
 
 def violations(
-    problem: str | None, found: "Sequence[Violation]", title: str = "Violations:"
+    problem: str | None, entries: "Sequence[Violation]", title: str = "Violations:"
 ) -> None:
-    """Write what is broken, one line each, after an empty line."""
-    rows = [
-        f"[{x.code}] {x.constraint}: {x.where}{shown.excess(problem, x, ' ({})')}" for x in found
-    ]
-    _rows(title, rows)
+    """Write violated constraints, one line each, after an empty line."""
+    lines = []
+    for violation in entries:
+        amount = shown.excess(problem, violation, " ({})")
+        lines.append(f"[{violation.code}] {violation.constraint}: {violation.where}{amount}")
+    _titled_list(title, lines)
 
 
-def reasons(found: "Sequence[Reason]") -> None:
+def reasons(entries: "Sequence[Reason]") -> None:
     """Write why there is no plan, one line each, after an empty line."""
-    rows = [f"[{one.code}] {one.constraint}, {one.where}: {one.message}" for one in found]
-    _rows("Why:", rows)
+    lines = [
+        f"[{reason.code}] {reason.constraint}, {reason.where}: {reason.message}"
+        for reason in entries
+    ]
+    _titled_list("Why:", lines)
 
 
-def fixes(found: "Sequence[Fix]") -> None:
-    """Write the changes that have a plan; options stay unwrapped, to be copied."""
-    for fix in found:
+def fixes(changes: "Sequence[Fix]") -> None:
+    """Write the changes that would make an infeasible instance feasible."""
+    for fix in changes:
         _suggestion(f"It fits {fix.label}", fix.usage)
 
 
-def faster(found: "Fix | None") -> None:
-    """Write the faster layout of a sharding, if it has one."""
-    if found:
-        _suggestion(found.label, found.usage)
+def faster(alternative: "Fix | None") -> None:
+    """Write the parallel layout that would be faster than a sharding plan, if there is one."""
+    if alternative:
+        _suggestion(alternative.label, alternative.usage)
 
 
 def _suggestion(sentence: str, usage: str) -> None:
+    """Write a sentence, and below it a command or its options, unwrapped for copying."""
     show.line()
     show.wrapped(f"{sentence}:")
     click.echo(f"  {show.plain(usage)}")
 
 
-def binding(found: "Sequence[Reason]") -> None:
-    """Write what binds a plan, one line each, after an empty line."""
-    _rows("Bottlenecks:", [bottleneck_text(one) for one in found])
+def bottlenecks(entries: "Sequence[Reason]") -> None:
+    """Write the binding constraints of a plan, one line each, after an empty line."""
+    _titled_list("Bottlenecks:", [bottleneck_text(reason) for reason in entries])
 
 
 def _table(section: Section, *, may_hide_columns: bool = False) -> None:
@@ -124,7 +146,9 @@ def _table(section: Section, *, may_hide_columns: bool = False) -> None:
     if not section.rows:
         return
     show.line()
-    numeric = [at for at, kind in enumerate(section.classes()) if kind == "n"]
+    # A column of numbers has the class "n".
+    numeric = [index for index, kind in enumerate(section.classes()) if kind == "n"]
+    # By default (`None`), `show.table` may hide every column but the first.
     drop = None if may_hide_columns else ()
     show.table(section.head, section.rows, right=numeric, drop=drop, is_plain=True)
     if section.note:
@@ -139,12 +163,12 @@ def facts(rows: Sequence[Row]) -> None:
         show.facts(rows)
 
 
-def _rows(title: str, rows: Sequence[str]) -> None:
-    if not rows:
+def _titled_list(title: str, lines: Sequence[str]) -> None:
+    if not lines:
         return
     show.line()
     show.line(title)
-    for row in rows[:MOST_ROWS]:
-        show.wrapped(row, "  ", indent=4)
-    if len(rows) > MOST_ROWS:
-        show.line(f"  ... and {len(rows) - MOST_ROWS} more; --json lists all")
+    for line in lines[:MOST_ROWS]:
+        show.wrapped(line, "  ", indent=4)
+    if len(lines) > MOST_ROWS:
+        show.line(f"  ... and {len(lines) - MOST_ROWS} more; --json lists all")

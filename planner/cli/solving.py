@@ -1,4 +1,10 @@
-"""What the verbs that solve share: their options, and how a result is saved and shown."""
+"""The common course of `solve`, `train` and `measured`: solve, save, print and advise.
+
+`run` checks the output path, calls the subcommand's solve function, compares the plan with
+baselines, saves and prints the result, and finally looks for advice (a change that makes the job
+fit, or a faster layout). A plan that was result is saved even if Ctrl-C or an error ends a later
+step.
+"""
 
 import time
 from collections.abc import Callable, Sequence
@@ -14,8 +20,8 @@ from planner.cli.options import (
     FILE,
     Function,
     budget_options,
+    extra_options,
     output_option,
-    own_options,
     progress_option,
     set_option,
 )
@@ -28,45 +34,55 @@ if TYPE_CHECKING:
     from planner.results.result import Result
 
 FOR_BASELINES = 0.3
-"""Seconds that the headline's baselines get of the one by which a time limit may be passed."""
+"""Extra seconds for the baselines under a time limit.
+
+A command promises to end within 110 % of its time limit plus one second. The baselines get the time
+that remains of the 110 %, and this part of the extra second.
+"""
 
 
 class Solved(NamedTuple):
-    """A result, and how its verb presents it."""
+    """A result, and how its subcommand presents it."""
 
     result: "Result"
     show: Callable[[], None]
-    """Writes it for people."""
+    """Prints the result as text."""
     folder: Path = Path()
     """Where the data files of its instance are."""
     offers_export: bool = True
+    """Whether `planner export` is suggested as a next step."""
 
 
 class EarlyPlan:
-    """Saves and prints a plan while its verb still looks for advice."""
+    """Saves and prints a plan at once, while its subcommand still looks for advice.
 
-    def __init__(self, display: "Display", place: Path | None, *, as_json: bool) -> None:
+    `written` has the files that were saved early, and `printed` the text that was printed early.
+    """
+
+    def __init__(self, display: "Display", path: Path | None, *, as_json: bool) -> None:
         self._display = display
-        self._place = place
+        self._path = path
         self._as_json = as_json
         self.written: list[Path] = []
         self.printed = ""
 
-    def deliver(self, found: "Result", text: Callable[[], str]) -> None:
-        """Save the result, then print `text`, which may run baselines."""
+    def deliver(self, result: "Result", make_text: Callable[[], str]) -> None:
+        """Save the result, then print the text from `make_text`, which may run baselines."""
         from planner.loading.output import is_stream
 
         # A pipe cannot be rewritten, so it gets only the final result.
-        if self._place is not None and not is_stream(self._place):
+        if self._path is not None and not is_stream(self._path):
             with suppress(InputError):  # The final save reports it, after showing the answer.
-                self.written = found.save(self._place)
+                self.written = result.save(self._path)
+
         if not self._as_json:
-            self._display.resume("baselines", found)
-            self.printed = text()
+            self._display.resume("baselines", result)
+            self.printed = make_text()
             self._display.close()
             with suppress(OSError):  # A closed pipe must not keep the advice from being saved.
                 show.line(self.printed.removesuffix("\n"))
-        self._display.resume("advice", found)
+
+        self._display.resume("advice", result)
 
     def show_rest(self, answer: object) -> None:
         """Print the part of the full answer that `deliver` has not printed."""
@@ -85,9 +101,9 @@ def solve_options(function: Function) -> Function:
             "--previous",
             type=FILE,
             metavar="RESULT",
-            help="Warm start from this result; its plan is kept unless a better one is found.",
+            help="Warm start from this result; its plan is kept unless a better one is result.",
         ),
-        own_options("method"),
+        extra_options("method"),
         set_option,
         budget_options,
         click.option(
@@ -106,7 +122,7 @@ def solve_options(function: Function) -> Function:
 
 def run(
     solve: Callable[..., Solved],
-    default: Path,
+    default_output: Path,
     inputs: Sequence[Path],
     *,
     options: tuple[str, ...],
@@ -117,148 +133,214 @@ def run(
     delivers_early: bool = False,
     **arguments: Any,
 ) -> int:
-    """Solve, save and show the result, and return the exit code.
+    """Solve, save and print the result, and return the exit code.
 
-    `solve` takes the keyword arguments of `planner.solve`. The result goes to `default` unless
-    there is an `output`, and replaces none of the `inputs`. If it `delivers_early`, it also takes
-    an `EarlyPlan` as `early`.
+    Parameters
+    ----------
+    solve
+        The subcommand's function, which takes the keyword arguments of `planner.solve`.
+    default_output
+        The result file if `-o` is not given.
+    inputs
+        The files that the command reads, which the result must not replace.
+    options, previous, output, progress, as_json
+        The values of `--option`, `--previous`, `-o`, `--progress` and `--json`.
+    delivers_early
+        Whether `solve` also takes an `EarlyPlan`, as the argument `early`.
+    arguments
+        Further keyword arguments for `solve`.
     """
     from planner.api.interrupts import held
     from planner.cli.progress import Display
 
-    asked = named_values(options)
+    method_options = named_values(options)
+
+    # `-o -` is the same as `--json`, with which a file is written only if `-o` names one.
     if files.is_stdout(output):
-        output, as_json = None, True
-    place = output or (None if as_json else default)
-    files.check_output(place, inputs)
+        output = None
+        as_json = True
+    path = output
+    if output is None and not as_json:
+        path = default_output
+    files.check_output(path, inputs)
     if previous is not None:
-        files.check_output(place, [previous], with_npz=True)
+        files.check_output(path, [previous], with_npz=True)
+
     with closing(Display(progress)) as display:
-        early = EarlyPlan(display, place, as_json=as_json)
+        early = EarlyPlan(display, path, as_json=as_json)
         if delivers_early:
             arguments["early"] = early
         try:
-            solved = solve(options=asked, previous=previous, progress=display.open(), **arguments)
+            solved = solve(
+                options=method_options, previous=previous, progress=display.open(), **arguments
+            )
         except KeyboardInterrupt:
             if early.written:
-                raise KeyboardInterrupt(f"Interrupted; the plan is saved in {place}.") from None
+                raise KeyboardInterrupt(f"Interrupted; the plan is saved in {path}.") from None
             raise
-        with held() as presses:
-            found = solved.result
-            if found.stopped_by == "interrupt":
-                place = (output or default) if found.has_plan else None
-            limit = arguments.get("time_limit")
-            due = None if limit is None else display.start + 1.1 * limit
-            if found.has_plan and not early.printed:
-                display.resume("baselines", found)
-            _keep(solved, place, due, display, as_json=as_json)
-        code = Exit.INTERRUPTED if presses else exit_code(found)
+
+        # While the result is saved and printed, a first Ctrl-C is only recorded.
+        with held() as ctrl_c_presses:
+            result = solved.result
+            if result.stopped_by == "interrupt":
+                # An interrupted run saves its plan even with `--json`, and nothing without a plan.
+                path = (output or default_output) if result.has_plan else None
+            time_limit = arguments.get("time_limit")
+            deadline = None if time_limit is None else display.start + 1.1 * time_limit
+            if result.has_plan and not early.printed:
+                display.resume("baselines", result)
+            compared = _compare_with_baselines(result, path, deadline, display)
+            _save_and_print(solved, compared, path, as_json=as_json)
+
+        code = Exit.INTERRUPTED if ctrl_c_presses else exit_code(result)
         if code != Exit.INTERRUPTED and not as_json:
-            _advise(found, display)
+            _advise(result, display)
         return code
 
 
-def _advise(found: "Result", display: "Display") -> None:
+def _advise(result: "Result", display: "Display") -> None:
     """Search for alternatives to a saved result, and print them; Ctrl-C ends this at once."""
     try:
         from planner.api.sharding_alternatives import faster_layout, fixes_of
         from planner.cli import result_view
 
-        display.resume("advice", found)
-        fixes = fixes_of(found)
-        faster = faster_layout(found)
+        display.resume("advice", result)
+        fixes = fixes_of(result)
+        faster = faster_layout(result)
     except KeyboardInterrupt:
         raise KeyboardInterrupt(
             "Interrupted while looking for advice; the result is saved."
         ) from None
+
     display.close()
     result_view.fixes(fixes)
     result_view.faster(faster)
 
 
-def _keep(
-    solved: Solved, place: Path | None, due: float | None, display: "Display", *, as_json: bool
-) -> None:
-    """Compare and save the result, then show it: after Ctrl-C whoever reads stdout may be gone.
+def _compare_with_baselines(
+    result: "Result", path: Path | None, deadline: float | None, display: "Display"
+) -> "Result":
+    """Return the result with its comparison; if that fails, save the result to `path` without it.
 
-    `due` is when the command is to end, by `time.monotonic`.
+    `deadline` is the value of `time.monotonic` at 110 % of the time limit, if there is a limit.
     """
     from planner.results.performance import with_performance
 
-    found = solved.result
-    written: list[Path] = []
-    seconds = None if due is None else max(due - time.monotonic(), 0.0) + FOR_BASELINES
+    seconds = None
+    if deadline is not None:
+        seconds = max(deadline - time.monotonic(), 0.0) + FOR_BASELINES
+
     try:
         with closing(display):
-            found = with_performance(found, seconds)
-    except BaseException as error:  # Whatever ends the comparison, the plan is kept.
-        _tell(found, found.save(place) if place else [])
-        if isinstance(error, KeyboardInterrupt) and place:
+            result = with_performance(result, seconds)
+    except BaseException as error:
+        written = result.save(path) if path else []
+        _report_saved(result, written)
+        if isinstance(error, KeyboardInterrupt) and path:
             raise KeyboardInterrupt("Interrupted while comparing with baselines.") from None
         raise
+    return result
+
+
+def _save_and_print(
+    solved: Solved, compared: "Result", path: Path | None, *, as_json: bool
+) -> None:
+    """Save the result with its comparison, print it, and say where it is.
+
+    Each step runs even if an earlier one fails. Saving comes first, because Ctrl-C may also have
+    ended the program that reads stdout.
+    """
+    written: list[Path] = []
     try:
-        if place is not None:
-            written = found.save(place)
+        if path is not None:
+            written = compared.save(path)
     finally:
         try:
             if as_json:
-                show.document(found.data())
+                show.document(compared.data())
             else:
                 solved.show()
         finally:
-            _tell(found, written)
+            _report_saved(compared, written)
             if written and not as_json:
-                _go_on(solved, written[0])
+                _suggest_next_steps(solved, written[0])
 
 
-def _go_on(solved: Solved, file: Path) -> None:
-    """Say on stderr what to do next, where there is something."""
-    found = solved.result
-    if found.has_plan:
-        from planner.cli.result_view import next_steps
-        from planner.formats.applicable import main_export
-        from planner.results.performance import declares_figures
+def _suggest_next_steps(solved: Solved, file: Path) -> None:
+    """Write to stderr what the user can do next with the result saved in `file`."""
+    result = solved.result
+    if result.has_plan:
+        _suggest_uses_of_plan(solved, file)
+    elif result.status == "unknown":
+        methods = show.command("methods", result.problem, "--all")
+        remedy = "another method"
+        if result.stopped_by is not None:
+            remedy = f"a longer --time-limit, or {remedy}"
+        show.note(f"next: {remedy}; {methods} lists them")
 
-        is_apart = found.instance.sidecars and solved.folder.resolve() != file.parent.resolve()
-        export = main_export(found) if solved.offers_export else None
-        if export and export.format != "table" and found.problem == "heterogeneous_training":
-            _offer_trials(found, file)
-        data = solved.folder if is_apart else None
-        next_steps(export, file, data, explains=declares_figures(found.problem))
-        is_single = solved.offers_export and found.metrics.get("gpus") == 1
-        if is_single and (command := trainer_command(found, file, "-o", "sft.yaml")):
+
+def _suggest_uses_of_plan(solved: Solved, file: Path) -> None:
+    """Write the commands that try, export, explain and report a saved plan."""
+    from planner.cli.result_view import next_steps
+    from planner.formats.applicable import main_export
+    from planner.results.performance import declares_figures
+
+    result = solved.result
+
+    # Later commands look for the instance's data files next to the result, unless given `--data`.
+    data_folder = None
+    if result.instance.sidecars and solved.folder.resolve() != file.parent.resolve():
+        data_folder = solved.folder
+
+    # Trial runs need a launch file; `table` is the fallback for a plan that has none.
+    export = main_export(result) if solved.offers_export else None
+    if export and export.format != "table" and result.problem == "heterogeneous_training":
+        _suggest_trials(result, file)
+    next_steps(export, file, data_folder, explains=declares_figures(result.problem))
+
+    # A job on a single GPU can also be run as fine-tuning with TRL.
+    if solved.offers_export and result.metrics.get("gpus") == 1:
+        if command := trainer_command(result, file, "-o", "sft.yaml"):
             click.echo(f"next, to fine-tune with TRL: {command}", err=True)
-    elif found.status == "unknown":
-        methods = show.command("methods", found.problem, "--all")
-        longer = "" if found.stopped_by is None else "a longer --time-limit, or "
-        show.note(f"next: {longer}another method; {methods} lists them")
 
 
-def trainer_command(found: "Result", file: Path, *options: object) -> str | None:
-    """Return the command that plans another framework's job for Trainer, and exports `trl`."""
+def trainer_command(result: "Result", file: Path, *options: object) -> str | None:
+    """Return a shell command that plans the job again for Hugging Face Trainer and exports `trl`.
+
+    `file` holds the result, and `options` go to `export`. Returns `None` if the result has no
+    training summary, or if its job already uses Trainer.
+    """
     from planner.api.training.summary.key_metrics import summarised_instance
 
-    instance = summarised_instance(found)
+    instance = summarised_instance(result)
     if instance is None or instance.view.training.uses_trainer:
         return None
+
     target = file.with_suffix(".trl.json")
     solve = show.command("solve", file, "--set", "training.framework=transformers", "-o", target)
     return f"{solve} && {show.command('export', 'trl', target, *options)}"
 
 
-def _offer_trials(found: "Result", file: Path) -> None:
+def _suggest_trials(result: "Result", file: Path) -> None:
+    """Suggest `planner trials`, unless the plan has been measured already."""
     from planner.api.training.summary.key_metrics import summarised_instance
 
-    instance = summarised_instance(found)
-    if instance and all(run.plan != found.plan for run in instance.measurements):
-        place = file.parent / "what-if" if file.name.startswith("what-if.") else file.parent
-        folder = ["-o", place] if (file.parent / "trial-1.json").exists() else []
-        click.echo(f"next: {show.command('trials', file, *folder)}", err=True)
+    instance = summarised_instance(result)
+    if not instance or any(run.plan == result.plan for run in instance.measurements):
+        return
+
+    # If the result lies in a folder of trials, further trials go there too. Those of a what-if
+    # result (`planner measured --set`) are for a changed job, and get a subfolder.
+    output_arguments: list[object] = []
+    if (file.parent / "trial-1.json").exists():
+        folder = file.parent / "what-if" if file.name.startswith("what-if.") else file.parent
+        output_arguments = ["-o", folder]
+    click.echo(f"next: {show.command('trials', file, *output_arguments)}", err=True)
 
 
-def _tell(found: "Result", written: list[Path]) -> None:
+def _report_saved(result: "Result", written: list[Path]) -> None:
     """Say on stderr where the result is."""
     if written:
         show.note(f"saved {', '.join(str(path) for path in written)}")
-    elif found.stopped_by == "interrupt" and not found.has_plan:
+    elif result.stopped_by == "interrupt" and not result.has_plan:
         show.note("interrupted before the first plan; nothing was saved")

@@ -1,4 +1,4 @@
-"""`NAME=VALUE` texts of the command line as values."""
+"""Parses option values of the command line: `NAME=VALUE` pairs and lists of names."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -15,7 +15,7 @@ def named_values(texts: Sequence[str]) -> dict[str, Any]:
         return {}
     from planner.loading.changes.overrides import parse_overrides
 
-    found: dict[str, Any] = {}
+    options: dict[str, Any] = {}
     for path, value in parse_overrides(list(texts), label="--option"):
         if len(path) != 1:
             fix = "Write one name and its value, as in `--option draws=500`."
@@ -25,8 +25,8 @@ def named_values(texts: Sequence[str]) -> dict[str, Any]:
                 fix,
                 "--option",
             )
-        found[str(path[0])] = value
-    return found
+        options[str(path[0])] = value
+    return options
 
 
 def names(text: str) -> list[str]:

@@ -7,23 +7,25 @@ from importlib.metadata import PackageNotFoundError, requires, version
 from planner.results.version import VERSION, build
 
 DISTRIBUTION = "topoplan"
-BROUGHT_ALONG = ("clarabel", "scs")
+INDIRECT_SOLVERS = ("clarabel", "scs")
 """Solvers that come with cvxpy."""
 
 
 def all_versions() -> dict[str, str]:
     """Return name -> version of the planner, Python, the platform and every dependency."""
-    needed = [line for line in requires(DISTRIBUTION) or () if "extra ==" not in line]
-    names = [re.split(r"[^\w.-]", line, maxsplit=1)[0] for line in needed]
-    found = {
+    # A requirement reads `numpy>=2`; an optional one also has a marker such as `extra == "hub"`.
+    requirements = [line for line in requires(DISTRIBUTION) or () if "extra ==" not in line]
+    names = [re.split(r"[^\w.-]", line, maxsplit=1)[0] for line in requirements]
+
+    versions = {
         "planner": VERSION,
         "build": build(),
         "python": platform.python_version(),
         "platform": platform.platform(),
     }
-    for name in sorted({*names, *BROUGHT_ALONG}, key=str.lower):
+    for name in sorted({*names, *INDIRECT_SOLVERS}, key=str.lower):
         try:
-            found[name] = version(name)
+            versions[name] = version(name)
         except PackageNotFoundError:
-            found[name] = "not installed"
-    return found
+            versions[name] = "not installed"
+    return versions

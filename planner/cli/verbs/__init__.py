@@ -1,1 +1,1 @@
-"""One file per verb, each with a `command`."""
+"""One module per subcommand, each with a click command named `command`."""

@@ -1,4 +1,4 @@
-"""`planner check`: whether an instance is usable."""
+"""`planner check`: validates and summarises an instance, or a cluster or model description."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -34,47 +34,50 @@ def command(*, file: Path, overrides: tuple[str, ...], expanded: bool, as_json: 
     from planner.models.base.instance import Instance
 
     with noticed(instances=[file]):
-        found = checked(file, overrides)
+        loaded = checked(file, overrides)
+
     if expanded:
-        _print_expanded(found, as_json=as_json)
-    elif isinstance(found, Instance):
-        _print_instance(found, as_json=as_json)
+        _print_expanded(loaded, as_json=as_json)
+    elif isinstance(loaded, Instance):
+        _print_instance(loaded, as_json=as_json)
     else:
-        _print_description(found, as_json=as_json)
+        _print_description(loaded, as_json=as_json)
 
 
-def _print_expanded(found: "Instance | Cluster | Transformer", *, as_json: bool) -> None:
+def _print_expanded(loaded: "Instance | Cluster | Transformer", *, as_json: bool) -> None:
     from planner.formats.yaml_writer import instance_text
     from planner.models.base.instance import Instance
 
-    if isinstance(found, Instance):
-        data = found.expanded_data()
+    if isinstance(loaded, Instance):
+        data = loaded.expanded_data()
     else:
-        data = {"kind": found.kind} | found.model_dump(mode="json", exclude_defaults=True)
+        data = {"kind": loaded.kind} | loaded.model_dump(mode="json", exclude_defaults=True)
     if as_json:
         show.document(data)
     else:
         show.line(instance_text(data).rstrip())
 
 
-def _print_description(found: "Cluster | Transformer", *, as_json: bool) -> None:
+def _print_description(loaded: "Cluster | Transformer", *, as_json: bool) -> None:
     from planner.loading.validation.figures import figures
 
     if as_json:
-        head = {"ok": True, "kind": found.kind, "name": found.name, "summary": found.summary()}
-        counts = ("gpus",) if found.kind == "cluster" else ("parameters", "active_parameters")
-        sizes = {name: getattr(found, name) for name in counts}
-        show.document(head | sizes | {"quantities": figures(found)})
+        head = {"ok": True, "kind": loaded.kind, "name": loaded.name, "summary": loaded.summary()}
+        size_fields = ("gpus",) if loaded.kind == "cluster" else ("parameters", "active_parameters")
+        sizes = {name: getattr(loaded, name) for name in size_fields}
+        show.document(head | sizes | {"quantities": figures(loaded)})
     else:
-        show.wrapped(found.summary(), "ok: ")
-        show.facts(figures(found).items())
+        show.wrapped(loaded.summary(), "ok: ")
+        show.facts(figures(loaded).items())
 
 
 def _print_instance(instance: "Instance", *, as_json: bool) -> None:
     from planner.loading.validation.figures import figures, written_figures
 
+    # A problem need not define a summary of its instances.
     summarise = getattr(instance, "summary", None)
     summary = summarise() if callable(summarise) else f"{instance.problem} `{instance.name}`"
+
     if as_json:
         show.document(
             {

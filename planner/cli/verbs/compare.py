@@ -11,7 +11,7 @@ from planner.cli.kinds import noticed
 from planner.cli.options import (
     FILE,
     budget_options,
-    own_options,
+    extra_options,
     progress_option,
     set_option,
     verb,
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 )
 @budget_options
 @set_option
-@own_options("method")
+@extra_options("method")
 @progress_option
 def command(
     *,
@@ -62,8 +62,9 @@ def command(
     if methods is not None and not names(methods):
         fix = "List some, as in `--methods auto,ecmp`, or omit the option to run all."
         raise click.UsageError(f"`--methods` names no method. {fix}")
+
     with noticed(instances=[file]), reporting(progress) as listener:
-        found = pl.compare(
+        comparison = pl.compare(
             file,
             None if methods is None else names(methods),
             time_limit=time_limit,
@@ -74,35 +75,44 @@ def command(
             progress=listener,
             overrides=overrides,
         )
+
     if as_json:
-        show.document(_document(found))
+        show.document(_document(comparison))
     else:
         from planner.cli import comparison_view
 
-        comparison_view.comparison(found)
-    return _exit_code(found)
+        comparison_view.comparison(comparison)
+    return _exit_code(comparison)
 
 
-def _document(found: "Comparison") -> dict[str, Any]:
+def _document(comparison: "Comparison") -> dict[str, Any]:
     """Return the comparison with the full result of each method and the baselines beside it."""
     from planner.api.compare import baseline_of
 
-    compared = {row.method for row in found.rows if row.proves == "baseline" and row.objective}
+    # `proves` is the type of a method; a row without an objective has no plan.
+    baseline_methods = {
+        row.method for row in comparison.rows if row.proves == "baseline" and row.objective
+    }
     baselines = {
         name: baseline_of(result).model_dump(mode="json")
-        for name, result in found.results.items()
-        if name in compared
+        for name, result in comparison.results.items()
+        if name in baseline_methods
     }
-    results = {name: result.data() for name, result in found.results.items()}
-    return {**found.model_dump(mode="json"), "results": results, "baselines": baselines}
+
+    results = {name: result.data() for name, result in comparison.results.items()}
+    return {**comparison.model_dump(mode="json"), "results": results, "baselines": baselines}
 
 
-def _exit_code(found: "Comparison") -> Exit:
-    statuses = {row.status for row in found.rows}
-    if any(row.stopped_by == "interrupt" for row in found.rows):
+def _exit_code(comparison: "Comparison") -> Exit:
+    """Return the exit code; one method with a plan is enough for success."""
+    rows = comparison.rows
+    if any(row.stopped_by == "interrupt" for row in rows):
         return Exit.INTERRUPTED
-    if any(row.objective is not None for row in found.rows):
+    if any(row.objective is not None for row in rows):
         return Exit.FINE
-    if "infeasible" in statuses:
+    if any(row.status == "infeasible" for row in rows):
         return Exit.INFEASIBLE
-    return Exit.STOPPED if statuses - {None} else Exit.INPUT
+
+    # A method that could not run has no status.
+    has_run = any(row.status is not None for row in rows)
+    return Exit.STOPPED if has_run else Exit.INPUT

@@ -1,4 +1,4 @@
-"""`planner evaluate`: what a plan is worth."""
+"""`planner evaluate`: the objective, metrics and violations of a given plan."""
 
 from pathlib import Path
 
@@ -29,9 +29,10 @@ def command(*, file: Path, plan: Path, overrides: tuple[str, ...], as_json: bool
     from planner.cli.outcome import exit_code
 
     with noticed(instances=[file], results=[plan]):
-        found = pl.evaluate(file, plan, overrides=overrides)
+        result = pl.evaluate(file, plan, overrides=overrides)
+
     if as_json:
-        show.document(found.data())
+        show.document(result.data())
     else:
-        result_view.result(found, all_metrics=True)
-    return exit_code(found)
+        result_view.result(result, all_metrics=True)
+    return exit_code(result)

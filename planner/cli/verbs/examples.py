@@ -40,14 +40,18 @@ def command(*, name: str | None, output: Path | None, force: bool, as_json: bool
 
 
 def _list(group: str, *, as_json: bool) -> None:
+    """List the examples of one group (a problem, `studies` or `fabrics`), or an overview."""
     from planner.api.examples import LEADING, examples, groups, leading
 
     if as_json:
-        every = [each for name in ([group] if group else groups()) for each in examples(name)]
-        show.document([{"name": each.name, "summary": each.summary()} for each in every])
+        group_names = [group] if group else groups()
+        selected = [each for name in group_names for each in examples(name)]
+        show.document([{"name": each.name, "summary": each.summary()} for each in selected])
         return
+
+    # Each core problem, a key of `LEADING`, has a few leading examples to start from.
     if group:
-        listed = dict.fromkeys(leading(group) + examples(group))
+        listed = dict.fromkeys(leading(group) + examples(group))  # Each once, leading ones first.
         rows = [(each.path.stem, each.summary()) for each in listed]
         show.table(("example", "description"), rows, drop=())
         show.line()
@@ -66,27 +70,35 @@ def _copy(name: str, folder: Path, *, force: bool, as_json: bool) -> None:
     from planner.api.examples import FABRICS, STUDIES, example
     from planner.loading.output import write_files
 
-    found = example(name)
-    wanted = {folder / file: content for file, content in found.files().items()}
-    main = next(iter(wanted))
+    chosen = example(name)
+    contents = {folder / file: content for file, content in chosen.files().items()}
+    main_file = next(iter(contents))  # The example comes before the files that it needs.
+
     try:
-        missing = {
-            path: content
-            for path, content in wanted.items()
-            if not (path.is_file() and path.read_bytes() == content)
-        }
-        for path in missing:
+        to_write = {}
+        for path, content in contents.items():
+            is_identical = path.is_file() and path.read_bytes() == content
+            if not is_identical:
+                to_write[path] = content
+        for path in to_write:
             if os.path.lexists(path) and not force:
                 message = f"`{path}` already exists and differs from the example's file"
                 fix = "Choose another folder with -o, or pass --force to overwrite it."
                 raise refuse("file-exists", message, fix, path=str(path))
         folder.mkdir(parents=True, exist_ok=True)
-        write_files(missing)
+        write_files(to_write)
     except OSError as error:
-        raise files.unwritable(main, error) from None
+        raise files.unwritable(main_file, error) from None
+
     if as_json:
-        show.document({"name": found.name, "files": [str(path) for path in wanted]})
+        show.document({"name": chosen.name, "files": [str(path) for path in contents]})
         return
-    following = {STUDIES: ("study", "run"), FABRICS: ("import",)}.get(found.group, ("solve",))
-    show.wrapped(", ".join(map(str, wanted)), "wrote ")
-    show.line(f"next: {show.command(*following, main)}")
+
+    if chosen.group == STUDIES:
+        next_command = show.command("study", "run", main_file)
+    elif chosen.group == FABRICS:
+        next_command = show.command("import", main_file)
+    else:
+        next_command = show.command("solve", main_file)
+    show.wrapped(", ".join(map(str, contents)), "wrote ")
+    show.line(f"next: {next_command}")

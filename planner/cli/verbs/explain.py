@@ -1,4 +1,4 @@
-"""`planner explain`: what binds a plan, or why there is none."""
+"""`planner explain`: the binding constraints of a plan, or why no plan exists."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -40,33 +40,42 @@ def command(
     import planner as pl
     from planner.api.sources import result_of
 
-    source = _source(file, overrides, time_limit)
+    source = _solve_if_instance(file, overrides, time_limit)
     with noticed(with_data=True):
         result = result_of(source)
-        found = pl.explain(result, data_dir=data)
+        explanation = pl.explain(result, data_dir=data)
+
     if as_json:
-        show.document(found.model_dump(mode="json"))
+        show.document(explanation.model_dump(mode="json"))
     else:
         from planner.cli import result_view
         from planner.formats.applicable import main_export
 
-        show.wrapped(found.headline)
-        result_view.warnings(found._printed_warnings)
-        has_plan = found.status in ("optimal", "feasible")
-        (result_view.binding if has_plan else result_view.reasons)(found.reasons)
-        result_view.facts(found.details)
-        result_view.fixes(found.fixes)
-        result_view.faster(found.faster)
+        show.wrapped(explanation.headline)
+        result_view.warnings(explanation._printed_warnings)
+        has_plan = explanation.status in ("optimal", "feasible")
+        if has_plan:
+            result_view.bottlenecks(explanation.reasons)
+        else:
+            result_view.reasons(explanation.reasons)
+        result_view.facts(explanation.details)
+        result_view.fixes(explanation.fixes)
+        result_view.faster(explanation.faster)
         show.line()
-        show.wrapped(found.proof)
+        show.wrapped(explanation.proof)
+
+        # The next steps need a result file, and an instance solved here has none.
         if has_plan and isinstance(source, Path):
             result_view.next_steps(main_export(result), source, data)
+
     is_interrupted = not isinstance(source, Path) and source.stopped_by == "interrupt"
     return Exit.INTERRUPTED if is_interrupted else Exit.FINE
 
 
-def _source(file: Path, overrides: tuple[str, ...], time_limit: float | None) -> "Path | Result":
-    """Return a result file as it is, and the result of solving an instance."""
+def _solve_if_instance(
+    file: Path, overrides: tuple[str, ...], time_limit: float | None
+) -> "Path | Result":
+    """Return the result of solving an instance file, or the path of a result file unchanged."""
     import planner as pl
     from planner.api.sources import stored_result
     from planner.cli.progress import progress
@@ -74,6 +83,7 @@ def _source(file: Path, overrides: tuple[str, ...], time_limit: float | None) ->
     if stored_result(file) is None:
         with progress("auto") as listener:
             return pl.solve(file, time_limit=time_limit, overrides=overrides, progress=listener)
+
     if overrides or time_limit is not None:
         raise click.UsageError(
             "--set and --time-limit apply only to an instance; this is a result file."

@@ -8,7 +8,7 @@ import click
 
 from planner.cli import complete, files, show
 from planner.cli.kinds import noticed
-from planner.cli.options import FILE, data_option, output_option, own_options, verb
+from planner.cli.options import FILE, data_option, extra_options, output_option, verb
 from planner.cli.values import named_values
 
 
@@ -17,7 +17,7 @@ from planner.cli.values import named_values
 @click.argument("result", type=FILE, required=False)
 @output_option("The file to write.")
 @data_option
-@own_options("format")
+@extra_options("format")
 def command(
     *,
     format: str | None,
@@ -37,40 +37,50 @@ def command(
 
         list_formats("writes", as_json=as_json)
         return
+
+    # In `planner export RESULT`, click assigns the only argument to `format`.
     if result is None and _is_result_file(format):
         _list_applicable(Path(format), data, as_json=as_json)
         return
     if result is None or output is None:
         from planner.cli.format_list import missing
 
-        which = "argument 'RESULT'" if result is None else "option '-o', the file to write"
-        raise missing(which, format)
+        omitted = "argument 'RESULT'" if result is None else "option '-o', the file to write"
+        raise missing(omitted, format)
+
     import planner as pl
     from planner.api.exchange import takes_instance
 
     files.check_output(output, [result])
-    asked = named_values(options)
-    # The errors of an instance file must not be replaced by the advice to solve it first.
+    format_options = named_values(options)
+    # `noticed` refuses an instance among its `results`, but some formats accept an instance.
     results = [] if takes_instance(format) else [result]
+
     if files.is_stdout(output):
+        # Formats write only to files, so export to a temporary file and print that.
         with (
             noticed(results=results, with_data=True),
             tempfile.TemporaryDirectory(prefix="planner-") as folder,
         ):
-            place = Path(folder, "export")
-            written = pl.export(result, format, place, data_dir=data, options=asked)
+            temporary_file = Path(folder, "export")
+            written = pl.export(
+                result, format, temporary_file, data_dir=data, options=format_options
+            )
             if len(written) > 1:
                 raise click.UsageError("This format writes several files; give `-o` a file name.")
             click.echo(written[0].read_bytes(), nl=False)
         return
+
     try:
         with noticed(results=results, with_data=True):
-            written = pl.export(result, format, output, data_dir=data, options=asked)
+            written = pl.export(result, format, output, data_dir=data, options=format_options)
     except OSError as error:
         raise files.unwritable(output, error) from None
     except pl.CapabilityError:
-        _lead_to_trainer(format, result, "-o", output, *(f"--option={x}" for x in options))
+        option_flags = [f"--option={option}" for option in options]
+        _suggest_trainer(format, result, "-o", output, *option_flags)
         raise
+
     if as_json:
         show.document({"format": format, "files": [str(path) for path in written]})
     else:
@@ -78,17 +88,20 @@ def command(
             show.line(f"wrote {path}")
 
 
-def _lead_to_trainer(format: str, result: Path, *options: object) -> None:
+def _suggest_trainer(format: str, result: Path, *options: object) -> None:
+    """After `trl` has refused a job of another framework, say how to plan it for Trainer."""
     from planner.api.sources import result_of
     from planner.cli.solving import trainer_command
 
-    if format == "trl" and (command := trainer_command(result_of(result), result, *options)):
-        # Not part of the error, which is wrapped, so that it can be copied.
+    if format != "trl":
+        return
+    if command := trainer_command(result_of(result), result, *options):
+        # Error messages are wrapped; this line is separate, so that the command can be copied.
         click.echo(f"To plan this job for Trainer and export it: {command}", err=True)
 
 
 def _is_result_file(argument: str) -> bool:
-    """Return whether the only argument is a file; the name of a format remains the format."""
+    """Return whether the only argument names a file; the name of a format takes precedence."""
     from planner.formats import formats
 
     is_format = any(kind.name == argument for kind in formats())
@@ -100,11 +113,11 @@ def _list_applicable(result: Path, data: Path | None, *, as_json: bool) -> None:
     from planner.cli.format_list import show_formats
 
     with noticed(results=[result], with_data=True):
-        found = pl.applicable_exports(result, data_dir=data)
+        applicable = pl.applicable_exports(result, data_dir=data)
     if as_json:
-        show_formats(found, as_json=True)
-    elif found:
-        show.facts((kind.name, kind.summary) for kind in found)
+        show_formats(applicable, as_json=True)
+    elif applicable:
+        show.facts((kind.name, kind.summary) for kind in applicable)
         show.line(f"\nnext: {show.command('export', 'FORMAT', result, '-o', 'FILE')}")
     else:
         show.line("No format applies: the result has neither a plan nor a certificate.")

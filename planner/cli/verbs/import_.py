@@ -1,4 +1,8 @@
-"""`planner import`: a file of another tool becomes an instance."""
+"""`planner import`: converts a file of another tool into an instance.
+
+Up to two more files are written next to the instance: one with its long arrays, and
+`NAME.plan.json` if the source also describes a plan.
+"""
 
 import json
 import os
@@ -8,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from planner.cli import complete, files, show
-from planner.cli.options import force_option, output_option, own_options, set_option, verb
+from planner.cli.options import extra_options, force_option, output_option, set_option, verb
 from planner.cli.values import named_values
 
 if TYPE_CHECKING:
@@ -26,7 +30,7 @@ if TYPE_CHECKING:
 @click.argument("format", required=False, shell_complete=complete.formats_to_read)
 @click.argument("source", required=False)
 @output_option("The instance file to write (default: stdout).")
-@own_options("format")
+@extra_options("format")
 @set_option
 @force_option
 def command(
@@ -50,29 +54,45 @@ def command(
 
         list_formats("reads", as_json=as_json)
         return
+
+    # In `planner import FILE`, click assigns the only argument to `format`.
     if source is None:
         source = format
         format = _recognised(source)
+
     if files.is_stdout(output):
         output = None
     if output is not None:
-        files.check_output(output, [Path(source)])
-        if not force:
-            files.check_new(output)
+        _check_writable(output, Path(source), force=force)
+
     text, data, arrays = _read(format, source, options, overrides, output)
-    beside = _arrays_output(arrays, output, Path(source), force=force) if arrays else None
+    extra_files: dict[Path, Content] = {}
+    if arrays:
+        extra_files |= _arrays_output(arrays, output, Path(source), force=force)
     if output is not None and output.suffix.lower() == ".json":
         text = json.dumps(data, indent=1, ensure_ascii=False, default=str) + "\n"
+
+    if data.plan and output is not None and not _is_special_file(output):
+        plan_file = output.with_suffix(".plan.json")
+        _check_writable(plan_file, Path(source), force=force)
+        extra_files[plan_file] = json.dumps(data.plan, indent=1) + "\n"
+        show.note(f"the file's own plan: {show.command('evaluate', output, plan_file)}")
+
     file = None if output is None else str(output)
     document = {"format": format, "file": file, "data": data} if as_json else None
-    if data.plan and output is not None and (output.is_file() or not output.exists()):
-        plan = output.with_suffix(".plan.json")
-        files.check_output(plan, [Path(source)])
-        if not force:
-            files.check_new(plan)
-        beside = {**(beside or {}), plan: json.dumps(data.plan, indent=1) + "\n"}
-        show.note(f"the file's own plan: {show.command('evaluate', output, plan)}")
-    files.hand_over(text, output, document, following="check", beside=beside)
+    files.hand_over(text, output, document, next_subcommand="check", beside=extra_files)
+
+
+def _check_writable(path: Path, source: Path, *, force: bool) -> None:
+    """Refuse a path that is unwritable, is the source, or exists and `force` is not set."""
+    files.check_output(path, [source])
+    if not force:
+        files.check_new(path)
+
+
+def _is_special_file(path: Path) -> bool:
+    """Return whether a path is a pipe, a device or the like, next to which no file belongs."""
+    return path.exists() and not path.is_file()
 
 
 def _recognised(argument: str) -> str:
@@ -83,11 +103,16 @@ def _recognised(argument: str) -> str:
 
     is_format = any(kind.name == argument for kind in formats())
     # A bare word that names no file is more likely a mistyped format.
-    if is_format or not (os.path.lexists(argument) or "." in argument or os.sep in argument):
+    if is_format or not _looks_like_path(argument):
         raise missing("argument 'SOURCE'", argument)
+
     kind = format_of(argument)
     show.note(f"recognised the format {kind.name}: {kind.summary}")
     return kind.name
+
+
+def _looks_like_path(argument: str) -> bool:
+    return os.path.lexists(argument) or "." in argument or os.sep in argument
 
 
 def _read(
@@ -102,10 +127,15 @@ def _read(
     from planner.formats.yaml_writer import InstanceData, arrays_file, instance_text, split_arrays
     from planner.loading import override
 
-    whole = pl.import_(format, source, named_values(options))
-    read, arrays = split_arrays(whole, arrays_file(output or Path()).name)
-    data = override(read, overrides) if overrides else dict(read)
-    changed = InstanceData(data, header=read.header, comments=read.comments, plan=read.plan)
+    # Long arrays are replaced by references to a data file next to the output.
+    with_arrays = pl.import_(format, source, named_values(options))
+    imported, arrays = split_arrays(with_arrays, arrays_file(output or Path()).name)
+
+    # Overriding gives a plain mapping, so the comments and the plan are attached again.
+    fields = override(imported, overrides) if overrides else dict(imported)
+    changed = InstanceData(
+        fields, header=imported.header, comments=imported.comments, plan=imported.plan
+    )
     return instance_text(changed), changed, arrays
 
 
@@ -115,12 +145,9 @@ def _arrays_output(
     """Return the file of long arrays that goes beside the instance, if it may be written."""
     from planner.formats.yaml_writer import arrays_file, arrays_output
 
-    if output is None or (output.exists() and not output.is_file()):
+    if output is None or _is_special_file(output):
         raise click.UsageError(
             "This source needs a data file next to the instance: give `-o FILE`."
         )
-    path = arrays_file(output)
-    files.check_output(path, [source])
-    if not force:
-        files.check_new(path)
+    _check_writable(arrays_file(output), source, force=force)
     return arrays_output(output, arrays)

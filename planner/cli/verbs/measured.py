@@ -1,4 +1,8 @@
-"""`planner measured`: plan a training job again, with what its runs have measured."""
+"""`planner measured`: plans a training job again, calibrated with its measured runs.
+
+Above the new result, it prints each run's predicted and measured step time, and the measured speed
+of each GPU pool.
+"""
 
 import re
 from pathlib import Path
@@ -10,6 +14,7 @@ from planner.cli import show, solving
 from planner.cli.options import verb
 
 if TYPE_CHECKING:
+    from planner.models.heterogeneous_training.instance import HeterogeneousTraining
     from planner.results.result import Result
 
 
@@ -28,36 +33,71 @@ def command(*, source: Path, runs: tuple[str, ...], **options: Any) -> int:
     from planner.api.training.measured import LATEST, measured
 
     def solve(**arguments: Any) -> solving.Solved:
-        found = measured(source, *runs, **arguments)
-        return solving.Solved(found, lambda: _show(found, source))
+        result = measured(source, *runs, **arguments)
+        return solving.Solved(result, lambda: _show(result, source))
 
-    name = re.sub(r"(\.?measured)?(\.result)?\.json$", "", source.name)
-    file = "what-if.result.json" if options["overrides"] else LATEST
-    default = source / file if source.is_dir() else source.with_name(f"{name}.{file}".lstrip("."))
+    file_name = "what-if.result.json" if options["overrides"] else LATEST
+    # Any run may name a log, after an optional `NUMBER=`; the result must not replace one.
     logs = [Path(re.sub(r"^\d+=", "", run)) for run in runs]
-    return solving.run(solve, default, logs, **options)
+    return solving.run(solve, _default_output(source, file_name), logs, **options)
+
+
+def _default_output(source: Path, file_name: str) -> Path:
+    """Return `SOURCE/file_name` for a folder, and `NAME.file_name` next to a result."""
+    if source.is_dir():
+        return source / file_name
+
+    # `a.result.json` and `a.measured.result.json` both have the name `a`. The name of
+    # `measured.result.json` is empty, which would leave a leading dot.
+    name = re.sub(r"(\.?measured)?(\.result)?\.json$", "", source.name)
+    return source.with_name(f"{name}.{file_name}".lstrip("."))
 
 
 def _show(result: "Result", source: Path) -> None:
     from planner.api.training.diagnosis_text import training_instance
-    from planner.api.training.trials import stored_trials, trial_words
     from planner.cli import result_view
 
-    instance, rows = training_instance(result), []
-    numbers = {trial.plan: number for number, trial in stored_trials(source).items()}
-    for run in sorted(instance.measurements, key=lambda run: numbers.get(run.plan, 0)):
+    instance = training_instance(result)
+    _show_runs(instance, result, source)
+    _show_pool_speeds(instance, result)
+    result_view.result(result)
+
+
+def _show_runs(instance: "HeterogeneousTraining", result: "Result", source: Path) -> None:
+    """Write a table of the measured runs; those that belong to no trial come first."""
+    from planner.api.training.trials import stored_trials, trial_words
+
+    trial_numbers = {trial.plan: number for number, trial in stored_trials(source).items()}
+    rows = []
+    for run in sorted(instance.measurements, key=lambda run: trial_numbers.get(run.plan, 0)):
         assert run.measured_on is not None
-        time, predicted = run.step_time, run.measured_on.predicted_time
-        outcome = (f"{time:.3g} s", f"{time / predicted:.2f}") if time else ("out of memory", "")
-        layout = trial_words(instance, run.plan) + " (chosen)" * (run.plan == result.plan)
-        rows.append((str(numbers.get(run.plan, "-")), f"{predicted:.3g} s", *outcome, layout))
+        predicted = run.measured_on.predicted_time
+        if run.step_time:
+            measured = f"{run.step_time:.3g} s"
+            ratio = f"{run.step_time / predicted:.2f}"
+        else:
+            measured = "out of memory"
+            ratio = ""
+
+        layout = trial_words(instance, run.plan)
+        if run.plan == result.plan:
+            layout += " (chosen)"
+        trial = str(trial_numbers.get(run.plan, "-"))
+        rows.append((trial, f"{predicted:.3g} s", measured, ratio, layout))
+
     show.table(["trial", "predicted", "measured", "ratio", "layout"], rows, right=[0, 1, 2, 3])
     show.line()
-    if speeds := cast("list[float | None]", result.metrics.get("pool_speeds")):
-        shown = (
-            f"{speed:.2f}" if speed else "unknown: no trial waited for it alone" for speed in speeds
-        )
-        pools = [(pool.name, speed) for pool, speed in zip(instance.clusters, shown, strict=True)]
-        show.table(["pool", "measured / predicted speed"], pools)
-        show.line()
-    result_view.result(result)
+
+
+def _show_pool_speeds(instance: "HeterogeneousTraining", result: "Result") -> None:
+    """Write a table of the speed of each pool, if the result has these speeds."""
+    speeds = cast("list[float | None]", result.metrics.get("pool_speeds"))
+    if not speeds:
+        return
+
+    rows = []
+    for pool, speed in zip(instance.clusters, speeds, strict=True):
+        text = f"{speed:.2f}" if speed else "unknown: no trial waited for it alone"
+        rows.append((pool.name, text))
+    show.table(["pool", "measured / predicted speed"], rows)
+    show.line()

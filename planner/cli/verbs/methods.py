@@ -1,4 +1,4 @@
-"""`planner methods`: how a problem can be solved, and what each way proves."""
+"""`planner methods`: lists a problem's methods with their options, and its study scenarios."""
 
 import click
 
@@ -21,28 +21,28 @@ def command(*, problem: str, lists_all: bool, as_json: bool) -> None:
     from planner.catalog import get
     from planner.solvers.method import AUTO_SUMMARY
 
-    found = get(problem).choices()
+    all_methods = get(problem).choices()
     if as_json:
         show.document(
             [
                 {
-                    "name": each.name,
-                    "proves": each.proves,
-                    "summary": each.summary,
-                    "options": dict(each.options),
+                    "name": method.name,
+                    "proves": method.proves,
+                    "summary": method.summary,
+                    "options": dict(method.options),
                 }
-                for each in found
+                for method in all_methods
             ]
         )
         return
 
-    shown = [each for each in found if lists_all or each.is_listed]
+    shown = [method for method in all_methods if lists_all or method.is_listed]
     rows = [("auto", "default", AUTO_SUMMARY)]
-    rows += [(each.name, each.proves, each.summary) for each in shown]
+    rows += [(method.name, method.proves, method.summary) for method in shown]
     show.table(("method", "type", "how it works"), rows, drop=())
 
     options = [
-        (each.name, name, meaning) for each in shown for name, meaning in each.options.items()
+        (method.name, name, meaning) for method in shown for name, meaning in method.options.items()
     ]
     if options:
         show.line()
@@ -51,6 +51,8 @@ def command(*, problem: str, lists_all: bool, as_json: bool) -> None:
         show.line()
         show.table(("study scenario", "arguments", "cases"), scenarios, drop=())
 
-    if hidden := len(found) - len(shown):
+    if hidden_count := len(all_methods) - len(shown):
         everything = show.command("methods", problem, "--all")
-        show.note(f"next, for single algorithms and their options ({hidden} more): {everything}")
+        show.note(
+            f"next, for single algorithms and their options ({hidden_count} more): {everything}"
+        )

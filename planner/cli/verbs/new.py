@@ -22,10 +22,15 @@ def command(*, problem: str, output: Path | None, force: bool, as_json: bool) ->
     if files.is_stdout(output):
         output = None
     if output is not None:
-        files.check_output(output) if force else files.check_new(output)
+        if force:
+            files.check_output(output)
+        else:
+            files.check_new(output)
+
     text = pl.new(problem)
     if output is not None:
         text = with_schema_line(text, problem, output)
+
     file = None if output is None else str(output)
     document = {"problem": problem, "file": file, "text": text} if as_json else None
-    files.hand_over(text, output, document, following="solve")
+    files.hand_over(text, output, document, next_subcommand="solve")

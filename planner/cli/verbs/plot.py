@@ -1,4 +1,4 @@
-"""`planner plot`: a picture of a result or of a study."""
+"""`planner plot`: draws a plot of a result or a study, or lists the available plots."""
 
 from pathlib import Path
 
@@ -33,21 +33,23 @@ def command(
 
     files.check_output(output, [file])
     with noticed(results=[file], with_data=True):
-        found = opened(file, output, data, store)
+        result_or_study = opened(file, output, data, store)
+
     if output is None:
-        pictures = drawn(found, name)
+        pictures = drawn(result_or_study, name)
         if as_json:
             keys = ("name", "title", "caption", "table")
-            show.document({"pictures": [{key: getattr(p, key) for key in keys} for p in pictures]})
+            entries = [{key: getattr(picture, key) for key in keys} for picture in pictures]
+            show.document({"pictures": entries})
         else:
             show.facts([(each.name, f"{each.title}. {each.caption}") for each in pictures])
             first = pictures[0].name
             show.line(f"next: {show.command('plot', file, first, '-o', f'{first}.svg')}")
     elif files.is_stdout(output):
-        click.echo(drawn(found, name)[0].file("svg"), nl=False)
+        click.echo(drawn(result_or_study, name)[0].file("svg"), nl=False)
     else:
         try:
-            plot(found, name, path=output)
+            plot(result_or_study, name, path=output)
         except OSError as error:
             raise files.unwritable(output, error) from None
         files.say_written(output, as_json=as_json)

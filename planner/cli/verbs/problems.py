@@ -9,10 +9,10 @@ def command(*, as_json: bool) -> None:
     """List the problems that can be planned."""
     import planner as pl
 
-    found = pl.problems()
+    problems = pl.problems()
     if as_json:
-        shown = ("name", "title", "summary", "schema_version")
-        show.document([{key: getattr(each, key) for key in shown} for each in found])
+        keys = ("name", "title", "summary", "schema_version")
+        show.document([{key: getattr(problem, key) for key in keys} for problem in problems])
     else:
-        rows = [(each.name, each.summary) for each in found]
+        rows = [(problem.name, problem.summary) for problem in problems]
         show.table(("problem", "what it plans"), rows, drop=())

@@ -1,4 +1,4 @@
-"""`planner recertify`: whether an old plan or proof holds for a changed instance."""
+"""`planner recertify`: checks an old plan and certificate against a changed instance."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,44 +32,61 @@ def command(*, file: Path, result: Path, overrides: tuple[str, ...], as_json: bo
     import planner as pl
 
     with noticed(instances=[file], results=[result]):
-        found = pl.recertify(file, result, overrides=overrides)
+        outcome = pl.recertify(file, result, overrides=overrides)
+
     if as_json:
-        show.document(found.model_dump(mode="json"))
+        show.document(outcome.model_dump(mode="json"))
     else:
-        from planner.cli import result_view
-        from planner.results.wording import status_words
+        _show(outcome)
 
-        changed = "the same instance" if found.is_same_instance else "a changed instance"
-        status = status_words(found.status, found.bound_scope)
-        show.wrapped(f"{found.name}: {changed}, {status}", indent=2)
-        as_written = found._names.messages
-        result_view.warnings(as_written(found.warnings))
-        show.facts(_facts(found))
-        result_view.violations(found.problem, as_written(found.violations), "The plan violates:")
-        if found.bound_holds is False and found.bound is None:
-            result_view.violations(found.problem, found.refuted, "The certificate does not hold:")
-        result_view.reasons(as_written(found.why))
-    broken = False in (found.plan_holds, found.bound_holds)
-    return Exit.REFUTED if broken else Exit.FINE
+    # `None` means that there was no plan or no certificate, which is not a failure.
+    if outcome.plan_holds is False or outcome.bound_holds is False:
+        return Exit.REFUTED
+    return Exit.FINE
 
 
-def _facts(found: "Recertification") -> Iterator[tuple[str, str]]:
+def _show(outcome: "Recertification") -> None:
+    from planner.cli import result_view
+    from planner.results.wording import status_words
+
+    instance = "the same instance" if outcome.is_same_instance else "a changed instance"
+    status = status_words(outcome.status, outcome.bound_scope)
+    show.wrapped(f"{outcome.name}: {instance}, {status}", indent=2)
+
+    # Messages name the fields as they are written in the user's file.
+    as_written = outcome._names.messages
+    result_view.warnings(as_written(outcome.warnings))
+    show.facts(_facts(outcome))
+    result_view.violations(outcome.problem, as_written(outcome.violations), "The plan violates:")
+
+    # If the certificate still proves a weaker bound, the rows above already show that.
+    if outcome.bound_holds is False and outcome.bound is None:
+        result_view.violations(outcome.problem, outcome.refuted, "The certificate does not hold:")
+    result_view.reasons(as_written(outcome.why))
+
+
+def _facts(outcome: "Recertification") -> Iterator[tuple[str, str]]:
+    """Yield labelled rows: the verdicts, and the objective and bound with their old values."""
     from planner.api.recertify import verdicts
     from planner.results import shown
     from planner.results.wording import bound_source
 
-    plan, proof = verdicts(found)
-    yield "plan", plan or "there was none"
-    yield "proof", proof or "there was none"
-    first, problem = found.objective, found.problem
-    if first is not None:
-        before = found.objective_before.value if found.objective_before is not None else None
-        now, then = (shown.judged(value, problem, first) for value in (first.value, before))
-        yield shown.label_in(problem, first.name), f"{now}, was {then}"
-    if found.bound is not None:
-        values = (found.bound, found.bound_before)
-        now, then = (shown.judged(value, problem, first) for value in values)
-        who = bound_source(found.bound_source, scope=found.bound_scope)
-        yield "bound", f"{now} ({who}), was {then}"
-    if found.gap is not None:
-        yield "gap", shown.percent(found.gap)
+    plan_verdict, proof_verdict = verdicts(outcome)
+    yield "plan", plan_verdict or "there was none"
+    yield "proof", proof_verdict or "there was none"
+
+    objective = outcome.objective
+
+    def with_unit(value: float | None) -> str:
+        return shown.judged(value, outcome.problem, objective)
+
+    if objective is not None:
+        old_value = None if outcome.objective_before is None else outcome.objective_before.value
+        label = shown.label_in(outcome.problem, objective.name)
+        yield label, f"{with_unit(objective.value)}, was {with_unit(old_value)}"
+    if outcome.bound is not None:
+        source = bound_source(outcome.bound_source, scope=outcome.bound_scope)
+        old_bound = with_unit(outcome.bound_before)
+        yield "bound", f"{with_unit(outcome.bound)} ({source}), was {old_bound}"
+    if outcome.gap is not None:
+        yield "gap", shown.percent(outcome.gap)

@@ -1,4 +1,4 @@
-"""`planner report`: a result or a study as one page for people."""
+"""`planner report`: writes a result or a study as one HTML page."""
 
 from pathlib import Path
 
@@ -30,8 +30,10 @@ def command(
             "A report is HTML: pass -o NAME.html, and print it from a browser to get a PDF."
         )
     files.check_output(output, [file])
+
     with noticed(results=[file], with_data=True):
         text = report(opened(file, output, data, store))
+
     if files.is_stdout(output):
         click.echo(text.encode())
     else:

@@ -1,4 +1,4 @@
-"""`planner serve`: the planner in a browser, and over HTTP."""
+"""`planner serve`: starts the web interface and the HTTP API."""
 
 import contextlib
 import os
@@ -11,8 +11,11 @@ import click
 from planner.cli import show
 from planner.cli.options import FILE, Limit, verb
 
+MAX_TOKEN_FILE_BYTES = 2**20
 
-def _size(text: str) -> float:
+
+def _parse_size(text: str) -> float:
+    """Return the bytes of a size such as `4GB`; click uses this as the type of an option."""
     from planner.models.base.quantities import SIZE, parse
 
     with contextlib.suppress(ValueError):
@@ -22,7 +25,7 @@ def _size(text: str) -> float:
 
 
 @verb("serve", "--open", "--host 0.0.0.0 --token-file token --data /srv/topoplan")
-@click.option("--open", "opens", is_flag=True, help="Open the page in a browser.")
+@click.option("--open", "opens_browser", is_flag=True, help="Open the page in a browser.")
 @click.option(
     "--port",
     type=click.IntRange(0, 65535),
@@ -56,7 +59,7 @@ def _size(text: str) -> float:
 )
 @click.option(
     "--max-memory",
-    type=_size,
+    type=_parse_size,
     metavar="SIZE",
     help="Memory limit of a solve, study case or request, such as 4GB (Linux); none by default.",
 )
@@ -68,7 +71,11 @@ def _size(text: str) -> float:
     help="Finished jobs to keep, besides pinned ones; 500 by default.",
 )
 @click.option(
-    "--keep-size", "kept_bytes", type=_size, metavar="SIZE", help="Their total; 2GB by default."
+    "--keep-size",
+    "kept_bytes",
+    type=_parse_size,
+    metavar="SIZE",
+    help="Their total; 2GB by default.",
 )
 @click.option(
     "-j",
@@ -79,7 +86,12 @@ def _size(text: str) -> float:
 )
 @click.option("--cluster", metavar="ADDRESS", help="Run studies on this Dask scheduler.")
 def command(
-    *, opens: bool, data: Path | None, token_file: Path | None, as_json: bool, **more: Any
+    *,
+    opens_browser: bool,
+    data: Path | None,
+    token_file: Path | None,
+    as_json: bool,
+    **options: Any,
 ) -> None:
     """Start the web interface and the HTTP API.
 
@@ -93,9 +105,12 @@ def command(
     from planner.service.settings import Settings
 
     data = data or Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share", "topoplan")
-    token = None if token_file is None else read_text(token_file, 2**20).strip()
-    given = {name: value for name, value in more.items() if value is not None}
+    token = None if token_file is None else read_text(token_file, MAX_TOKEN_FILE_BYTES).strip()
+
+    # The other options are named after fields of `Settings`, which supplies their defaults.
+    given = {name: value for name, value in options.items() if value is not None}
     settings = Settings(data=data, token=token, **given)
+
     with contextlib.suppress(KeyboardInterrupt), audit.to_stderr(token), opened(settings) as server:
         server.keep_warm()
         if as_json:
@@ -105,6 +120,6 @@ def command(
             show.note(f"Jobs are stored in {data}. Ctrl-C stops the server.")
             if token is not None:
                 show.note("In a browser, enter any user name, and the token as the password.")
-        if opens:
+        if opens_browser:
             threading.Thread(target=webbrowser.open, args=(server.url,), daemon=True).start()
-        server.answer()
+        server.answer()  # Serves requests until it is stopped.

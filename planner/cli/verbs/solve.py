@@ -25,7 +25,7 @@ def command(*, file: Path, **options: Any) -> int:
     """Find a plan, with a bound on its optimality gap.
 
     The plan and its certificate are verified, printed, and saved as a result file that
-    `planner verify` can check on any machine. Ctrl-C saves the best plan found so far. FILE is an
+    `planner verify` can check on any machine. Ctrl-C saves the best plan result so far. FILE is an
     instance, or a result whose question --set changes.
     """
     import planner as pl
@@ -35,21 +35,29 @@ def command(*, file: Path, **options: Any) -> int:
 
         try:
             with noticed(questions=[file], results=[options["previous"]]):
-                found = pl.solve(file, **arguments)
+                result = pl.solve(file, **arguments)
         except InputError as error:
-            hinted = (_with_study(each, file, options["overrides"]) for each in error.findings)
+            hinted = (_suggest_study(each, file, options["overrides"]) for each in error.findings)
             raise InputError(hinted) from None
-        return solving.Solved(found, lambda: result_view.result(found, is_new=True), file.parent)
+        return solving.Solved(result, lambda: result_view.result(result, is_new=True), file.parent)
 
-    return solving.run(solve, files.result_name(file, options["previous"]), [file], **options)
+    default_output = files.result_name(file, options["previous"])
+    return solving.run(solve, default_output, [file], **options)
 
 
-def _with_study(finding: Finding, file: Path, overrides: Sequence[str]) -> Finding:
-    """Return an error in a `--set` of several values, such as `spines=2,4,8`, with their study."""
-    if not any(re.match(rf"{re.escape(finding.path)}=[^\[{{]+,", each) for each in overrides):
+def _suggest_study(finding: Finding, file: Path, overrides: Sequence[str]) -> Finding:
+    """Suggest a study if an error comes from a `--set` of several values, as `spines=2,4,8`."""
+    # Match `PATH=A,B`, but not a list `[A,B]` or a mapping, which is a single value.
+    several_values = rf"{re.escape(finding.path)}=[^\[{{]+,"
+    if not any(re.match(several_values, override) for override in overrides):
         return finding
-    axes = (word for each in overrides for word in ("--vary", each))
-    study = f"To compare several values, run `{show.command('study', 'run', file, *axes)}`."
-    # With a decimal comma, or for a field that takes only lists, it may be one value after all.
-    is_count = finding.code == "wrong-type" and "integer" in finding.message
-    return replace(finding, fix=study if is_count else f"{finding.fix} {study}")
+
+    vary_flags = (word for override in overrides for word in ("--vary", override))
+    study_command = show.command("study", "run", file, *vary_flags)
+    suggestion = f"To compare several values, run `{study_command}`."
+
+    expects_integer = finding.code == "wrong-type" and "integer" in finding.message
+    if expects_integer:
+        return replace(finding, fix=suggestion)
+    # The text may also be one value, with a decimal comma or as a list, so keep the original fix.
+    return replace(finding, fix=f"{finding.fix} {suggestion}")

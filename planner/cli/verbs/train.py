@@ -1,4 +1,9 @@
-"""`planner train`: the fastest layout of a model on some GPUs."""
+"""`planner train`: finds the fastest parallel layout of a model on given GPUs.
+
+The command has three modes. By default it plans one job. With `--from`, it reads the job from an
+existing launch file and lists what to change. With `--deadline` or a range of GPU counts, it
+compares cluster sizes (`planner.cli.purchase`).
+"""
 
 from functools import partial
 from pathlib import Path
@@ -148,37 +153,60 @@ def command(
     """
     from planner.api.training.question import model_name
 
-    compares_sizes = deadline is not None or any(".." in each for each in gpus)
+    compares_sizes = deadline is not None or any(".." in entry for entry in gpus)
     _check_usage(compares_sizes=compares_sizes)
     model = model or ""
-    inputs = [Path(x) for x in (model, model and f"{model}/config.json", cluster, source) if x]
-    name = source.stem if source else model_name(model)
-    default = files.result_name(Path(f"{name}.yaml"), options["previous"])
-    if (runs := options["measurements"]) and runs.resolve() != default.resolve():
-        inputs.append(runs)  # The default result may be replaced: the new one has its runs too.
+    gpu_list = ",".join(gpus)
+
+    # Check the output files before anything is computed.
+    job_name = source.stem if source else model_name(model)
+    default_output = files.result_name(Path(f"{job_name}.yaml"), options["previous"])
+    inputs = _possible_inputs(model, cluster, source)
+    # The measurements may come from the default result: the new result keeps their runs.
+    measurements = options["measurements"]
+    if measurements and measurements.resolve() != default_output.resolve():
+        inputs.append(measurements)
     if save_instance is not None:
-        _check_instance_file(save_instance, options["output"] or default)
+        _check_instance_file(save_instance, options["output"] or default_output)
         files.check_output(save_instance, inputs)
         if not force:
             files.check_new(save_instance)
-    data = {name: options.pop(name) for name in ("mean_sequence", "samples", "epochs")}
-    changes = [f"job.{name}={value}" for name, value in data.items() if value is not None]
+
+    # The options on the data set are short for `--set job.NAME=VALUE`.
+    job_overrides = []
+    for name in ("mean_sequence", "samples", "epochs"):
+        value = options.pop(name)
+        if value is not None:
+            job_overrides.append(f"job.{name}={value}")
     options |= {
-        "overrides": (*changes, *options["overrides"]),
+        "overrides": (*job_overrides, *options["overrides"]),
         "cluster": cluster,
         "price": ",".join(price) or None,
         "save_instance": save_instance,
     }
+
     if source is not None:
         options |= {"model": model or None, "define": dict(each.split("=", 1) for each in define)}
-        diagnose = partial(_diagnose, source, ",".join(gpus) or None)
-        return solving.run(diagnose, default, inputs, delivers_early=True, **options)
+        diagnose = partial(_diagnose, source, gpu_list or None)
+        return solving.run(diagnose, default_output, inputs, delivers_early=True, **options)
     if compares_sizes:
         from planner.cli import purchase
 
-        return purchase.run(model, ",".join(gpus), inputs, deadline=deadline, **options)
-    solve = partial(_train, model, ",".join(gpus) or None)
-    return solving.run(solve, default, inputs, delivers_early=True, **options)
+        return purchase.run(model, gpu_list, inputs, deadline=deadline, **options)
+    solve = partial(_train, model, gpu_list or None)
+    return solving.run(solve, default_output, inputs, delivers_early=True, **options)
+
+
+def _possible_inputs(model: str, cluster: str | None, source: Path | None) -> list[Path]:
+    """Return the files that may be read, which no output may replace; some may be mere names."""
+    inputs = []
+    if model:
+        inputs += [Path(model), Path(f"{model}/config.json")]
+    if cluster:
+        inputs.append(Path(cluster))
+    if source:
+        inputs.append(source)
+    return inputs
 
 
 def _train(
@@ -189,8 +217,11 @@ def _train(
     from planner.results.headline import headline
 
     def plan_text(summary: pl.TrainingSummary) -> str:
-        if (limit := arguments["time_limit"]) is not None:
-            headline(summary.result, 0.1 * limit + solving.FOR_BASELINES)
+        # The text compares the plan with baselines. `headline` runs them first with a time budget,
+        # so that the command ends within 110 % of its time limit plus one second.
+        time_limit = arguments["time_limit"]
+        if time_limit is not None:
+            headline(summary.result, seconds=0.1 * time_limit + solving.FOR_BASELINES)
         return summary.plan_text()
 
     def deliver(summary: pl.TrainingSummary) -> None:
@@ -202,31 +233,41 @@ def _train(
 
 
 def _check_usage(*, compares_sizes: bool) -> None:
+    """Raise a usage error for missing options, or for options that do not go together."""
     context = click.get_current_context()
     given = context.params
-    if given["source"] is None:
-        for each in context.command.params:
-            if each.name in ("model", "batch", "sequence") and given[each.name] is None:
-                hint = "'MODEL'" if each.name == "model" else None
-                raise click.MissingParameter(ctx=context, param=each, param_hint=hint)
-    elif compares_sizes:
+    reads_job_from_file = given["source"] is not None
+
+    if reads_job_from_file and compares_sizes:
         raise click.UsageError("--from takes one number of GPUs, and no --deadline.")
-    if any("=" not in each or given["source"] is None for each in given["define"]):
-        raise click.BadParameter("Write NAME=VALUE, and give --from.", param_hint="--define")
+
+    # These parameters are required only without `--from`, which click cannot express.
+    if not reads_job_from_file:
+        for parameter in context.command.params:
+            if parameter.name in ("model", "batch", "sequence") and given[parameter.name] is None:
+                hint = "'MODEL'" if parameter.name == "model" else None
+                raise click.MissingParameter(ctx=context, param=parameter, param_hint=hint)
+
+    for definition in given["define"]:
+        if "=" not in definition or not reads_job_from_file:
+            raise click.BadParameter("Write NAME=VALUE, and give --from.", param_hint="--define")
 
 
 def _diagnose(
     source: Path, gpus: str | None, early: solving.EarlyPlan, **arguments: Any
 ) -> solving.Solved:
+    """Like `_train`, for the existing job in the launch file `source`."""
     import planner as pl
     from planner.api.training.diagnosis_text import plan_text
 
     def deliver(diagnosis: pl.Diagnosis) -> None:
         early.deliver(diagnosis.result, lambda: f"{plan_text(diagnosis)}\n")
 
+    # The file's precision applies, unless the user has given `--precision`.
     origin = click.get_current_context().get_parameter_source("precision")
     if origin is click.core.ParameterSource.DEFAULT:
-        del arguments["precision"]  # The file's applies.
+        del arguments["precision"]
+
     with noticed(results=[arguments["previous"]]):
         diagnosis = pl.diagnose(source, gpus, on_verdict=deliver, **arguments)
     # The user has a launch file, which an export could overwrite.

@@ -1,18 +1,27 @@
-"""`planner trials`: short launches of the best layouts of a training job."""
+"""`planner trials`: writes short launches of the best layouts of a training job.
+
+It then prints the predicted step time of each trial, and the commands that run the trials.
+"""
 
 import shlex
+from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
 from planner.cli import show
 from planner.cli.kinds import noticed
-from planner.cli.options import FILE, own_options, verb
+from planner.cli.options import FILE, extra_options, verb
 from planner.cli.values import named_values
 
-_PLACES = {"megatron": "Megatron-LM's checkout", "torchtitan": "TorchTitan's checkout"}
-_RANKS = (
+if TYPE_CHECKING:
+    from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+    from planner.results.result import Result
+
+_RUN_DIRECTORIES = {"megatron": "Megatron-LM's checkout", "torchtitan": "TorchTitan's checkout"}
+"""Where the scripts must be run, by launch format."""
+_RANK_HINT = (
     "Without host names (--option hosts=...), set MASTER_ADDR and NODE_RANK as the first lines of "
     "each script say: the order of the pools may differ between trials."
 )
@@ -22,7 +31,7 @@ _RANKS = (
 @click.argument("result", type=FILE)
 @click.option("-o", "--output", metavar="DIR", default="trials", help="By default `trials`.")
 @click.option("--slurm", is_flag=True, help="Write Slurm batch jobs.")
-@own_options("exports, such as hosts")
+@extra_options("exports, such as hosts")
 def command(
     *, result: Path, output: str, slurm: bool, options: tuple[str, ...], as_json: bool
 ) -> None:
@@ -33,30 +42,63 @@ def command(
     """
     import planner as pl
     from planner.api.training.diagnosis_text import training_instance
+
+    with noticed(results=[result]):
+        trials_by_script = pl.trials(result, output, slurm=slurm, options=named_values(options))
+
+    if as_json:
+        show.document({"files": list(map(str, trials_by_script))})
+        return
+    if not trials_by_script:
+        show.line("No trial was written.")
+        return
+
+    # All trials are plans for the same instance.
+    instance = training_instance(next(iter(trials_by_script.values())))
+    _show_trials(instance, trials_by_script)
+    _show_how_to_run(instance, trials_by_script, output, slurm=slurm)
+    show.line(f"\nnext: {show.command('measured', output)}")
+
+
+def _show_trials(instance: "HeterogeneousTraining", trials: "Mapping[Path, Result]") -> None:
+    """Write each trial's predicted step time, and its correction by earlier measurements."""
     from planner.api.training.trials import trial_words
     from planner.models.heterogeneous_training.reporting.measured_on import measured_on
 
-    with noticed(results=[result]):
-        written = pl.trials(result, output, slurm=slurm, options=named_values(options))
-    if as_json:
-        return show.document({"files": list(map(str, written))})
-    if not written:
-        return show.line("No trial was written.")
-    instance = training_instance(next(iter(written.values())))
-    rows, columns = [], ["predicted", "corrected"] if instance.measurements else ["predicted"]
-    for script, trial in written.items():
+    time_headings = ["predicted"]
+    if instance.measurements:
+        time_headings.append("corrected")
+
+    rows = []
+    for script, trial in trials.items():
+        # This prediction ignores the measurements, whereas the trial's objective includes them.
         predicted = measured_on(instance.view, cast("Any", trial.plan)).predicted_time
-        times = f"{predicted:.3g} s", f"{trial.value:.3g} s"
-        rows.append((script.stem, *times[: len(columns)], trial_words(instance, trial.plan)))
-    show.table(["trial", *columns, "layout"], rows, right=[1, len(columns)])
-    place = _PLACES.get(instance.launch_format, "your working directory")
-    nodes = "" if slurm else " on each node in use, one trial at a time"
+        times = [f"{predicted:.3g} s"]
+        if instance.measurements:
+            times.append(f"{trial.value:.3g} s")
+        rows.append((script.stem, *times, trial_words(instance, trial.plan)))
+
+    time_columns = range(1, 1 + len(time_headings))
+    show.table(["trial", *time_headings, "layout"], rows, right=time_columns)
+
+
+def _show_how_to_run(
+    instance: "HeterogeneousTraining", scripts: Iterable[Path], folder: str, *, slurm: bool
+) -> None:
+    """Write the shell commands that run the scripts and keep their logs."""
+    directory = _RUN_DIRECTORIES.get(instance.launch_format, "your working directory")
+    instruction = f"With the folder `{folder}` in {directory}, run there"
+    if not slurm:
+        instruction += " on each node in use, one trial at a time"
     show.line()
-    show.wrapped(f"With the folder `{output}` in {place}, run there{nodes}:")
-    for script in written:
+    show.wrapped(f"{instruction}:")
+
+    for script in scripts:
         name = shlex.quote(str(script.with_suffix("")))
-        direct = f'sh {name}.sh 2>&1 | tee {name}."$(uname -n)".log'
-        show.line(f"  sbatch -o {name}.log {name}.sh" if slurm else f"  {direct}")
+        if slurm:
+            show.line(f"  sbatch -o {name}.log {name}.sh")
+        else:
+            show.line(f'  sh {name}.sh 2>&1 | tee {name}."$(uname -n)".log')
+
     if not slurm and sum(pool.nodes for pool in instance.clusters) > 1:
-        show.wrapped(_RANKS)
-    return show.line(f"\nnext: {show.command('measured', output)}")
+        show.wrapped(_RANK_HINT)

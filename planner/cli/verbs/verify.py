@@ -1,4 +1,4 @@
-"""`planner verify`: whether a result stands up."""
+"""`planner verify`: checks the claims of a result file, and prints the verdict."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -34,70 +34,95 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
     compares every stored value. The exit code is 5 if a check fails.
     """
     import planner as pl
-    from planner.cli import result_view
     from planner.results.verification import PERFORMANCE, UNDIGESTED_INPUT
 
     with noticed(results=[result], with_data=True):
-        found = pl.verify(result, data)
-        _refuse_without_sidecars(found)
+        verification = pl.verify(result, data)
+        _require_data_files(verification)
+
     if as_json:
-        show.document(found.model_dump(mode="json"))
+        show.document(verification.model_dump(mode="json"))
     else:
-        colour = "red" if not found.ok else "green" if found.word_of is None else "yellow"
-        show.wrapped(f"{found.name or result}: {found.verdict}", indent=2, colour=colour)
-        result_view.warnings(found._names.messages(found.warnings))
-        show.facts(_facts(found))
-        violations = found._names.messages(found.violations)
-        result_view.violations(found.problem, sorted(violations, key=_rank))
-    holds = found.ok and not (
-        strict and set(found.taken_on_trust) - {UNDIGESTED_INPUT, PERFORMANCE}
-    )
-    return Exit.FINE if holds else Exit.REFUTED
+        _show(verification, result)
+
+    # `--strict` accepts two unverified entries: the comparison with baselines, which claims nothing
+    # about feasibility or optimality, and the input as written, which old results have no hash of.
+    unverified_claims = set(verification.taken_on_trust) - {UNDIGESTED_INPUT, PERFORMANCE}
+    if not verification.ok or (strict and unverified_claims):
+        return Exit.REFUTED
+    return Exit.FINE
 
 
-def _refuse_without_sidecars(found: "Verification") -> None:
-    """Refuse to judge a result without files of its instance: that does not refute it."""
-    missing = [one for one in found.violations if one.code == "sidecar-missing"]
+def _show(verification: "Verification", file: Path) -> None:
+    from planner.cli import result_view
+
+    if not verification.ok:
+        colour = "red"
+    elif verification.word_of is not None:  # It names a solver whose claim has no certificate.
+        colour = "yellow"
+    else:
+        colour = "green"
+    show.wrapped(f"{verification.name or file}: {verification.verdict}", indent=2, colour=colour)
+
+    # Messages name the fields as they are written in the user's file.
+    as_written = verification._names.messages
+    result_view.warnings(as_written(verification.warnings))
+    show.facts(_facts(verification))
+    violations = sorted(as_written(verification.violations), key=_causes_first)
+    result_view.violations(verification.problem, violations)
+
+
+def _require_data_files(verification: "Verification") -> None:
+    """Raise an input error if the instance's data files are missing, which refutes nothing."""
+    missing = [
+        violation for violation in verification.violations if violation.code == "sidecar-missing"
+    ]
     if missing:
         raise InputError(
             Finding(
-                code=one.code,
-                message=one.where.partition(". ")[0],
+                code=violation.code,
+                message=violation.where.partition(". ")[0],  # The first sentence.
                 fix="Check the name of the file.",
-                path=one.constraint,
+                path=violation.constraint,
             )
-            for one in missing
+            for violation in missing
         )
 
 
-def _rank(violation: "Violation") -> int:
-    """Return 0 for a cause, 1 for what a plan breaks, 2 for figures that differ for that."""
+def _causes_first(violation: "Violation") -> int:
+    """Return a sort key that lists causes before the mismatches that follow from them."""
+    if not violation.code.endswith("-mismatch"):
+        return 0  # A cause, such as a violated constraint.
     if violation.code == "violations-mismatch":
-        return 1
-    return 2 if violation.code.endswith("-mismatch") else 0
+        return 1  # The stored list of violations differs from the recomputed one.
+    return 2  # Another stored value differs.
 
 
-def _facts(found: "Verification") -> Iterator[tuple[str, str]]:
+def _facts(verification: "Verification") -> Iterator[tuple[str, str]]:
+    """Yield labelled rows: what was recomputed, and what was not verified."""
     from planner.results import shown
     from planner.results.verification import WARNINGS_DIFFER
     from planner.results.wording import bound_source, no_plan
 
-    if found.status is not None:
-        yield "status", f"{found.status_words}, by {found.method}"
-    first, problem = found.objective, found.problem or ""
-    if first is not None:
-        value = shown.judged(first.value, problem, first)
-        yield shown.label_in(problem, first.name), f"{value}, recomputed from the plan"
-    if found.bound is not None:
-        who = bound_source(found.bound_source, scope=found.bound_scope)
-        yield "bound", f"{shown.judged(found.bound, problem, first)} ({who})"
-    if found.gap is not None:
-        yield "gap", shown.percent(found.gap)
-    if found.ok and found.status == "infeasible" and found.word_of is None:
-        yield "proof", f"there is {no_plan(found.bound_scope)}, verified without a solver"
-    yield from under("not verified", found.taken_on_trust)
-    if found.warnings_differ:
+    if verification.status is not None:
+        yield "status", f"{verification.status_words}, by {verification.method}"
+
+    objective = verification.objective
+    problem = verification.problem or ""
+    if objective is not None:
+        value = shown.judged(objective.value, problem, objective)
+        yield shown.label_in(problem, objective.name), f"{value}, recomputed from the plan"
+    if verification.bound is not None:
+        source = bound_source(verification.bound_source, scope=verification.bound_scope)
+        yield "bound", f"{shown.judged(verification.bound, problem, objective)} ({source})"
+    if verification.gap is not None:
+        yield "gap", shown.percent(verification.gap)
+    if verification.ok and verification.status == "infeasible" and verification.word_of is None:
+        yield "proof", f"there is {no_plan(verification.bound_scope)}, verified without a solver"
+
+    yield from under("not verified", verification.taken_on_trust)
+    if verification.warnings_differ:
         yield "note", WARNINGS_DIFFER
-    if found.planner not in (None, VERSION):
-        yield "solved by", f"planner {found.planner}; CHANGELOG.md lists what to solve again"
-    yield "time", f"{found.seconds:.3f} s"
+    if verification.planner not in (None, VERSION):
+        yield "solved by", f"planner {verification.planner}; CHANGELOG.md lists what to solve again"
+    yield "time", f"{verification.seconds:.3f} s"
