@@ -6,8 +6,8 @@ A module says of each code what it means, gives an example, and suggests a fix:
         "loop": ("A link joins a node to itself.", "`{a: x, b: x}`", "Name two nodes."),
     }
 
-These tables are read from the sources, so that nothing is imported for them at run time. The
-manual lists the meanings and the fixes of warnings; an error's message states its case and fix.
+These tables are parsed from the source files, without importing them. The manual lists the meaning
+of every code, but the fix only for warnings, because an error's message states its own fix.
 """
 
 import ast
@@ -41,29 +41,32 @@ class Code:
 
 def declared(root: Path) -> Iterator[Code]:
     """Yield every code that the sources under `root` declare, by module."""
-    for path in sorted(
-        source
-        for package in ("models", "solvers", "planner")
-        for source in _sources(root / package)
-    ):
+    packages = ("models", "solvers", "planner")
+    paths = [path for package in packages for path in _sources(root / package)]
+    for path in sorted(paths):
         module = path.relative_to(root).as_posix()
         text = path.read_text(encoding="utf-8")
+        # Parsing is slow, and most files have no table.
         if not any(f"\n{kind} = {{" in text for kind in KINDS):
             continue
-        for node in ast.parse(text).body:
-            if isinstance(node, ast.Assign) and (kind := ast.unparse(node.targets[0])) in KINDS:
-                for name, texts in ast.literal_eval(node.value).items():
-                    yield Code(name, kind, module, *texts)
+
+        for statement in ast.parse(text).body:
+            if not isinstance(statement, ast.Assign):
+                continue
+            variable = ast.unparse(statement.targets[0])
+            if variable in KINDS:
+                for name, texts in ast.literal_eval(statement.value).items():
+                    yield Code(name, variable, module, *texts)
 
 
 def code_lines(codes: list[Code]) -> Iterator[str]:
     """Yield a Markdown section for each kind among the codes."""
     for kind, heading in KINDS.items():
-        found = [code for code in codes if code.kind == kind]
-        if not found:
+        codes_of_kind = [code for code in codes if code.kind == kind]
+        if not codes_of_kind:
             continue
         yield f"### {heading}\n"
-        for code in sorted(found, key=lambda code: code.name):
+        for code in sorted(codes_of_kind, key=lambda code: code.name):
             advice = code.remedy if kind == "WARNINGS" else ""
             yield f"- `{code.name}`: {code.meaning} {advice}".rstrip()
         yield ""
@@ -72,8 +75,8 @@ def code_lines(codes: list[Code]) -> Iterator[str]:
 def _sources(package: Path) -> Iterator[Path]:
     """Yield the source files of a package, without following the links in `planner/`."""
     for path in package.rglob("*.py"):
-        if not (
-            package.name == "planner"
-            and path.relative_to(package).parts[0] in ("models", "solvers")
-        ):
+        # `planner/models` and `planner/solvers` are links to the other two packages.
+        folder = path.relative_to(package).parts[0]
+        is_linked = package.name == "planner" and folder in ("models", "solvers")
+        if not is_linked:
             yield path

@@ -19,19 +19,23 @@ def option_lines() -> Iterator[str]:
 
 
 def _rows(context: click.Context) -> Iterator[str]:
+    """Yield the table row of a command, or for a group the rows of all its subcommands."""
     command = context.command
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
-            inner = command.get_command(context, name)
-            assert inner is not None
-            yield from _rows(click.Context(inner, context, name, **inner.context_settings))
+            subcommand = command.get_command(context, name)
+            assert subcommand is not None
+            settings = subcommand.context_settings
+            yield from _rows(click.Context(subcommand, context, name, **settings))
         return
-    pieces = [piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
-    usage = " ".join([context.command_path, *pieces])
-    flags = [
-        f"`{flag}`"
-        for option in command.params
-        if isinstance(option, click.Option) and option.name not in COMMON and not option.hidden
-        for flag in (max(option.opts, key=len), *option.secondary_opts)
-    ]
+
+    arguments = [piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
+    usage = " ".join([context.command_path, *arguments])
+
+    flags = []
+    for option in command.params:
+        if isinstance(option, click.Option) and option.name not in COMMON and not option.hidden:
+            # A secondary flag is the `--no-x` of a switch `--x/--no-x`.
+            long_flag = max(option.opts, key=len)
+            flags += [f"`{flag}`" for flag in (long_flag, *option.secondary_opts)]
     yield f"| `{usage}` | {command.get_short_help_str(limit=200)} | {', '.join(flags)} |"

@@ -21,6 +21,7 @@ class Section:
     def url(self, page: str) -> str:
         """Return the address of this section relative to `page`."""
         path = "" if page == self.page else posixpath.relpath(self.page, f"{page}/..")
+        # As on GitHub: lower case, no punctuation, and hyphens for spaces.
         anchor = re.sub(r"[^\w\- ]", "", self.title.lower()).replace(" ", "-")
         return f"{path}#{anchor}"
 
@@ -31,19 +32,26 @@ class Index:
 
     records: dict[type[BaseModel], Section] = field(default_factory=dict)
     entries: dict[tuple[str, str], Section] = field(default_factory=dict)
+    """The keys are pairs of a name and its text."""
 
     def listed(self, section: Section, entries: Mapping[str, str]) -> Iterator[str]:
-        """Yield a Markdown list of names, each followed by its text or by a link to that."""
+        """Yield the Markdown list of a section; `entries` has the text that follows each name.
+
+        Entries that an earlier section has with the same name and text become one link to it.
+        """
         names_by_origin: dict[Section, list[str]] = {}
         for name, text in entries.items():
             origin = self.entries.setdefault((name, text), section)
             names_by_origin.setdefault(origin, []).append(name)
-        explained, links = dict(entries), []
+
+        explained = dict(entries)
+        links = []
         for origin, names in names_by_origin.items():
-            length = sum(len(entries[name].split()) for name in names)
-            if origin != section and length >= MIN_LINKED_WORDS:
+            word_count = sum(len(entries[name].split()) for name in names)
+            if origin != section and word_count >= MIN_LINKED_WORDS:
                 link = f"[{origin.title}]({origin.url(section.page)})"
                 links.append(f"- `{'`, `'.join(names)}`: as in {link}.")
                 explained = {name: text for name, text in explained.items() if name not in names}
+
         yield from (f"- `{name}`{text}" for name, text in explained.items())
         yield from (*links, "")

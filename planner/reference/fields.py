@@ -1,4 +1,10 @@
-"""The fields of an instance as lists: one section for each record, from its docstrings."""
+"""Generates the reference of input fields from pydantic models and their docstrings.
+
+Each model (a *record*) that can occur in a file gets one Markdown section, whose title is its path
+in the file. A field becomes a list entry with its type, default and meaning:
+
+    - `spines` (integer; default `2`): Number of spine switches.
+"""
 
 import inspect
 import typing
@@ -24,16 +30,21 @@ TOP = "Fields"
 
 
 def sections(model: type[BaseModel], page: str, index: Index, head: str = TOP) -> Iterator[str]:
-    """Yield a Markdown section for `model`, and for each record in it that has none yet."""
+    """Yield a Markdown section for `model`, and for each record in it that has none yet.
+
+    The sections are registered in `index` as lying on `page`. `head` is the title of the first.
+    """
     titles = _titles(model, head, index)
     index.records |= {record: Section(page, title) for record, title in titles.items()}
-    replaced = {each.path: each.meaning for each in getattr(model, "_defaults", ())}
+
+    # An instance class lists the defaults that differ between schema versions 1 and 2.
+    new_defaults = {default.path: default.meaning for default in getattr(model, "_defaults", ())}
     for record in titles:
-        yield from _section(record, index, replaced)
+        yield from _section(record, index, new_defaults)
 
 
 def former_rows(model: type[BaseModel]) -> Iterator[str]:
-    """Yield a row of a Markdown table for each field of former behaviour in `model`."""
+    """Yield a Markdown table row for each field that restores an earlier release's behaviour."""
     for record, title in _titles(model, TOP, Index()).items():
         for name, info in record.model_fields.items():
             if is_former(info):
@@ -42,63 +53,75 @@ def former_rows(model: type[BaseModel]) -> Iterator[str]:
 
 
 def _titles(model: type[BaseModel], head: str, index: Index) -> dict[type[BaseModel], str]:
-    """Return the heading of each record's section, from the head downwards.
+    """Return the title of each record in `model` that `index` lacks, in depth-first order.
 
-    It is the path of the record; where several kinds may stand there, with the kind.
+    A title is the record's path, such as `workload.collective`. If a field allows several records,
+    the value of their `kind` follows, as in `topology: leaf_spine`.
     """
-    found: dict[type[BaseModel], str] = {}
-    waiting: list[tuple[type[BaseModel], str]] = [(model, head)]
-    while waiting:
-        record, title = waiting.pop(0)
-        if record in found or record in index.records:
+    titles: dict[type[BaseModel], str] = {}
+    pending: list[tuple[type[BaseModel], str]] = [(model, head)]
+    while pending:
+        record, title = pending.pop(0)
+        if record in titles or record in index.records:
             continue
-        place = "" if title == TOP else f"{title.split(':')[0]}."
-        if title in found.values():
-            title = f"{title} ({record.__name__})"
-        found[record] = title
-        inner: list[tuple[type[BaseModel], str]] = []
-        for name, info in record.model_fields.items():
-            records = _records(info.annotation)
-            for kind in records:
-                tag = _tag(kind) if len(records) > 1 else None
-                path = f"{place}{info.alias or name}"
-                inner.append((kind, path if tag is None else f"{path}: {tag}"))
-        waiting = inner + waiting
-    return found
+
+        # Two records of one field may have no `kind`; the class name then keeps the titles apart.
+        is_taken = title in titles.values()
+        titles[record] = f"{title} ({record.__name__})" if is_taken else title
+        pending = _children(record, title) + pending
+    return titles
+
+
+def _children(record: type[BaseModel], title: str) -> list[tuple[type[BaseModel], str]]:
+    """Return the records in the fields of a record, each with its title."""
+    record_path = title.split(":")[0]
+    prefix = "" if title == TOP else f"{record_path}."
+
+    children = []
+    for name, info in record.model_fields.items():
+        path = f"{prefix}{info.alias or name}"
+        alternatives = _records(info.annotation)
+        for child in alternatives:
+            tag = _tag(child) if len(alternatives) > 1 else None
+            children.append((child, path if tag is None else f"{path}: {tag}"))
+    return children
 
 
 def _records(annotation: Any) -> list[type[BaseModel]]:
-    """Return the records that may stand in a field, be it in lists; side-cars are no records."""
-    found: dict[type[BaseModel], None] = {}
-    for kind in kinds(annotation):
-        if kind.model is not None:
-            if not issubclass(kind.model, Sidecar):
-                found[kind.model] = None
-        elif typing.get_origin(kind.type) is not Literal:
-            for argument in typing.get_args(kind.type):
+    """Return the distinct records that an annotation allows, also inside lists and mappings."""
+    records: list[type[BaseModel]] = []
+    for alternative in kinds(annotation):  # The members of a union.
+        if alternative.model is not None:
+            # A `Sidecar` is a reference to a data file, which a guide explains.
+            if not issubclass(alternative.model, Sidecar):
+                records.append(alternative.model)
+        elif typing.get_origin(alternative.type) is not Literal:
+            for argument in typing.get_args(alternative.type):
                 if argument is not Ellipsis:
-                    found |= dict.fromkeys(_records(argument))
-    return list(found)
+                    records += _records(argument)
+    return list(dict.fromkeys(records))
 
 
 def _tag(record: type[BaseModel]) -> str | None:
-    """Return what tells a record from the others in its place: the word of its field `kind`."""
+    """Return the literal values of the field `kind`, if the record has such a field."""
     info = record.model_fields.get("kind")
     if info is None or typing.get_origin(info.annotation) is not Literal:
         return None
     return ", ".join(map(str, typing.get_args(info.annotation)))
 
 
-def _section(record: type[BaseModel], index: Index, replaced: dict[str, str]) -> Iterator[str]:
-    """Yield the fields of a record; `replaced` has the defaults of version 2 by their paths."""
+def _section(record: type[BaseModel], index: Index, new_defaults: dict[str, str]) -> Iterator[str]:
+    """Yield the fields of a record; `new_defaults` has the defaults of version 2 by their paths."""
     section = index.records[record]
     yield f"## {section.title}\n"
     yield f"{inspect.cleandoc(record.__doc__ or '')}\n"
 
-    def link(kind: type[BaseModel]) -> str:
-        if issubclass(kind, Sidecar):
-            return f"[file]({Section('guides/writing_input.md', 'Data files').url(section.page)})"
-        target = index.records[kind]
+    def link(target_record: type[BaseModel]) -> str:
+        if issubclass(target_record, Sidecar):
+            guide = Section("guides/writing_input.md", "Data files")
+            return f"[file]({guide.url(section.page)})"
+        target = index.records[target_record]
+        # The link's text is the end of the title: the tag, or else the last field of the path.
         name = target.title.split(": ")[-1].split(".")[-1]
         return f"[{name}]({target.url(section.page)})"
 
@@ -107,21 +130,29 @@ def _section(record: type[BaseModel], index: Index, replaced: dict[str, str]) ->
         is_common = issubclass(record, Instance) and name in COMMON
         if is_common or is_former(info):
             continue
+
         default = _default(info)
-        if newer := replaced.get(f"{section.title}.{name}".removeprefix(f"{TOP}.")):
-            default = f"default: {newer}; in version 1 {default.removeprefix('default ') or 'none'}"
+        path = f"{section.title}.{name}".removeprefix(f"{TOP}.")
+        if new_default := new_defaults.get(path):
+            # The default that the field itself declares is that of version 1.
+            old_default = default.removeprefix("default ") or "none"
+            default = f"default: {new_default}; in version 1 {old_default}"
+
+        key = info.alias or name
         details = "; ".join(filter(None, (words(info, link), default)))
-        meaning = " ".join((field_descriptions(record).get(info.alias or name) or "").split())
-        entries[info.alias or name] = f" ({details}): {meaning}".removesuffix(": ")
+        meaning = " ".join((field_descriptions(record).get(key) or "").split())
+        entries[key] = f" ({details}): {meaning}".removesuffix(": ")
     yield from index.listed(section, entries)
 
 
 def _default(info: FieldInfo) -> str:
+    """Return `required`, the default in words, or an empty text for a default not worth showing."""
     if info.is_required():
         return "required"
     value = info.get_default(call_default_factory=True)
     if isinstance(value, BaseModel) or value in (None, (), {}):
         return ""
+
     quantity = next((mark for mark in info.metadata if isinstance(mark, Quantity)), None)
     if quantity is not None and isinstance(value, float):
         return f"default `{value:.10g} {quantity.dimension.unit}`"
@@ -136,5 +167,6 @@ def _as_written(value: Any) -> str:
         return f"[{', '.join(map(_as_written, value))}]"
     if isinstance(value, BaseModel):
         given = value.model_dump(exclude_defaults=True)
-        return f"{{{', '.join(f'{key}: {_as_written(item)}' for key, item in given.items())}}}"
+        pairs = [f"{key}: {_as_written(item)}" for key, item in given.items()]
+        return "{" + ", ".join(pairs) + "}"
     return f"{value:.10g}" if isinstance(value, float) else str(value)

@@ -1,4 +1,8 @@
-"""The reference of import and export formats: an index, the export status and their options."""
+"""Generates the reference of import and export formats.
+
+A format of a single problem is described on that problem's page, and any other on the shared page
+`PAGE`. That page also has an index of all formats, and says which exports have been tested.
+"""
 
 import importlib
 import inspect
@@ -12,40 +16,63 @@ PAGE = "reference/file_formats.md"
 
 
 def format_lines(
-    kinds: Sequence[Format], problems: Sequence[Problem], index: Index
+    formats: Sequence[Format], problems: Sequence[Problem], index: Index
 ) -> Iterator[str]:
     """Yield the formats of each problem, then the sections of those that several share."""
     yield from ("## Formats by problem\n", "| problem | import | export |", "|---|---|---|")
-    groups = {"all": [kind for kind in kinds if not kind.problems]}
+    groups = {"all": [format for format in formats if not format.problems]}
     for problem in problems:
-        groups[f"`{problem.name}`"] = [kind for kind in kinds if problem.name in kind.problems]
+        groups[f"`{problem.name}`"] = [
+            format for format in formats if problem.name in format.problems
+        ]
     for name, group in groups.items():
-        imports = _links(kind for kind in group if kind.reads)
-        exports = _links(kind for kind in group if kind.writes)
+        imports = _links(format for format in group if format.reads)
+        exports = _links(format for format in group if format.writes)
         yield f"| {name} | {imports} | {exports} |"
     yield ""
-    yield from _export_status([kind for kind in kinds if kind.writes])
+
+    yield from _export_status([format for format in formats if format.writes])
     yield "## Shared formats\n"
-    yield from format_sections(kinds, PAGE, index)
+    yield from format_sections(formats, PAGE, index)
 
 
-def format_sections(kinds: Sequence[Format], page: str, index: Index) -> Iterator[str]:
+def format_sections(formats: Sequence[Format], page: str, index: Index) -> Iterator[str]:
     """Yield a section for each format of a page: summary, module docstring and options."""
-    for kind in kinds:
-        if _section(kind).page != page:
+    for format in formats:
+        section = _section(format)
+        if section.page != page:
             continue
-        ways = [way for way, has in (("import", kind.reads), ("export", kind.writes)) if has]
-        suffixes = "".join(f", `{suffix}`" for suffix in kind.suffixes)
-        yield f"### {kind.name}\n"
-        yield f"{kind.summary} ({' and '.join(ways)}{suffixes})\n"
-        module = importlib.import_module(str(kind.read or kind.write).partition(":")[0])
-        if about := inspect.cleandoc(module.__doc__ or "").partition("\n\n")[2]:
-            origin = index.entries.setdefault((module.__name__, about), _section(kind))
-            is_first = origin == _section(kind)
-            yield f"{about}\n" if is_first else f"See [{origin.title}]({origin.url(page)}).\n"
-        if kind.options:
-            options = {name: f": {text}" for name, text in kind.options.items()}
-            yield from index.listed(_section(kind), options)
+
+        directions = []
+        if format.reads:
+            directions.append("import")
+        if format.writes:
+            directions.append("export")
+        suffixes = "".join(f", `{suffix}`" for suffix in format.suffixes)
+        yield f"### {format.name}\n"
+        yield f"{format.summary} ({' and '.join(directions)}{suffixes})\n"
+
+        yield from _description(format, section, index)
+        if format.options:
+            options = {name: f": {text}" for name, text in format.options.items()}
+            yield from index.listed(section, options)
+
+
+def _description(format: Format, section: Section, index: Index) -> Iterator[str]:
+    """Yield the docstring of a format's module without its first paragraph, if more follows."""
+    # `read` and `write` name functions, as `package.module:function`.
+    module_name, _, _ = str(format.read or format.write).partition(":")
+    module = importlib.import_module(module_name)
+    _, _, description = inspect.cleandoc(module.__doc__ or "").partition("\n\n")
+    if not description:
+        return
+
+    # Of several formats in one module, the first gets the text, and the others link to it.
+    first_section = index.entries.setdefault((module.__name__, description), section)
+    if first_section == section:
+        yield f"{description}\n"
+    else:
+        yield f"See [{first_section.title}]({first_section.url(section.page)}).\n"
 
 
 def _export_status(exports: Sequence[Format]) -> Iterator[str]:
@@ -58,17 +85,20 @@ def _export_status(exports: Sequence[Format]) -> Iterator[str]:
     )
     yield "| export | target program | loaded by the program | notes |"
     yield "|---|---|---|---|"
-    targeted = [(kind, kind.target) for kind in exports if kind.target is not None]
-    for kind, target in sorted(targeted, key=lambda pair: not pair[1].loaded_in):
+
+    targeted = [(format, format.target) for format in exports if format.target is not None]
+    tested = [(format, target) for format, target in targeted if target.loaded_in]
+    untested = [(format, target) for format, target in targeted if not target.loaded_in]
+    for format, target in tested + untested:
         loaded = f"**Yes**: {', '.join(target.loaded_in)}" if target.loaded_in else "No"
-        yield f"| {_links([kind])} | {target.program} | {loaded} | {target.note} |"
+        yield f"| {_links([format])} | {target.program} | {loaded} | {target.note} |"
     yield ""
 
 
-def _section(kind: Format) -> Section:
-    page = f"reference/problems/{kind.problems[0]}.md" if len(kind.problems) == 1 else PAGE
-    return Section(page, kind.name)
+def _section(format: Format) -> Section:
+    page = f"reference/problems/{format.problems[0]}.md" if len(format.problems) == 1 else PAGE
+    return Section(page, format.name)
 
 
-def _links(kinds: Iterable[Format]) -> str:
-    return ", ".join(f"[`{kind.name}`]({_section(kind).url(PAGE)})" for kind in kinds)
+def _links(formats: Iterable[Format]) -> str:
+    return ", ".join(f"[`{format.name}`]({_section(format).url(PAGE)})" for format in formats)

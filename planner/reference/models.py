@@ -9,6 +9,7 @@ from planner.models.expert_placement.input.engine_support import FAMILIES, SGLAN
 from planner.reference.entries import Index
 from planner.reference.fields import sections
 
+# The table's text for each value of a model family's fields `sglang` and `vllm`.
 _IN_SGLANG = {"replicas": "yes", "permutations": "only without replicas", None: "no"}
 _IN_VLLM = {"run": "yes", "read": "yes (only read)", None: "no"}
 
@@ -19,12 +20,15 @@ def model_lines(index: Index) -> Iterator[str]:
     yield "[models.toml](../../models/descriptions/models.toml) has the dimensions and sources.\n"
     for name, entry in model_catalog().items():
         names = ", ".join(f"`{each}`" for each in (name, *entry.get("aliases", ())))
-        if "moe" in entry:
+        if "moe" in entry:  # It describes only the experts, not a whole transformer.
             yield f"- {names}: only for `expert_placement`"
             continue
         model = Transformer.named(name)
-        active = f", {model.active_parameters / 1e9:,.2f}B active" if model.moe_layers else ""
-        yield f"- {names}: {model.parameters / 1e9:,.2f}B{active}"
+        size = f"{model.parameters / 1e9:,.2f}B"
+        if model.moe_layers:
+            size += f", {model.active_parameters / 1e9:,.2f}B active"
+        yield f"- {names}: {size}"
+
     yield from _expert_map_lines()
     yield "\n## Types of config.json\n"
     yield ", ".join(f"`{name}`" for name in model_types()) + "\n"
@@ -41,6 +45,7 @@ def _expert_map_lines() -> Iterator[str]:
     )
     yield f"| models | experts' weights | {SGLANG} follows a map | {VLLM} loads replicas |"
     yield "|---|---|---|---|"
+
     for family in FAMILIES.values():
         names = ", ".join(f"`{name}`" for name in family.models)
         in_sglang = _IN_SGLANG[family.sglang]

@@ -1,10 +1,14 @@
-"""Says in words what may stand in a field: `integer`, `rate`, `free` or `whole`."""
+"""Describes the type of a pydantic field in words, for the reference of input fields.
+
+For example, `tuple[str, ...]` becomes "list of texts", and a `float` with `gt=0, le=1` becomes
+"number in (0, 1]". Such constraints, and the dimension of a quantity, are *marks* of `Annotated`.
+"""
 
 import re
 import typing
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
@@ -15,39 +19,54 @@ Link = Callable[[type[BaseModel]], str]
 """Turns a model into a link to its section."""
 
 _PLURALS = re.compile(r"^(name|text|number|integer|size|rate|duration|list|boolean)\b")
+"""The words that take an `s` at the start of the description of a list's entries."""
 MAX_SHOWN = 1000
 """A range is shown if it ends below this. Wider ones guard against overflow; see the schemas."""
 
 
+class _End(NamedTuple):
+    """One end of a range of numbers."""
+
+    value: float
+    is_open: bool
+
+
 class _Marks:
-    """What the annotations around a type say of it."""
+    """The constraints that the marks of an `Annotated` type state; `None` where there is none."""
 
     def __init__(self, marks: Iterable[Any]) -> None:
         flat = list(_flat(marks))
         self.quantity = next((mark for mark in flat if isinstance(mark, Quantity)), None)
-        self.is_name = any(getattr(mark, "pattern", None) for mark in flat)
-        self.lengths = tuple(
-            next((getattr(mark, end) for mark in flat if hasattr(mark, end)), None)
-            for end in ("min_length", "max_length")
-        )
-        # The narrowest range counts; at equal figures the one that leaves the end out.
-        self.low = max(_ends(flat, ge=0, gt=1), default=None)
-        self.high = min(_ends(flat, le=0, lt=-1), default=None)
+        self.is_name = any(getattr(mark, "pattern", None) for mark in flat)  # Names have a pattern.
+        self.min_length = next(iter(_values(flat, "min_length")), None)
+        self.max_length = next(iter(_values(flat, "max_length")), None)
+
+        # The tightest end counts. Of two ends with equal values, the open one is tighter.
+        lower_ends = _ends(flat, closed="ge", open="gt")
+        upper_ends = _ends(flat, closed="le", open="lt")
+        self.low = max(lower_ends, key=lambda end: (end.value, end.is_open), default=None)
+        self.high = min(upper_ends, key=lambda end: (end.value, not end.is_open), default=None)
 
 
 def _flat(marks: Iterable[Any]) -> Iterator[Any]:
+    """Yield the marks, with each `Field(...)` replaced by the constraints in it."""
     for mark in marks:
-        yield from _flat(mark.metadata) if isinstance(mark, FieldInfo) else (mark,)
+        if isinstance(mark, FieldInfo):
+            yield from _flat(mark.metadata)
+        else:
+            yield mark
 
 
-def _ends(marks: Sequence[Any], **kinds: int) -> list[tuple[float, int]]:
-    """Return each end of a range, and whether it is left out (not 0)."""
-    return [
-        (getattr(mark, name), is_open)
-        for mark in marks
-        for name, is_open in kinds.items()
-        if hasattr(mark, name)
-    ]
+def _values(marks: Sequence[Any], constraint: str) -> list[Any]:
+    """Return the values that the marks give for a constraint, such as `min_length`."""
+    return [getattr(mark, constraint) for mark in marks if hasattr(mark, constraint)]
+
+
+def _ends(marks: Sequence[Any], *, closed: str, open: str) -> list[_End]:
+    """Return the ends on one side of a range; `closed` and `open` name the two constraints."""
+    closed_ends = [_End(value, is_open=False) for value in _values(marks, closed)]
+    open_ends = [_End(value, is_open=True) for value in _values(marks, open)]
+    return closed_ends + open_ends
 
 
 def words(info: FieldInfo, link: Link) -> str:
@@ -55,63 +74,80 @@ def words(info: FieldInfo, link: Link) -> str:
     return _words(Annotated[info.annotation, info], link)
 
 
-def _words(kind: Any, link: Link) -> str:
-    around: list[Any] = []
-    while typing.get_origin(kind) is Annotated:
-        kind, *outer = typing.get_args(kind)
-        around += outer
-    marks = _Marks(around)
-    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+def _words(annotation: Any, link: Link) -> str:
+    # Separate the bare type from its marks.
+    bare = annotation
+    all_marks: list[Any] = []
+    while typing.get_origin(bare) is Annotated:
+        bare, *layer_marks = typing.get_args(bare)
+        all_marks += layer_marks
+    marks = _Marks(all_marks)
+
+    origin = typing.get_origin(bare)
+    arguments = typing.get_args(bare)
     if origin is typing.Union or origin is UnionType:
-        inner = [Annotated[one, marks.quantity] for one in arguments if one is not NoneType]
-        return _either(dict.fromkeys(_words(one, link) for one in inner))
+        # The dimension of a union applies to each member; `None` is not mentioned.
+        members = [Annotated[one, marks.quantity] for one in arguments if one is not NoneType]
+        return _either(dict.fromkeys(_words(member, link) for member in members))
     if origin is Literal:
         return _either([f"`{_plain(value)}`" for value in arguments])
     if origin in (tuple, list):
         return _list(arguments, marks, link)
     if origin is not None and issubclass(origin, Mapping):
-        key, value = (_words(one, link) for one in arguments)
+        key, value = (_words(argument, link) for argument in arguments)
         return f"mapping from {key} to {value}"
-    if isinstance(kind, type) and issubclass(kind, BaseModel):
-        return link(kind)
-    if kind is str:
+
+    if isinstance(bare, type) and issubclass(bare, BaseModel):
+        return link(bare)
+    if bare is str:
         return "name" if marks.is_name else "text"
-    return "boolean" if kind is bool else _figure(kind, marks)
+    return "boolean" if bare is bool else _number(bare, marks)
 
 
 def _list(arguments: tuple[Any, ...], marks: _Marks, link: Link) -> str:
-    least, most = marks.lengths
-    if Ellipsis not in arguments and len(arguments) > 1:
-        least = most = len(arguments)
-    entries = dict.fromkeys(
-        _PLURALS.sub(r"\1s", _words(one, link)) for one in arguments if one is not Ellipsis
-    )
-    if not least or most is None or most >= MAX_SHOWN:
-        return f"list of {_either(entries)}"
-    length = f"{least}" if least == most else f"{least} to {most:,}"
-    return f"list of {length} {_either(entries)}"
+    """Describe a list or tuple with these type arguments, as in `list of 2 to 4 integers`."""
+    min_length = marks.min_length
+    max_length = marks.max_length
+    is_fixed_tuple = Ellipsis not in arguments and len(arguments) > 1
+    if is_fixed_tuple:
+        min_length = max_length = len(arguments)
+
+    singulars = [_words(argument, link) for argument in arguments if argument is not Ellipsis]
+    plurals = [_PLURALS.sub(r"\1s", singular) for singular in singulars]
+    entries = _either(dict.fromkeys(plurals))
+
+    if not min_length or max_length is None or max_length >= MAX_SHOWN:
+        return f"list of {entries}"
+    if min_length == max_length:
+        return f"list of {min_length} {entries}"
+    return f"list of {min_length} to {max_length:,} {entries}"
 
 
-def _figure(kind: Any, marks: _Marks) -> str:
+def _number(bare_type: Any, marks: _Marks) -> str:
+    """Describe a number by its dimension, such as `rate`, or else by its type and range."""
     if marks.quantity is not None:
         return marks.quantity.dimension.name
-    name = {int: "integer", float: "number"}.get(kind, "value")
-    if marks.low is None or marks.high is None or marks.high[0] >= MAX_SHOWN:
+
+    name = {int: "integer", float: "number"}.get(bare_type, "value")
+    if marks.low is None or marks.high is None or marks.high.value >= MAX_SHOWN:
         return name
-    low = f"{'(' if marks.low[1] else '['}{_plain(marks.low[0])}"
-    high = f"{_plain(marks.high[0])}{')' if marks.high[1] else ']'}"
-    return f"{name} in {low}, {high}"
+
+    opening = "(" if marks.low.is_open else "["
+    closing = ")" if marks.high.is_open else "]"
+    return f"{name} in {opening}{_plain(marks.low.value)}, {_plain(marks.high.value)}{closing}"
 
 
 def _either(texts: Iterable[str]) -> str:
-    *most, last = texts
-    return f"{', '.join(most)} or {last}" if most else last
+    """Join alternatives, as in `a, b or c`."""
+    *others, last = texts
+    return f"{', '.join(others)} or {last}" if others else last
 
 
 def _plain(value: Any) -> str:
     """Return a value as a user writes it in YAML."""
     if isinstance(value, bool):
         return str(value).lower()
+    # Write 1.0 as 1, except for huge values, which are shorter with an exponent.
     if isinstance(value, float) and value.is_integer() and abs(value) < 1e15:
         value = int(value)
     return f"{value:,}" if isinstance(value, int) else str(value)
