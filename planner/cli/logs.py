@@ -52,7 +52,7 @@ def as_notes() -> Iterator[None]:
 def to_stderr(*, debug: bool) -> Iterator[None]:
     """Send the logs of this package to stderr, from level INFO, or with `debug` from DEBUG."""
     logger = logging.getLogger("planner")
-    previous_level = logger.previous_level
+    previous_level = logger.level
     handler = _Stderr()
     handler.setFormatter(logging.Formatter("%(levelname).1s %(name)s: %(message)s"))
 

@@ -2,7 +2,7 @@
 
 `run` checks the output path, calls the subcommand's solve function, compares the plan with
 baselines, saves and prints the result, and finally looks for advice (a change that makes the job
-fit, or a faster layout). A plan that was result is saved even if Ctrl-C or an error ends a later
+fit, or a faster layout). A plan that was found is saved even if Ctrl-C or an error ends a later
 step.
 """
 
@@ -101,7 +101,7 @@ def solve_options(function: Function) -> Function:
             "--previous",
             type=FILE,
             metavar="RESULT",
-            help="Warm start from this result; its plan is kept unless a better one is result.",
+            help="Warm start from this result; its plan is kept unless a better one is found.",
         ),
         extra_options("method"),
         set_option,

@@ -25,7 +25,7 @@ def command(*, file: Path, **options: Any) -> int:
     """Find a plan, with a bound on its optimality gap.
 
     The plan and its certificate are verified, printed, and saved as a result file that
-    `planner verify` can check on any machine. Ctrl-C saves the best plan result so far. FILE is an
+    `planner verify` can check on any machine. Ctrl-C saves the best plan found so far. FILE is an
     instance, or a result whose question --set changes.
     """
     import planner as pl
