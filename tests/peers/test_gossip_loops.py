@@ -18,6 +18,41 @@ PAGE = (ROOT / "docs/tutorials/gossip_in_pytorch.md").read_text(encoding="utf-8"
 FILES = dict(re.findall(r"^```\w+\n# (\S+)\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL))
 GEANT = ROOT / "instances/gossip_rates/geant.yaml"
 TARGET = 1e-6
+WORKERS = """
+problem: gossip_rates
+schema_version: 2
+name: workers
+topology:
+  kind: graph
+  edges: [[ams, fra], [ams, lon], [ams, par], [fra, par], [lon, nyc], [par, mad]]
+algorithm: dsgd
+"""
+WITH_BLUEFOG = """
+import json
+from pathlib import Path
+
+import bluefog.torch as bf
+import networkx as nx
+
+data = json.loads(Path("bluefog.json").read_text(encoding="utf-8"))
+graph = nx.node_link_graph(data["topology"])
+bf.init(lambda size: graph, is_weighted=True)
+
+
+def mix(tensor):
+    return bf.neighbor_allreduce(tensor)
+
+
+def mix_with_explicit_weights(tensor):
+    peers = data["neighbour_weights"][str(bf.rank())]
+    return bf.neighbor_allreduce(
+        tensor,
+        self_weight=data["self_weight"][bf.rank()],
+        src_weights={int(peer): weight for peer, weight in peers.items()},  # JSON keys are text
+    )
+"""
+"""The two ways to apply the export `bluefog` that its reference describes."""
+ADAPTERS = {"bluefog": WITH_BLUEFOG, "matcha": FILES["with_matcha.py"]}
 
 
 def solve(source, **overrides):
@@ -75,12 +110,12 @@ def over_gloo(run_worker, tmp_path):
 
 
 def test_six_ranks_have_the_stated_errors(over_gloo, tmp_path):
-    fdla = solve(FILES["workers.yaml"])
+    fdla = solve(WORKERS)
     weights = schedule_of(fdla, tmp_path)
-    rates = schedule_of(solve(FILES["workers.yaml"], algorithm="a2cid2"), tmp_path)
+    rates = schedule_of(solve(WORKERS, algorithm="a2cid2"), tmp_path)
     assert len(weights["nodes"]) == 6
     assert min(map(len, rates["slots"])) < 3, "some ranks must be idle"
-    mixing = solve(FILES["workers.yaml"], objective="fastest_mixing", budget={"node": 1})
+    mixing = solve(WORKERS, objective="fastest_mixing", budget={"node": 1})
     greedy = exported(mixing, "gossip-schedule", tmp_path / "greedy.json", pairs="greedy")
     assert greedy["slots"] != schedule_of(mixing, tmp_path)["slots"]
     of_weights, of_rates, of_greedy = over_gloo(weights, rates, greedy)
@@ -116,9 +151,9 @@ def variable(name):
 
 
 def matrices_under_mpi(folder, ranks, program, *arguments):
-    """Run `with_PROGRAM.py` of the manual; return the matrices that the ranks applied together."""
+    """Run the adapter of a program; return the matrices that the ranks applied together."""
     programs = Path(variable("MPI_ENVIRONMENT")) / "bin"
-    (folder / f"with_{program}.py").write_text(FILES[f"with_{program}.py"], encoding="utf-8")
+    (folder / f"with_{program}.py").write_text(ADAPTERS[program], encoding="utf-8")
     mpirun = [programs / "mpirun", "--allow-run-as-root", "--oversubscribe", "-n", str(ranks)]
     # Ranks outnumber cores, so they must not spin.
     mpirun += ["--mca", "mpi_yield_when_idle", "1"]
@@ -133,7 +168,7 @@ def matrices_under_mpi(folder, ranks, program, *arguments):
 
 @pytest.mark.parametrize("algorithm", ["dsgd", "a2cid2"])
 def test_bluefog_applies_the_matrix(algorithm, tmp_path):
-    result = solve(FILES["workers.yaml"], algorithm=algorithm)
+    result = solve(WORKERS, algorithm=algorithm)
     pl.export(result, "bluefog", tmp_path / "bluefog.json")
     matrix = matrix_of(result, tmp_path)
     assert (matrix.min() < -0.01) == (algorithm == "dsgd")
