@@ -1,7 +1,15 @@
-"""Long arrays of plans and certificates: kept in an `.npz` beside the result, each with a digest.
+"""Storage of the long arrays of a plan or certificate in an `.npz` file beside the JSON result.
 
-In the JSON a long array is replaced by a `Reference`. The `.npz` has the name of the result file,
-so that both can be renamed together.
+In the JSON, each long array is replaced by a `Reference`:
+
+    "plan": {
+      "kind": "explicit",
+      "chosen": {"npz": "plan.chosen", "dtype": "int64", "shape": [12000], "sha256": "60a1..."}
+    }
+
+The array's name in the `.npz` is its path in the JSON, and its digest is checked when it is read.
+The arrays of `result.json` are in `result.npz`. That file name is not stored, so the two files can
+be renamed together.
 """
 
 import functools
@@ -40,7 +48,7 @@ LONG = 10_000
 """Arrays with more entries than this are stored in the `.npz`."""
 
 _COMPRESSION_LEVEL = 2
-"""How hard to compress, 1 to 9."""
+"""The zlib level, from 1 (fastest) to 9 (smallest); see `write`."""
 _FIX = "Keep the `.npz` that was written with the result beside it, or solve again."
 
 
@@ -77,44 +85,59 @@ class ArrayFile:
     def fetch(self, values: Mapping[str, Any], where: str) -> NDArray[Any]:
         """Return the array that a reference points to, after checking its digest.
 
-        Raises `InputError` as `arrays` does, or with `reference-malformed` or `digest-sidecar`.
+        `values` is the JSON form of the reference, and `where` its path for error messages. Raises
+        `InputError` as `arrays` does, or with `reference-malformed` or `digest-sidecar`.
         """
         try:
             reference = Reference.model_validate(values)
         except ValidationError:
             message = "a reference to a stored array is malformed"
             raise refuse("reference-malformed", message, _FIX, path=where) from None
-        array = self.arrays.get(reference.npz)
-        found = None if array is None else _long_array(array)
-        if found is None or _reference(reference.npz, found) != reference:
+
+        raw_array = self.arrays.get(reference.npz)
+        array = None if raw_array is None else _long_array(raw_array)
+        if array is None or _reference(reference.npz, array) != reference:
             message = f"`{self._path.name}` does not hold the array that was stored"
             raise refuse("digest-sidecar", message, _FIX, path=where)
-        return found
+        return array
 
 
 def extract_arrays(value: Any, where: str, arrays: dict[str, NDArray[Any]]) -> Any:
-    """Return `value` as JSON values; its long arrays move to `arrays`, keyed by their path."""
+    """Return `value` in JSON form, with a reference in place of each long array.
+
+    `where` is the path of `value`, such as `plan`. The long arrays are added to `arrays` under
+    their paths. An `.npz` may hold at most `ARRAYS` arrays, so any further ones stay in the JSON.
+    """
     if isinstance(value, Mapping):
-        if isinstance(value.get("npz"), str):  # Already extracted; counts towards `ARRAYS`.
+        if _is_reference(value):
+            # This array was extracted before. A placeholder makes it count towards the limit.
             arrays[value["npz"]] = np.zeros(0)
         return {key: extract_arrays(item, f"{where}.{key}", arrays) for key, item in value.items()}
+
     array = _long_array(value) if len(arrays) < ARRAYS else None
-    if array is None:
-        if isinstance(value, list | tuple):
-            if {int, float}.issuperset(map(type, value)):
-                return list(value)
-            return [extract_arrays(item, f"{where}.{n}", arrays) for n, item in enumerate(value)]
-        return value.tolist() if isinstance(value, np.ndarray) else to_jsonable_python(value)
-    arrays[where] = array
-    return _reference(where, array).model_dump(mode="json")
+    if array is not None:
+        arrays[where] = array
+        return _reference(where, array).model_dump(mode="json")
+
+    if isinstance(value, list | tuple):
+        has_only_numbers = {int, float}.issuperset(map(type, value))
+        if has_only_numbers:
+            return list(value)
+        return [extract_arrays(item, f"{where}.{n}", arrays) for n, item in enumerate(value)]
+
+    if isinstance(value, np.ndarray):
+        return value.tolist()
+    return to_jsonable_python(value)
 
 
 def restore_arrays(value: Any, stored: ArrayFile, where: str) -> Any:
     """Return `value` with each reference replaced by its array; raises as `fetch` does."""
     if isinstance(value, Mapping):
-        if isinstance(value.get("npz"), str):
+        if _is_reference(value):
             return stored.fetch(value, where).tolist()
         return {key: restore_arrays(item, stored, f"{where}.{key}") for key, item in value.items()}
+
+    # A list of scalars holds no reference, so its entries need not be visited.
     if isinstance(value, list) and value and isinstance(value[0], dict | list):
         return [restore_arrays(item, stored, f"{where}.{n}") for n, item in enumerate(value)]
     return value
@@ -134,7 +157,7 @@ def write(arrays: Mapping[str, NDArray[Any]], file: IO[bytes]) -> None:
 
 
 def may_replace(path: Path) -> bool:
-    """Return whether a file is not there, or holds nothing but arrays of an earlier result."""
+    """Return whether a file may be written: it is new, or holds only the arrays of a result."""
     if not path.exists():
         return True
     try:
@@ -142,6 +165,10 @@ def may_replace(path: Path) -> bool:
             return all(name.startswith(("plan.", "certificate.")) for name in archive.namelist())
     except (OSError, zipfile.BadZipFile):
         return False
+
+
+def _is_reference(value: Mapping[str, Any]) -> bool:
+    return isinstance(value.get("npz"), str)
 
 
 def _reference(name: str, array: NDArray[Any]) -> Reference:
@@ -154,18 +181,29 @@ def _reference(name: str, array: NDArray[Any]) -> Reference:
 
 
 def _long_array(value: Any) -> NDArray[Any] | None:
-    """Return a long array of numbers, given as an array or as lists, in the form it is stored."""
+    """Return an array or nested lists as contiguous, little-endian 64-bit numbers.
+
+    Returns `None` unless `value` is a rectangular array of more than `LONG` integers or floats.
+    """
     if isinstance(value, list | tuple):
+        # Find the size from the first entry at each depth, so that short lists are not converted.
         size = 1
-        first: Any = value
-        while isinstance(first, list | tuple):
-            size, first = size * len(first), first[0] if first else None
-        if size <= LONG or not isinstance(first, int | float):
+        first_entry: Any = value
+        while isinstance(first_entry, list | tuple):
+            size *= len(first_entry)
+            first_entry = first_entry[0] if first_entry else None
+        if size <= LONG or not isinstance(first_entry, int | float):
             return None
+
         try:
             value = np.asarray(value)
-        except ValueError:  # rows of different lengths
+        except ValueError:  # The rows differ in length.
             return None
-    if not isinstance(value, np.ndarray) or value.size <= LONG or value.dtype.kind not in "if":
+
+    if not isinstance(value, np.ndarray) or value.size <= LONG:
         return None
-    return np.ascontiguousarray(value, dtype="<i8" if value.dtype.kind == "i" else "<f8")
+    if value.dtype.kind == "i":
+        return np.ascontiguousarray(value, dtype="<i8")
+    if value.dtype.kind == "f":
+        return np.ascontiguousarray(value, dtype="<f8")
+    return None

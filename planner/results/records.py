@@ -1,4 +1,11 @@
-"""The stored form of a result: instance, objectives, bounds, baselines and provenance."""
+"""The stored form of a result: instance, objectives, bounds, baselines and provenance.
+
+`ResultRecord` is the whole result, and the other records are its parts. A result carries a digest
+of its content, and files of earlier versions must still match theirs. A key that such a file lacks
+is therefore left out when the result is written again; see `absent_keys`.
+
+A *sidecar* is a data file that the instance names, such as an `.npz` of measurements.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -36,10 +43,12 @@ _INCIDENTAL = {"provenance", "sha256", "stored_performance"}
 
 @dataclass(slots=True)
 class Memo:
-    """What was computed about a plan on first use."""
+    """A cache of values that are derived from a result on first use, and are not written."""
 
     performance: Performance | None = None
+    """The comparison of the plan with baselines."""
     parts: Headline | None = None
+    """The problem's wording for the first sentence of the answer."""
     seconds: float = 0.0
     """Wall-clock time of the comparison."""
     alternatives: tuple[Any, ...] | None = None
@@ -48,7 +57,8 @@ class Memo:
     """The `FieldNames` of the instance."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Memo, (self.performance,)  # The parts hold closures.
+        # Only the comparison is pickled. `parts` holds closures, which cannot be.
+        return Memo, (self.performance,)
 
 
 class InstanceRecord(Record):
@@ -88,17 +98,18 @@ class InstanceRecord(Record):
     def _loaded(self, sidecars: SidecarReader | None) -> Instance:
         """Return the instance itself, validated again; `sidecars` reads its data files."""
         if self.written is None:
-            # Older results hold catalog names, which are resolved in the frozen catalogs.
-            return validate(
-                self.data, sidecars=sidecars and _legacy_reader(sidecars), edition="frozen"
-            )
+            # Older results hold catalog names, such as that of a GPU, instead of its values. These
+            # are looked up in a frozen edition of the catalogs, so that they keep their meaning.
+            reader = _legacy_reader(sidecars) if sidecars else None
+            return validate(self.data, sidecars=reader, edition="frozen")
+
         instance = validate(self.data, sidecars=sidecars, edition="none")
         instance._written = self.written
         return instance
 
 
 def _legacy_reader(read: SidecarReader) -> SidecarReader:
-    """Return a reader that accepts an ambiguous `6.125` as a decimal, as older versions did."""
+    """Return a reader for older results, which takes `6.125` as a decimal and never as 6,125."""
     return lambda file: replace(read(file), ambiguous=None)
 
 
@@ -237,19 +248,20 @@ class ResultRecord(Record):
     sha256: str = Field(default="", pattern="^([0-9a-f]{64})?$")
     """Digest of all other keys: it notices an edited file."""
 
-    _sidecars: SidecarReader | None = PrivateAttr(default=None)
     # Reads the instance's data files, unless the caller gives a folder.
+    _sidecars: SidecarReader | None = PrivateAttr(default=None)
+    # The file that the result was read from, for the commands in its report.
     _file_name: str | None = PrivateAttr(default=None)
-    # The file that it was read from, for the commands in its report.
-    _instance: Instance | None = PrivateAttr(default=None)
     # The instance and the recomputed values: set by `judge`, or else on first use.
+    _instance: Instance | None = PrivateAttr(default=None)
     _findings: Findings | None = PrivateAttr(default=None)
     _memo: Memo = PrivateAttr(default_factory=Memo)
 
     def model_copy(self, *, update: Mapping[str, Any] | None = None, deep: bool = False) -> Self:
         """Return a copy; one with the same answer shares the comparison with baselines."""
         copy = super().model_copy(update=update, deep=deep)
-        if set(update or ()) - _INCIDENTAL - {"stopped_by", "warnings"}:
+        changes_answer = set(update or ()) - _INCIDENTAL - {"stopped_by", "warnings"}
+        if changes_answer:
             copy._memo = Memo()
         return copy
 
@@ -258,9 +270,10 @@ class ResultRecord(Record):
         return isinstance(other, ResultRecord) and self._answer() == other._answer()
 
     def _answer(self) -> tuple[Any, ...]:
-        apart = {"instance", "plan", "certificate", *_INCIDENTAL}
-        rest = self.model_dump(mode="json", exclude=apart)
-        return self.instance.sha256, self.plan, self.certificate, rest
+        """Return the values that must be equal in two equal results."""
+        excluded = {"instance", "plan", "certificate", *_INCIDENTAL}
+        other_fields = self.model_dump(mode="json", exclude=excluded)
+        return self.instance.sha256, self.plan, self.certificate, other_fields
 
     @property
     def value(self) -> float | None:
@@ -299,19 +312,22 @@ class ResultRecord(Record):
 
 
 def absent_keys(result: ResultRecord) -> dict[str, Any]:
-    """Return the keys that a result was stored without, as pydantic's `exclude` takes them.
+    """Return the keys that a result of an earlier version was stored without.
 
-    Writing them would break its digest.
+    Writing them would break its digest. The form is that of pydantic's `exclude`: `True` excludes a
+    whole field, a set excludes keys inside it, and `__all__` stands for every entry of a list.
     """
     absent: dict[str, Any] = dict.fromkeys(OPTIONAL_KEYS - result.model_fields_set, True)
-    optional = ("written", "written_sha256")
-    absent["instance"] = {key for key in optional if getattr(result.instance, key) is None}
-    added = ("build", "programs")
-    absent["provenance"] = {key for key in added if getattr(result.provenance, key) is None}
+    absent["instance"] = {
+        key for key in ("written", "written_sha256") if getattr(result.instance, key) is None
+    }
+    absent["provenance"] = {
+        key for key in ("build", "programs") if getattr(result.provenance, key) is None
+    }
 
     performance = result.stored_performance
     if performance is not None and performance.baseline is not None:
-        # All baselines of a result were stored by the same version.
+        # All baselines of a result were stored by the same version, so they lack the same keys.
         keys = {"note", "others"} - performance.baseline.model_fields_set
         absent["stored_performance"] = {"baseline": keys, "other_baselines": {"__all__": keys}}
     return absent
