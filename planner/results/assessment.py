@@ -1,10 +1,15 @@
 """Status, reported bound and optimality gap, from a plan's evaluation and a certificate's check.
 
-`judge` stores these values in a result, and `verify` derives them again to compare. A bound may be
-valid only for a class of plans, its scope.
+A run can have two bounds on its objective. The *proven* bound was recomputed from a certificate,
+and the *solver bound* is only a solver's report. `assess` decides which of them the result reports.
+`judge` stores the outcome in a result, and `verify` derives it again to compare.
+
+A bound may be valid only for a class of plans, such as those with one path per flow. The name of
+that class is the bound's *scope*; `None` means all plans.
 """
 
 import math
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from planner.models.base.evaluation import (
@@ -39,7 +44,7 @@ class Assessment:
     checked_bound: float | None = None
     """The certificate's bound, if `bound` is solver-reported."""
     conflicts: tuple[Violation, ...] = ()
-    """Where a plan is better than a proof allows: one of the two must be wrong."""
+    """Contradictions between the plan and the certificate, one of which must then be wrong."""
     solver_bound_refuted: bool = False
     """Whether the plan is better than the solver-reported bound, which is then dropped."""
 
@@ -80,69 +85,116 @@ def assess(
 ) -> Assessment:
     """Choose the bound to report, and derive the gap and the status.
 
-    A feasible plan is optimal if its relative gap is at most `tolerance` and at most `CLOSED`.
-    `solver_bound` and `claims_infeasible` are unverifiable solver reports, valid for the plans in
-    `solver_scope`. The certificate's bound is preferred, unless only the solver's closes the gap. A
-    bound whose scope excludes the evaluated plan is ignored.
+    Parameters
+    ----------
+    evaluation
+        The objectives and violations of the plan; `None` without a plan.
+    checked
+        What the certificate proves; `None` without a certificate.
+    tolerance
+        The relative gap up to which a feasible plan is optimal. It is capped at `CLOSED`.
+    solver_bound, claims_infeasible
+        A solver's reports, which cannot be verified: a bound, and that no plan exists.
+    solver_scope
+        The class of plans for which these reports are valid.
     """
     tolerance = min(tolerance, CLOSED)
-    is_valid = checked is not None and not checked.violations
-    infeasible = is_valid and checked is not None and checked.infeasible
     if evaluation is None:
-        return _without_plan(
-            checked, solver_bound, solver_scope, claims_infeasible, proved=infeasible
-        )
+        return _without_plan(checked, solver_bound, solver_scope, claims_infeasible)
+
+    # A claim about a class of plans says nothing about a plan outside that class.
     if checked is not None and not _in_scope(checked.scope, evaluation):
-        checked, infeasible = checked.model_copy(update={"bounds": {}}), False
+        checked = checked.model_copy(update={"bounds": {}, "infeasible": False})
     if not _in_scope(solver_scope, evaluation):
         solver_bound = None
+
     primary = evaluation.objective
     is_feasible = not evaluation.violations
     value = primary.value if is_feasible else None
-    proven = checked.bounds.get(primary.name) if is_valid and checked is not None else None
-    conflicts = []
-    if is_feasible and infeasible:
-        conflicts.append(_conflict("infeasible", "the plan keeps every limit"))
-    if proven is not None and is_better(primary, value, proven):
-        conflicts.append(_conflict("bound", f"{primary.name} {value!r} is better than {proven!r}"))
+    proof = _if_valid(checked)
+    proven_bound = None if proof is None else proof.bounds.get(primary.name)
+
     solver_bound_refuted = solver_bound is not None and is_better(primary, value, solver_bound)
     if solver_bound_refuted:
         solver_bound = None
-    uses_solver_bound = solver_bound is not None and (
-        proven is None
-        or (_is_closed(value, solver_bound, tolerance) and not _is_closed(value, proven, tolerance))
-    )
-    bound = solver_bound if uses_solver_bound else proven
-    source = _source(checked, proven, uses_solver_bound)
-    solver_is_tighter = (
-        not uses_solver_bound
-        and solver_bound is not None
-        and is_better(primary, bound, solver_bound)
-    )
-    gap = relative_gap(value, bound)
-    status: Status = "feasible" if is_feasible else "violates_limits"
-    if is_feasible and gap is not None and gap <= tolerance:
+
+    # Report one bound. The other is kept beside it, unless it is a solver bound that adds nothing.
+    tighter_solver_bound = None
+    replaced_proven_bound = None
+    source: BoundSource | None
+    if _prefers_solver_bound(value, proven_bound, solver_bound, tolerance):
+        bound, source = solver_bound, "solver"
+        replaced_proven_bound = proven_bound
+    else:
+        bound = proven_bound
+        source = _proven_source(proof, proven_bound)
+        # The solver bound is tighter if it rules out a plan that would reach the proven bound.
+        if solver_bound is not None and is_better(primary, proven_bound, solver_bound):
+            tighter_solver_bound = solver_bound
+
+    status: Status
+    if not is_feasible:
+        status = "violates_limits"
+    elif _is_closed(value, bound, tolerance):
         status = "optimal"
+    else:
+        status = "feasible"
+
+    has_invalid_certificate = checked is not None and proof is None
     return Assessment(
         status=status,
-        objectives=_bounded_objectives(
-            evaluation, checked if is_valid else None, bound, source, status
-        ),
+        objectives=_bounded_objectives(evaluation, proof, bound, source, status),
         bound=bound,
         bound_source=source,
-        gap=gap,
-        verified=is_feasible and (checked is None or is_valid),
-        bound_scope=_scope(source, checked, solver_scope),
-        solver_bound=solver_bound if solver_is_tighter else None,
-        checked_bound=proven if uses_solver_bound else None,
-        conflicts=tuple(conflicts),
+        gap=relative_gap(value, bound),
+        verified=is_feasible and not has_invalid_certificate,
+        bound_scope=_scope(source, proof, solver_scope),
+        solver_bound=tighter_solver_bound,
+        checked_bound=replaced_proven_bound,
+        conflicts=tuple(_conflicts(evaluation, proof)),
         solver_bound_refuted=solver_bound_refuted,
     )
 
 
+def _if_valid(checked: CheckedBound | None) -> CheckedBound | None:
+    """Return the check of a certificate if it passed; a certificate with errors proves nothing."""
+    if checked is None or checked.violations:
+        return None
+    return checked
+
+
+def _prefers_solver_bound(
+    value: float | None, proven_bound: float | None, solver_bound: float | None, tolerance: float
+) -> bool:
+    """Return whether the solver bound is the only bound, or the only one that closes the gap."""
+    if solver_bound is None:
+        return False
+    if proven_bound is None:
+        return True
+    if _is_closed(value, proven_bound, tolerance):
+        return False
+    return _is_closed(value, solver_bound, tolerance)
+
+
+def _conflicts(evaluation: Evaluation, proof: CheckedBound | None) -> Iterator[Violation]:
+    """Yield the claims of a valid certificate that a feasible plan contradicts."""
+    if proof is None or evaluation.violations:
+        return
+
+    if proof.infeasible:
+        yield _conflict("infeasible", "the plan keeps every limit")
+
+    primary = evaluation.objective
+    bound = proof.bounds.get(primary.name)
+    if bound is not None and is_better(primary, primary.value, bound):
+        yield _conflict("bound", f"{primary.name} {primary.value!r} is better than {bound!r}")
+
+
 def _in_scope(scope: str | None, evaluation: Evaluation) -> bool:
     """Return whether the evaluated plan belongs to a class of plans."""
-    # Only the solver knew the added constraints, and its bound is marked as unverified.
+    # The scope `ADDED` means the plans that meet constraints which the user added to the solver's
+    # model. The evaluator does not know these, so the plan is assumed to meet them. Only a solver
+    # bound has this scope, and it is marked as unverified anyway.
     return scope in (None, ADDED, evaluation.scope, f"{evaluation.scope} and {ADDED}")
 
 
@@ -151,69 +203,84 @@ def _without_plan(
     solver_bound: float | None,
     solver_scope: str | None,
     claims_infeasible: bool,
-    *,
-    proved: bool,
 ) -> Assessment:
-    """Assess a run without a plan; `proved` is whether the certificate proves infeasibility."""
-    infeasible = proved or claims_infeasible
-    is_valid = checked is not None and not checked.violations
-    proven = next(iter(checked.bounds.values()), None) if checked is not None and is_valid else None
-    if infeasible:
-        proven = solver_bound = None
-    uses_solver_bound = proven is None and solver_bound is not None
-    source = _source(checked, proven, uses_solver_bound)
-    scope = _scope(source, checked, solver_scope)
-    if infeasible:
-        scope = checked.scope if checked is not None and proved else solver_scope
+    """Assess a run without a plan: it is infeasible, or its status is unknown."""
+    proof = _if_valid(checked)
+    if proof is not None and proof.infeasible:
+        return _infeasible(proof.scope, verified=True)
+    if claims_infeasible:
+        return _infeasible(solver_scope, verified=False)
+
+    # No evaluation names the first objective, so take the certificate's first bound.
+    bound = None if proof is None else next(iter(proof.bounds.values()), None)
+    source = _proven_source(proof, bound)
+    if bound is None and solver_bound is not None:
+        bound, source = solver_bound, "solver"
+
     return Assessment(
-        status="infeasible" if infeasible else "unknown",
+        status="unknown",
         objectives=(),
-        bound=solver_bound if uses_solver_bound else proven,
+        bound=bound,
         bound_source=source,
         gap=None,
-        verified=proved,
+        verified=False,
+        bound_scope=_scope(source, proof, solver_scope),
+    )
+
+
+def _infeasible(scope: str | None, *, verified: bool) -> Assessment:
+    return Assessment(
+        status="infeasible",
+        objectives=(),
+        bound=None,
+        bound_source=None,
+        gap=None,
+        verified=verified,
         bound_scope=scope,
     )
 
 
 def _scope(
-    source: BoundSource | None, checked: CheckedBound | None, solver_scope: str | None
+    source: BoundSource | None, proof: CheckedBound | None, solver_scope: str | None
 ) -> str | None:
     """Return the class of plans that the reported bound is valid for."""
     if source == "solver":
         return solver_scope
-    return checked.scope if checked is not None and source is not None else None
+    if source is None or proof is None:
+        return None
+    return proof.scope
 
 
-def _source(
-    checked: CheckedBound | None, proven: float | None, uses_solver_bound: bool
-) -> BoundSource | None:
-    if uses_solver_bound:
-        return "solver"
-    return checked.source if checked is not None and proven is not None else None
+def _proven_source(proof: CheckedBound | None, proven_bound: float | None) -> BoundSource | None:
+    """Return how a bound was proven; `None` if there is no such bound."""
+    if proof is None or proven_bound is None:
+        return None
+    return proof.source
 
 
 def _bounded_objectives(
     evaluation: Evaluation,
-    checked: CheckedBound | None,
+    proof: CheckedBound | None,
     bound: float | None,
     source: BoundSource | None,
     status: Status,
 ) -> tuple[BoundedObjective, ...]:
-    """Attach bounds to the lexicographic objectives; to later ones only if the first is optimal.
-
-    A later bound is valid for plans whose first objective is no worse than `checked.holds_at`.
-    Rounding in the first objective can let a plan beat it, in which case it is dropped.
-    """
-    primary, *later = evaluation.objectives
+    """Return the lexicographic objectives with their bounds; `bound` is that of the first."""
+    primary, *later_objectives = evaluation.objectives
     objectives = [_with_bound(primary, bound, source)]
-    applies = status == "optimal" and checked is not None and _reaches(primary, checked.holds_at)
-    for objective in later:
-        proven = checked.bounds.get(objective.name) if checked is not None and applies else None
-        if proven is None or is_better(objective, objective.value, proven):
-            objectives.append(_with_bound(objective, None, None))
-        else:
-            objectives.append(_with_bound(objective, proven, checked.source if checked else None))
+
+    # The bounds on later objectives hold only for plans that are optimal in the first one, and
+    # there reach the certificate's value `holds_at`.
+    later_bounds: Mapping[str, float] = {}
+    if status == "optimal" and proof is not None and _reaches(primary, proof.holds_at):
+        later_bounds = proof.bounds
+
+    for objective in later_objectives:
+        later_bound = later_bounds.get(objective.name)
+        # Rounding in the first objective can let a plan beat such a bound, which is then dropped.
+        if later_bound is not None and is_better(objective, objective.value, later_bound):
+            later_bound = None
+        objectives.append(_with_bound(objective, later_bound, _proven_source(proof, later_bound)))
     return tuple(objectives)
 
 
@@ -233,12 +300,14 @@ def _reaches(objective: Objective, goal: float | None) -> bool:
     if goal is None:
         return True
     value = objective.value
-    if value is None or agrees(value, goal, COMBINATORIAL):
-        return value is not None
+    if value is None:
+        return False
+    if agrees(value, goal, COMBINATORIAL):
+        return True
     return value < goal if objective.sense == "min" else value > goal
 
 
-def _is_closed(value: float | None, bound: float, tolerance: float) -> bool:
+def _is_closed(value: float | None, bound: float | None, tolerance: float) -> bool:
     gap = relative_gap(value, bound)
     return gap is not None and gap <= tolerance
 

@@ -1,4 +1,9 @@
-"""Field-by-field comparison of a stored result with the recomputed values."""
+"""Field-by-field comparison of a stored result with the values that `verify` has recomputed.
+
+Each stored field is a *claim*. A claim that differs from its recomputed value gives a `Violation`
+whose `constraint` names the field, and whose code is one of `CLAIMS`. Numbers are compared with a
+relative tolerance. Texts of messages are not compared, as they may change between versions.
+"""
 
 import math
 from collections import Counter, defaultdict
@@ -52,12 +57,19 @@ def compare(
     assessment: Assessment,
     tolerance: float,
 ) -> Iterator[Violation]:
-    """Yield a violation for every field of `result` that differs from its recomputed value."""
+    """Yield a violation for every field of `result` that differs from its recomputed value.
+
+    `evaluation` is that of the plan and `checked` that of the certificate, or `None` if the result
+    has none. `assessment` holds the status, bound and gap that follow from the two.
+    """
     if checked is not None:
         yield from checked.violations
     yield from assessment.conflicts
+
     yield from _objectives(result, assessment.objectives, tolerance)
     yield from _bound(result, assessment, tolerance)
+    if not _same_gap(result.gap, assessment.gap, tolerance):
+        yield mismatch("gap", "gap", result.gap, assessment.gap)
     yield from _metrics(result.metrics, evaluation.metrics if evaluation else {}, tolerance)
     yield from _violations(result, evaluation, tolerance)
     yield from _status(result, assessment)
@@ -66,16 +78,19 @@ def compare(
 
 
 def range_differs(result: Result, evaluation: Evaluation | None, tolerance: float) -> bool:
-    """Return whether the likely range of a time has changed; like a warning, it is only advice."""
-    found = evaluation.metrics if evaluation else {}
+    """Return whether the metrics that give the likely range of a predicted time have changed.
+
+    The range is advice rather than a claim, so a change is reported but is no violation.
+    """
+    recomputed = evaluation.metrics if evaluation else {}
     return any(
-        not _same_metric(result.metrics[name], found[name], tolerance)
-        for name in RANGE_METRICS.keys() & result.metrics.keys() & found.keys()
+        not _same_metric(result.metrics[name], recomputed[name], tolerance)
+        for name in RANGE_METRICS.keys() & result.metrics.keys() & recomputed.keys()
     )
 
 
 def mismatch(what: str, field: str, claimed: object, recomputed: object) -> Violation:
-    """Return the violation for a claim that differs from what was recomputed."""
+    """Return the violation `<what>-mismatch` for a field that differs from its recomputed value."""
     where = f"{claimed!r} claimed, {recomputed!r} recomputed"
     amount = None
     if isinstance(claimed, int | float) and isinstance(recomputed, int | float):
@@ -93,40 +108,53 @@ def _difference(a: float, b: float) -> float | None:
 
 
 def _objectives(
-    result: Result, recomputed: tuple[BoundedObjective, ...], tolerance: float
+    result: Result, objectives: tuple[BoundedObjective, ...], tolerance: float
 ) -> Iterator[Violation]:
-    first: Objective | None = recomputed[0] if recomputed else None
+    """Compare the stored objectives and their bounds with the recomputed `objectives`."""
+    first: Objective | None = objectives[0] if objectives else None
     yield from _objective("objective", result.objective, first, tolerance)
-    if len(result.objectives) != len(recomputed):
-        names = [found.name for found in result.objectives], [found.name for found in recomputed]
-        yield mismatch("objective", "objectives", *names)
+
+    if len(result.objectives) != len(objectives):
+        claimed_names = [objective.name for objective in result.objectives]
+        recomputed_names = [objective.name for objective in objectives]
+        yield mismatch("objective", "objectives", claimed_names, recomputed_names)
         return
-    for position, (claimed, found) in enumerate(zip(result.objectives, recomputed, strict=True)):
-        field = f"objectives[{position}]"
-        yield from _objective(field, claimed, found, tolerance)
-        if not matches(claimed.bound, found.bound, tolerance):
-            yield mismatch("bound", f"{field}.bound", claimed.bound, found.bound)
-        for name in ("bound_source", "bound_verified"):
-            if getattr(claimed, name) != getattr(found, name):
-                values = getattr(claimed, name), getattr(found, name)
-                yield mismatch("bound", f"{field}.{name}", *values)
+
+    for index, (claimed, recomputed) in enumerate(zip(result.objectives, objectives, strict=True)):
+        field = f"objectives[{index}]"
+        yield from _objective(field, claimed, recomputed, tolerance)
+        if not matches(claimed.bound, recomputed.bound, tolerance):
+            yield mismatch("bound", f"{field}.bound", claimed.bound, recomputed.bound)
+        yield from _attributes(
+            "bound", field, claimed, recomputed, names=("bound_source", "bound_verified")
+        )
 
 
 def _objective(
-    field: str, claimed: Objective | None, found: Objective | None, tolerance: float
+    field: str, claimed: Objective | None, recomputed: Objective | None, tolerance: float
 ) -> Iterator[Violation]:
-    if claimed is None or found is None:
-        if claimed is not found:
-            names = [None if which is None else which.name for which in (claimed, found)]
-            yield mismatch("objective", field, *names)
+    if claimed is None and recomputed is None:
         return
-    for name in ("name", "unit", "sense"):
-        if getattr(claimed, name) != getattr(found, name):
-            yield mismatch(
-                "objective", f"{field}.{name}", getattr(claimed, name), getattr(found, name)
-            )
-    if not matches(claimed.value, found.value, tolerance):
-        yield mismatch("objective", f"{field}.value", claimed.value, found.value)
+    if claimed is None or recomputed is None:
+        claimed_name = None if claimed is None else claimed.name
+        recomputed_name = None if recomputed is None else recomputed.name
+        yield mismatch("objective", field, claimed_name, recomputed_name)
+        return
+
+    yield from _attributes("objective", field, claimed, recomputed, names=("name", "unit", "sense"))
+    if not matches(claimed.value, recomputed.value, tolerance):
+        yield mismatch("objective", f"{field}.value", claimed.value, recomputed.value)
+
+
+def _attributes(
+    what: str, field: str, claimed: Objective, recomputed: Objective, names: tuple[str, ...]
+) -> Iterator[Violation]:
+    """Yield a mismatch for each named attribute that is not exactly equal in two objectives."""
+    for name in names:
+        claimed_value = getattr(claimed, name)
+        recomputed_value = getattr(recomputed, name)
+        if claimed_value != recomputed_value:
+            yield mismatch(what, f"{field}.{name}", claimed_value, recomputed_value)
 
 
 def _bound(result: Result, assessment: Assessment, tolerance: float) -> Iterator[Violation]:
@@ -136,80 +164,100 @@ def _bound(result: Result, assessment: Assessment, tolerance: float) -> Iterator
         yield mismatch("bound", "bound_source", result.bound_source, assessment.bound_source)
     if result.bound_verified != assessment.bound_verified:
         yield mismatch("bound", "bound_verified", result.bound_verified, assessment.bound_verified)
+
     # Results of earlier versions lack `bound_scope` and `checked_bound`.
-    is_stored = "bound_scope" in result.model_fields_set
-    if is_stored and result.bound_scope != assessment.bound_scope:
+    has_scope = "bound_scope" in result.model_fields_set
+    has_checked_bound = "checked_bound" in result.model_fields_set
+    if has_scope and result.bound_scope != assessment.bound_scope:
         yield mismatch("bound", "bound_scope", result.bound_scope, assessment.bound_scope)
     if not matches(result.solver_bound, assessment.solver_bound, tolerance):
         yield mismatch("bound", "solver_bound", result.solver_bound, assessment.solver_bound)
-    is_stored = "checked_bound" in result.model_fields_set
-    if is_stored and not matches(result.checked_bound, assessment.checked_bound, tolerance):
+    if has_checked_bound and not matches(result.checked_bound, assessment.checked_bound, tolerance):
         yield mismatch("bound", "checked_bound", result.checked_bound, assessment.checked_bound)
-    claimed, found = result.gap, assessment.gap
-    is_same = claimed is found is None or (
-        claimed is not None
-        and found is not None
-        and abs(claimed - found) <= tolerance * (1 + found)
-    )
-    if not is_same:
-        yield mismatch("gap", "gap", claimed, found)
+
+
+def _same_gap(claimed: float | None, recomputed: float | None, tolerance: float) -> bool:
+    if claimed is None or recomputed is None:
+        return claimed is recomputed
+    # A gap is often close to zero, where a purely relative tolerance would be too strict.
+    return abs(claimed - recomputed) <= tolerance * (1 + recomputed)
 
 
 def _metrics(
-    claimed: Mapping[str, Metric], found: Mapping[str, Metric], tolerance: float
+    claimed: Mapping[str, Metric], recomputed: Mapping[str, Metric], tolerance: float
 ) -> Iterator[Violation]:
-    """Yield metrics that differ; an older result may lack some that evaluators give now."""
+    """Yield the stored metrics that are wrong or unknown; an older result may lack some metrics."""
     for name, value in claimed.items():
-        if name in found:
-            if name not in RANGE_METRICS and not _same_metric(value, found[name], tolerance):
-                yield mismatch("metric", f"metrics.{name}", value, found[name])
-        elif name not in RUN_METRICS or not _is_count(value):
-            where = "unknown to the evaluator"
-            yield Violation(code="metric-mismatch", constraint=f"metrics.{name}", where=where)
+        field = f"metrics.{name}"
+        if name not in recomputed:
+            is_run_count = name in RUN_METRICS and _is_optional_count(value)
+            if not is_run_count:
+                where = "unknown to the evaluator"
+                yield Violation(code="metric-mismatch", constraint=field, where=where)
+        elif name in RANGE_METRICS:
+            continue  # These are only advice; see `range_differs`.
+        elif not _same_metric(value, recomputed[name], tolerance):
+            yield mismatch("metric", field, value, recomputed[name])
 
 
-def _is_count(value: Metric) -> bool:
+def _is_optional_count(value: Metric) -> bool:
     return value is None or (type(value) is int and value >= 0)
 
 
-def _same_metric(claimed: Metric, found: Metric, tolerance: float) -> bool:
-    if isinstance(claimed, list) and isinstance(found, list):
-        pairs: Iterable[tuple[Metric, Metric]] = zip(claimed, found, strict=False)
-        return len(claimed) == len(found) and all(_same_metric(a, b, tolerance) for a, b in pairs)
-    if isinstance(claimed, bool) or isinstance(found, bool):
-        return claimed is found
-    if isinstance(claimed, float) and isinstance(found, int | float):
-        return _difference(claimed, found) is not None and matches(claimed, found, tolerance)
-    if isinstance(claimed, int) and isinstance(found, float):
-        return _same_metric(found, claimed, tolerance)
-    return claimed == found
+def _same_metric(claimed: Metric, recomputed: Metric, tolerance: float) -> bool:
+    """Compare two metrics: with a tolerance if either number is a float, and otherwise exactly."""
+    if isinstance(claimed, list) and isinstance(recomputed, list):
+        if len(claimed) != len(recomputed):
+            return False
+        pairs: Iterable[tuple[Metric, Metric]] = zip(claimed, recomputed, strict=True)
+        return all(_same_metric(a, b, tolerance) for a, b in pairs)
+
+    # In Python `True == 1`, but a flag must not match a number.
+    if isinstance(claimed, bool) or isinstance(recomputed, bool):
+        return claimed is recomputed
+
+    if isinstance(claimed, float) and isinstance(recomputed, int | float):
+        overflows = _difference(claimed, recomputed) is None
+        return not overflows and matches(claimed, recomputed, tolerance)
+    if isinstance(claimed, int) and isinstance(recomputed, float):
+        return _same_metric(recomputed, claimed, tolerance)
+    return claimed == recomputed
 
 
 def _violations(
     result: Result, evaluation: Evaluation | None, tolerance: float
 ) -> Iterator[Violation]:
     """Yield the plan's violations unless the status admits them, and errors in the stored list."""
-    recomputed = evaluation.violations if evaluation else ()
+    violations = evaluation.violations if evaluation else ()
     if result.status != "violates_limits":
-        yield from recomputed
-    listed, found = _amounts(result.violations), _amounts(recomputed)
-    for key in found | listed:
-        code, constraint, unit = key
-        if len(listed[key]) != len(found[key]):
-            where = f"{code}: {len(listed[key])} listed, {len(found[key])} found"
+        yield from violations
+
+    listed_amounts = _amounts_by_kind(result.violations)
+    found_amounts = _amounts_by_kind(violations)
+    for kind in found_amounts | listed_amounts:
+        code, constraint, unit = kind
+        listed, found = listed_amounts[kind], found_amounts[kind]
+        if len(listed) != len(found):
+            where = f"{code}: {len(listed)} listed, {len(found)} found"
             yield Violation(code="violations-mismatch", constraint=constraint, where=where)
             continue
-        for claimed, amount in zip(listed[key], found[key], strict=True):
-            if not matches(claimed, amount, tolerance):
-                where = f"{code}: {claimed!r} listed, {amount!r} found (unit: {unit})"
+
+        for claimed, recomputed in zip(listed, found, strict=True):
+            if not matches(claimed, recomputed, tolerance):
+                where = f"{code}: {claimed!r} listed, {recomputed!r} found (unit: {unit})"
                 yield Violation(code="violations-mismatch", constraint=constraint, where=where)
 
 
-def _amounts(violations: Iterable[Violation]) -> dict[tuple[str, str, str], list[float | None]]:
-    """Return the sorted amounts by code, constraint and unit; texts may change between versions."""
+def _amounts_by_kind(
+    violations: Iterable[Violation],
+) -> dict[tuple[str, str, str], list[float | None]]:
+    """Return the amounts for each (code, constraint, unit), ascending and with `None` last.
+
+    Any other key gives an empty list.
+    """
     amounts = defaultdict(list)
-    for each in sorted(violations, key=lambda each: (each.amount is None, each.amount)):
-        amounts[each.code, each.constraint, each.unit].append(each.amount)
+    for violation in sorted(violations, key=lambda v: (v.amount is None, v.amount)):
+        amounts[violation.code, violation.constraint, violation.unit].append(violation.amount)
     return amounts
 
 
@@ -221,12 +269,15 @@ def _status(result: Result, assessment: Assessment) -> Iterator[Violation]:
 
 
 def _reasons(result: Result, checked: CheckedBound | None) -> Iterator[Violation]:
-    """Yield differences between `why` and the proven reasons, by code and constraint."""
+    """Compare the stored reasons for infeasibility with the proven ones, by code and constraint."""
     if checked is None or not checked.infeasible:
         return
+
     stored = Counter((reason.code, reason.constraint) for reason in result.why)
     proven = Counter((reason.code, reason.constraint) for reason in checked.reasons)
-    for key in (proven - stored) + (stored - proven):
+    missing = proven - stored
+    unproven = stored - proven
+    for key in missing + unproven:
         code, constraint = key
         where = f"{code} (`{constraint}`): {stored[key]} listed, {proven[key]} proven"
         yield Violation(code="why-mismatch", constraint="why", where=where)
@@ -235,25 +286,29 @@ def _reasons(result: Result, checked: CheckedBound | None) -> Iterator[Violation
 def _baselines(
     result: Result, evaluation: Evaluation | None, assessment: Assessment
 ) -> Iterator[Violation]:
-    """Yield baselines that measure something else than the plan does, or beat a proven bound.
-
-    A bound on one class of plans may be beaten: the class of a baseline's plan is not known.
-    """
+    """Yield the baselines that have another objective than the plan, or beat a proven bound."""
     if evaluation is None:
         return
-    first = evaluation.objective
-    for method, row in result.baselines.items():
-        measured = row.objective.name, row.objective.unit, row.objective.sense
-        if measured != (first.name, first.unit, first.sense):
-            where = f"the baseline measures {row.objective.name}, the plan {first.name}"
-        elif (
-            row.keeps_limits
-            and assessment.bound_verified
-            and assessment.bound is not None
-            and assessment.bound_scope is None
-            and is_better(row.objective, row.objective.value, assessment.bound)
-        ):
-            where = f"{row.objective.value!r} is better than the proven bound {assessment.bound!r}"
+
+    primary = evaluation.objective
+    for method, baseline in result.baselines.items():
+        objective = baseline.objective
+        quantity = (objective.name, objective.unit, objective.sense)
+        if quantity != (primary.name, primary.unit, primary.sense):
+            where = f"the baseline measures {objective.name}, the plan {primary.name}"
+        elif baseline.keeps_limits and _beats_proven_bound(objective, assessment):
+            where = f"{objective.value!r} is better than the proven bound {assessment.bound!r}"
         else:
             continue
         yield Violation(code="baseline-mismatch", constraint=f"baselines.{method}", where=where)
+
+
+def _beats_proven_bound(objective: Objective, assessment: Assessment) -> bool:
+    """Return whether a baseline's objective is better than a verified bound on all plans."""
+    if assessment.bound is None or not assessment.bound_verified:
+        return False
+
+    # A bound with a scope holds for one class of plans, and the baseline may lie outside it.
+    if assessment.bound_scope is not None:
+        return False
+    return is_better(objective, objective.value, assessment.bound)
