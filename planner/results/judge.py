@@ -1,4 +1,13 @@
-"""Builds a `Result` from a method's answer, recomputing every claim that can be recomputed."""
+"""Builds a `Result` from a method's answer, recomputing every claim that can be recomputed.
+
+An `Answer` is what a search or solver returns: a plan, a certificate for a bound, and its own
+claims, such as the objective. `judge` takes four steps:
+
+1. It evaluates the plan and checks the certificate, independently of the method.
+2. It derives the status, the bound and the gap from these findings (`assess`).
+3. It audits the answer: a false claim is a defect of the method, and raises an error.
+4. It assembles the result, and seals it with a digest of its content.
+"""
 
 import logging
 import platform
@@ -19,6 +28,7 @@ from planner.models.base.evaluation import (
     Evaluation,
     Metric,
     Objective,
+    PlanWarning,
     Reason,
     Violation,
 )
@@ -54,10 +64,13 @@ _UNFINISHED = {
 }
 """The phrase for an unfinished verification, by stop reason."""
 
+_MAX_NAMED_VIOLATIONS = 5
+"""The violations that the message of an `AuditError` lists before it only counts the rest."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Circumstances:
-    """What a result says about the run besides the answer."""
+    """The facts about a run that its result records, and that the method's answer lacks."""
 
     method: str
     may_break_limits: bool = False
@@ -77,38 +90,45 @@ def judge(
 ) -> Result:
     """Return the result of a method's answer, with its digest.
 
-    `findings` are computed here unless given. If the check ended early, the result keeps the plan
+    `findings` are the plan's evaluation and the certificate's check, and are computed here unless
+    given. If they are incomplete, for example because of a time limit, the result keeps the plan
     and the certificate, but is marked as unverified.
 
     Raises `AuditError` if the claimed objective or the certificate is wrong, the plan is
     unexpectedly infeasible, or it is better than its own proven bound.
     """
     problem = get(instance.problem)
+
     start = time.perf_counter()
     if findings is None:
         findings = check_answer(instance, answer, Run())
     evaluation, checked = findings.evaluation, findings.checked
     check_seconds = time.perf_counter() - start
-    is_complete = findings.stopped_by is None
+    is_check_complete = findings.stopped_by is None
+
+    # If the check ended early, a claim of infeasibility counts only if a named solver backs it.
+    claims_infeasible = answer.infeasible and (is_check_complete or answer.solver is not None)
     assessment = assess(
         evaluation,
         checked,
         tolerance=about.gap,
         solver_bound=answer.solver_bound,
         solver_scope=answer.solver_scope,
-        claims_infeasible=answer.infeasible and (is_complete or answer.solver is not None),
+        claims_infeasible=claims_infeasible,
     )
     _audit(problem, answer, evaluation, checked, assessment, about)
-    evaluator_notes = evaluation.notes if evaluation is not None else ()
-    notes = (*instance.origin.notes, *about.notes, *answer.notes, *evaluator_notes)
-    if assessment.solver_bound_refuted:
-        notes += (f"The plan is better than the bound {answer.solver_bound!r} that "
-                  f"{answer.solver or 'the solver'} claimed; that bound was dropped.",)  # fmt: skip
-    if not is_complete:
+    if not is_check_complete:
         assessment = replace(assessment, verified=False)
-        notes += (_unverified_note(answer, findings),)
+
+    notes = (*instance.origin.notes, *about.notes, *_answer_notes(answer, findings, assessment))
+
+    # A caller that has run the check itself may give its duration, which then takes precedence.
     timing = Timing(**{"evaluate": check_seconds, **about.timing.model_dump(exclude_none=True)})
-    is_valid = evaluation is not None and not evaluation.violations
+
+    why: tuple[Reason, ...] = ()
+    if is_check_complete or assessment.status == "infeasible":
+        why = reasons(checked, answer)
+
     result = Result(
         problem=instance.problem,
         instance=instance_record(instance),
@@ -129,22 +149,21 @@ def judge(
         deterministic=answer.deterministic and answer.stopped_by in (None, "gap"),
         metrics={**about.metrics, **evaluation.metrics} if evaluation is not None else {},
         violations=evaluation.violations if evaluation is not None else (),
-        warnings=(
-            *failure_warnings(answer),
-            *answer.warnings,
-            *input_warnings(instance),
-            *(selection_warnings(instance, answer.plan) if is_valid else ()),
-            *(evaluation.warnings if evaluation else ()),
-        ),
+        warnings=_warnings(instance, answer, evaluation),
         certificate=answer.certificate,
         plan=answer.plan,
         baselines=_reported_baselines(about.method, evaluation, answer),
-        why=reasons(checked, answer) if is_complete or assessment.status == "infeasible" else (),
+        why=why,
         provenance=_provenance(answer, about, assessment, notes, timing),
     )
-    result._sidecars, result._instance = KnownReader(instance, None), instance
+
+    # Keep what is in memory, so that views of the result need not load or compute it again. That
+    # includes the Python objects that the user gave as nodes, which JSON stores only by name.
+    result._sidecars = KnownReader(instance, None)
+    result._instance = instance
     keep_nodes(result.instance, instance)
     result._findings = findings
+
     log.info("%s", result.summary)
     return result.sealed()
 
@@ -156,6 +175,7 @@ def tolerance_of(problem: Problem) -> float:
 
 def instance_record(instance: Instance) -> InstanceRecord:
     """Return all that a result keeps of its instance."""
+    # Fill in the fields whose values need a search, so that verification does not need one.
     instance = instance._prepared()
     return InstanceRecord(
         name=instance.name,
@@ -175,8 +195,9 @@ def baseline(evaluation: Evaluation, statistics: Mapping[str, Spread]) -> Baseli
     metrics: dict[str, Metric] = dict(evaluation.metrics)
     for name, spread in statistics.items():
         metrics[name] = spread.mean
-        for part in ("p5", "p95", "stderr", "draws", "seed"):
-            metrics[f"{name}_{part}"] = getattr(spread, part)
+        for statistic in ("p5", "p95", "stderr", "draws", "seed"):
+            metrics[f"{name}_{statistic}"] = getattr(spread, statistic)
+
     objective = _base_objective(evaluation.objective)
     if objective.name in statistics:
         objective = objective.model_copy(update={"value": statistics[objective.name].mean})
@@ -184,10 +205,38 @@ def baseline(evaluation: Evaluation, statistics: Mapping[str, Spread]) -> Baseli
 
 
 def reasons(checked: CheckedBound | None, answer: Answer) -> tuple[Reason, ...]:
-    """Return the reasons of the check where it proves that there is no plan, else the method's."""
+    """Return why there is no plan: the certificate's proven reasons, or else the method's own."""
     if checked is not None and checked.infeasible:
         return checked.reasons
     return answer.reasons
+
+
+def _warnings(
+    instance: Instance, answer: Answer, evaluation: Evaluation | None
+) -> tuple[PlanWarning, ...]:
+    """Return the warnings about the run, the input and the plan, in that order."""
+    warnings = [*failure_warnings(answer), *answer.warnings, *input_warnings(instance)]
+    if evaluation is not None:
+        if not evaluation.violations:
+            warnings += selection_warnings(instance, answer.plan)
+        warnings += evaluation.warnings
+    return tuple(warnings)
+
+
+def _answer_notes(answer: Answer, findings: Findings, assessment: Assessment) -> list[str]:
+    """Return the notes of the method and the evaluator, and those on the check of the answer."""
+    notes = list(answer.notes)
+    if findings.evaluation is not None:
+        notes += findings.evaluation.notes
+
+    if assessment.solver_bound_refuted:
+        notes.append(
+            f"The plan is better than the bound {answer.solver_bound!r} that "
+            f"{answer.solver or 'the solver'} claimed; that bound was dropped."
+        )
+    if findings.stopped_by is not None:
+        notes.append(_unverified_note(answer, findings))
+    return notes
 
 
 def _unverified_note(answer: Answer, findings: Findings) -> str:
@@ -196,31 +245,39 @@ def _unverified_note(answer: Answer, findings: Findings) -> str:
     proof_unchecked = answer.certificate is not None and findings.checked is None
     if plan_unchecked and proof_unchecked:
         what = "plan and its proof"
+    elif plan_unchecked:
+        what = "plan"
     else:
-        what = "plan" if plan_unchecked else "proof"
-    note = (
-        f"The {what} could not be verified {_UNFINISHED.get(findings.stopped_by or '', '')}; "
-        "`planner verify` does that."
-    )
+        what = "proof"
+
+    cause = _UNFINISHED.get(findings.stopped_by or "", "")
+    note = f"The {what} could not be verified {cause}; `planner verify` does that."
     if plan_unchecked and answer.objective is not None:
         note += f" The method gives the objective as {answer.objective!r}."
     return note
 
 
 def _reported_baselines(
-    method: str, found: Evaluation | None, answer: Answer
+    method: str, evaluation: Evaluation | None, answer: Answer
 ) -> dict[str, Baseline]:
-    if found is None:
+    """Return the baselines whose values the method has reported, by name."""
+    if evaluation is None:
         return {}
-    return {
-        name: Baseline(
-            objective=_base_objective(found.objective).model_copy(update={"value": value})
-        )
-        for name, value in answer.baselines.items()
-    } | ({method: baseline(found, answer.statistics)} if answer.statistics else {})
+
+    baselines = {}
+    for name, value in answer.baselines.items():
+        objective = _base_objective(evaluation.objective).model_copy(update={"value": value})
+        baselines[name] = Baseline(objective=objective)
+
+    # A stochastic method returns one sample as its plan. The statistics over all samples are stored
+    # as a baseline under the method's own name.
+    if answer.statistics:
+        baselines[method] = baseline(evaluation, answer.statistics)
+    return baselines
 
 
 def _base_objective(objective: Objective) -> Objective:
+    """Return a copy without the fields that a subclass of `Objective` adds."""
     return Objective(**objective.model_dump(include=set(Objective.model_fields)))
 
 
@@ -259,8 +316,11 @@ def _solver_bound_by(answer: Answer, assessment: Assessment) -> str | None:
 
 def _relies_on_solver(assessment: Assessment) -> bool:
     """Return whether the bound or the infeasibility is only solver-reported."""
-    is_claimed = assessment.status == "infeasible" and not assessment.verified
-    return assessment.bound_source == "solver" or is_claimed
+    return assessment.bound_source == "solver" or _is_unproved_infeasible(assessment)
+
+
+def _is_unproved_infeasible(assessment: Assessment) -> bool:
+    return assessment.status == "infeasible" and not assessment.verified
 
 
 def _audit(
@@ -276,26 +336,32 @@ def _audit(
         raise _defect(about.method, "gave a certificate that does not hold", checked.violations)
     if assessment.conflicts:
         raise _defect(about.method, "gave a plan and a proof that contradict", assessment.conflicts)
-    if assessment.status == "infeasible" and not assessment.verified and not answer.solver:
+    if _is_unproved_infeasible(assessment) and not answer.solver:
         where = "neither a certificate nor a solver stands for it"
         wrong = Violation(code="infeasible-unproved", constraint="certificate", where=where)
         raise _defect(about.method, "says that there is no plan", (wrong,))
+
     if evaluation is None:
         return
-    if evaluation.violations and not about.may_break_limits:
+    if evaluation.violations:
+        if about.may_break_limits:
+            return
         raise _defect(about.method, "gave a plan that violates constraints", evaluation.violations)
+
     value = evaluation.objective.value
-    is_claimed = answer.objective is not None and not evaluation.violations
-    if is_claimed and not matches(answer.objective, value, tolerance_of(problem)):
+    if answer.objective is not None and not matches(answer.objective, value, tolerance_of(problem)):
         claim = f"{evaluation.objective.name}: {answer.objective!r} claimed, {value!r} recomputed"
         wrong = Violation(code="objective-mismatch", constraint="objective", where=claim)
         raise _defect(about.method, "claimed a wrong objective", (wrong,))
 
 
 def _defect(method: str, what: str, violations: tuple[Violation, ...]) -> AuditError:
-    named = "; ".join(f"[{found.code}] {found.where}" for found in violations[:5])
-    more = f" and {len(violations) - 5} more" if len(violations) > 5 else ""
+    """Return the error for a method's false claim; `what` continues the words `the method`."""
+    named = violations[:_MAX_NAMED_VIOLATIONS]
+    details = "; ".join(f"[{violation.code}] {violation.where}" for violation in named)
+    if len(violations) > len(named):
+        details += f" and {len(violations) - len(named)} more"
     return AuditError(
-        f"the method `{method}` {what}: {named}{more}. This is a defect of the method; "
+        f"the method `{method}` {what}: {details}. This is a defect of the method; "
         "nothing of its answer was kept."
     )

@@ -53,14 +53,15 @@ class Result(ResultRecord):
             value = predicted(self.objective, self.problem, self.metrics)
             parts.append(f"{label_in(self.problem, self.objective.name)} {value}")
         if self.bound is not None:
-            who = source_words(str(self.bound_source), self.bound_scope)
+            source = source_words(str(self.bound_source), self.bound_scope)
             bound = judged(self.bound, self.problem, self.objective, self.metrics)
-            parts.append(f"bound {bound} ({who})")
+            parts.append(f"bound {bound} ({source})")
+
         if self.stopped_by is not None:
             parts.append(f"stopped by {self.stopped_by}")
         parts.append("verified" if self.verified else "not verified")
         if self.warnings:
-            codes = dict.fromkeys(each.code for each in self.warnings)
+            codes = dict.fromkeys(warning.code for warning in self.warnings)
             parts.append(f"with warnings ({', '.join(codes)})")
         return f"{', '.join(parts)} [{self.method}]"
 
@@ -72,7 +73,8 @@ class Result(ResultRecord):
 
     def _repr_html_(self) -> str:
         """Return the answer that Jupyter shows."""
-        # It names an export, and formats are a layer above results.
+        # The answer offers export formats, which belong to a layer above this package. It is
+        # therefore looked up by name and not imported, here and in `__str__`.
         return str(resolve("planner.api.answer:answer_html")(self))
 
     def to_frame(
@@ -97,7 +99,8 @@ class Result(ResultRecord):
             Where data files are missing.
 
         """
-        table = plan_table(self, None if self.plan is None else instance_of(self, data_dir))
+        instance = None if self.plan is None else instance_of(self, data_dir)
+        table = plan_table(self, instance)
         return frame(table if rows is None else table.head(rows))
 
     def to_matrix(self) -> "pandas.DataFrame":
@@ -118,6 +121,7 @@ class Result(ResultRecord):
         return self._labelled("to_networkx")
 
     def _labelled(self, method: str) -> Any:
+        """Call the problem's function of this name, which labels the plan with the user's nodes."""
         module = get(self.problem).labelled
         if module is None or not hasattr(resolve(module), method):
             raise CapabilityError(f"`{self.problem}` has no `{method}`; use `to_frame`")
@@ -125,13 +129,15 @@ class Result(ResultRecord):
 
     def sealed(self) -> "Result":
         """Return the result with `sha256` set to the digest of its content."""
-        return self.model_copy(update={"sha256": seal(document(self)[0])})
+        json_values, _ = document(self)
+        return self.model_copy(update={"sha256": seal(json_values)})
 
     def save(self, path: str | Path) -> list[Path]:
         """Write the result as JSON, long arrays to an `.npz` beside it; return the files written.
 
         A reader never sees a half-written file: each is written under another name first.
         """
+        # Arrays that the user passed in memory become data files beside the result.
         return write(self, Path(path)) + write_arrays(self._instance, Path(path).parent)
 
     @classmethod

@@ -9,10 +9,13 @@ from planner.results.html import lead, table
 from planner.results.records import Status
 from planner.results.wording import status_words
 
+# `planner verify --strict` fails if a claim was taken on trust, except for these two entries of
+# `Verification.taken_on_trust`.
 UNDIGESTED_INPUT = "`instance.written`, which earlier versions stored without a digest"
-"""An entry of `taken_on_trust` that `--strict` accepts, so that older results keep passing."""
+"""Accepted so that older results keep passing."""
 PERFORMANCE = "the figures and the comparison under `performance`"
-"""An entry that `--strict` also accepts: it claims nothing about feasibility or optimality."""
+"""Accepted because it claims nothing about feasibility or optimality."""
+
 WARNINGS_DIFFER = "the stored likely range or warnings differ from the recomputed ones"
 
 
@@ -50,8 +53,8 @@ class Verification(Record):
     planner: str | None = None
     """The version that wrote the result. A later correction of its model refutes nothing."""
 
+    # Translates the fields in warnings and violations to those of the user's file, for display.
     _names: FieldNames = PrivateAttr(default_factory=FieldNames)
-    # Gives the warnings and violations the user's fields when they are shown.
 
     def __bool__(self) -> bool:
         return self.ok
@@ -78,12 +81,17 @@ class Verification(Record):
         """One line: what was checked and what came out."""
         name = self.name or "the result"
         if not self.ok:
-            codes = ", ".join(dict.fromkeys(found.code for found in self.violations))
+            codes = ", ".join(dict.fromkeys(violation.code for violation in self.violations))
             return f"{name}: refuted ({codes})"
-        trust = f"; not verified: {', '.join(self.taken_on_trust)}" if self.taken_on_trust else ""
-        status = "" if self.bound_scope is None else f" ({self.status_words})"
-        note = f"; {WARNINGS_DIFFER}" if self.warnings_differ else ""
-        return f"{name}: every claim that can be recomputed holds{status}{trust}{note}"
+
+        text = f"{name}: every claim that can be recomputed holds"
+        if self.bound_scope is not None:
+            text += f" ({self.status_words})"
+        if self.taken_on_trust:
+            text += f"; not verified: {', '.join(self.taken_on_trust)}"
+        if self.warnings_differ:
+            text += f"; {WARNINGS_DIFFER}"
+        return text
 
     def __str__(self) -> str:
         return self.summary
@@ -92,5 +100,5 @@ class Verification(Record):
         """Return the table that Jupyter shows."""
         violations = self._names.messages(self.violations)
         rows = [(v.code, v.constraint, v.where, v.amount, v.unit) for v in violations]
-        broken = table(("violation", "claim", "where", "amount", "unit"), rows)
-        return lead(self.summary, self._names.messages(self.warnings)) + broken
+        violations_table = table(("violation", "claim", "where", "amount", "unit"), rows)
+        return lead(self.summary, self._names.messages(self.warnings)) + violations_table

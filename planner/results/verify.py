@@ -1,7 +1,11 @@
 """Verifies a stored result without a solver.
 
-Checks the digests, validates the embedded instance, evaluates the plan, checks the certificate, and
-compares the stored values with the recomputed ones.
+1. Check the *seal*, a digest of the whole result, and the digests of its instance and data files.
+2. Validate the embedded instance, evaluate the plan and check the certificate.
+3. Derive the status, the bound and the gap, and compare each stored field with its new value.
+
+A bound or an infeasibility that only a solver has reported cannot be recomputed. It is accepted if
+the result names that solver, and the report lists it as taken on trust.
 """
 
 import time
@@ -10,7 +14,7 @@ from pathlib import Path
 
 from planner.catalog import get
 from planner.models.base.errors import AuditError, InputError
-from planner.models.base.evaluation import CheckedBound, Evaluation, Violation
+from planner.models.base.evaluation import CheckedBound, Evaluation, PlanWarning, Violation
 from planner.models.base.instance import Instance, digest
 from planner.results import run_warnings
 from planner.results.assessment import Assessment, assess
@@ -73,25 +77,29 @@ def verify(result: Result | str | Path, data_dir: str | Path | None = None) -> V
 
     """
     start = time.perf_counter()
+
     file_violations: list[Violation] = []
     if isinstance(result, Result):
-        found: Result | None = result
-        if result.sha256 != seal(document(result)[0]):
+        parsed: Result | None = result
+        json_values, _ = document(result)
+        if result.sha256 != seal(json_values):
             file_violations.append(_broken_seal())
     else:
-        found, file_violations = _open(Path(result))
-    if found is None:
+        parsed, file_violations = _open(Path(result))
+    if parsed is None:
         return Verification(
             ok=False, violations=tuple(file_violations), seconds=time.perf_counter() - start
         )
-    verification = _verify_content(found, data_dir, file_violations)
+
+    verification = _verify_content(parsed, data_dir, file_violations)
     if verification.warnings or verification.violations:
-        verification._names = names_of(found)
+        # These messages are shown with the field names of the user's file.
+        verification._names = names_of(parsed)
     return verification.model_copy(update={"seconds": time.perf_counter() - start})
 
 
 def _open(path: Path) -> tuple[Result | None, list[Violation]]:
-    """Return the typed result where it has one, and what is wrong with the file itself."""
+    """Return the result in a file (`None` if it is malformed), and the file's violations."""
     file_violations: list[Violation] = []
     try:
         stored = read(path)
@@ -99,6 +107,7 @@ def _open(path: Path) -> tuple[Result | None, list[Violation]]:
             file_violations.append(_broken_seal())
         return stored.parse(Result), file_violations
     except InputError as error:
+        # A file that is no result at all is an error of the input, rather than a refuted result.
         if any(finding.code in UNREADABLE for finding in error.findings):
             raise
         return None, [*file_violations, *_as_violations(error, "result")]
@@ -107,6 +116,7 @@ def _open(path: Path) -> tuple[Result | None, list[Violation]]:
 def _verify_content(
     result: Result, data_dir: str | Path | None, file_violations: list[Violation]
 ) -> Verification:
+    """Recompute a result from its instance, plan and certificate, and report what differs."""
     violations = list(file_violations)
     try:
         instance = reload_instance(result, data_dir)
@@ -118,14 +128,17 @@ def _verify_content(
     except AuditError as error:
         violations.append(Violation(code="not-computable", constraint="result", where=str(error)))
         return Verification(ok=False, violations=tuple(violations), **_header(result))
-    warnings = evaluation.warnings if evaluation is not None else ()
-    stored = tuple(each for each in result.warnings if each.code not in run_warnings.WARNINGS)
-    warnings_differ = "warnings" in result.model_fields_set and stored != warnings
-    result = _completed(result, evaluation, checked, assessment)
+
+    # Warnings and the likely range of a predicted time are advice, so a change refutes nothing.
     tolerance = tolerance_of(get(result.problem))
+    warnings = evaluation.warnings if evaluation is not None else ()
+    warnings_differ = _warnings_differ(result, warnings)
     warnings_differ |= range_differs(result, evaluation, tolerance)
+
+    result = _completed(result, evaluation, checked, assessment)
     violations += compare(result, evaluation, checked, assessment, tolerance)
     violations += _unsupported_claims(result, checked)
+
     return Verification(
         ok=not violations,
         violations=tuple(violations),
@@ -143,18 +156,35 @@ def _verify_content(
     )
 
 
+def _warnings_differ(result: Result, recomputed: tuple[PlanWarning, ...]) -> bool:
+    """Return whether the evaluator's warnings differ from the ones that the result stores."""
+    if "warnings" not in result.model_fields_set:  # Results of earlier versions store none.
+        return False
+
+    # Warnings about the run, such as a solver crash, do not come from the evaluator.
+    stored = (warning for warning in result.warnings if warning.code not in run_warnings.WARNINGS)
+    return tuple(stored) != recomputed
+
+
 def _recompute(
     result: Result, instance: Instance
 ) -> tuple[Evaluation | None, CheckedBound | None, Assessment]:
+    """Return the plan's evaluation, the certificate's check, and the status and bound they give."""
     problem = get(result.problem)
     answer = Answer(plan=result.plan, certificate=result.certificate)
     evaluation, checked = recompute(problem, instance, answer)
+
+    # A solver's reports are read back from the result. Its bound is stored in `bound` if the result
+    # relies on it, and in `solver_bound` if it stands beside a proven bound. In the second case,
+    # `bound_scope` belongs to the proven bound.
+    solver_bound = result.bound if result.bound_source == "solver" else result.solver_bound
+    solver_scope = result.bound_scope if result.solver_bound is None else None
     assessment = assess(
         evaluation,
         checked,
         tolerance=result.gap_tolerance,
-        solver_bound=result.bound if result.bound_source == "solver" else result.solver_bound,
-        solver_scope=result.bound_scope if result.solver_bound is None else None,
+        solver_bound=solver_bound,
+        solver_scope=solver_scope,
         claims_infeasible=result.status == "infeasible" and result.certificate is None,
     )
     return evaluation, checked, assessment
@@ -166,31 +196,36 @@ def _completed(
     checked: CheckedBound | None,
     assessment: Assessment,
 ) -> Result:
-    """Fill in the fields that an interrupted verification left open, so that they compare equal.
+    """Return the result with recomputed values in the fields that its own check left open.
 
-    Actual claims are kept, and so is the status if the plan turns out to be infeasible.
+    A time limit or an interrupt may have ended the check when the result was made. Such a result
+    lacks its objective or its proven bound, which must not count as a false claim.
     """
     is_unfinished = not result.verified and result.status in ("feasible", "unknown")
-    if not is_unfinished or assessment.status == "violates_limits":
+    if not is_unfinished:
         return result
-    found: dict[str, object] = {"status": assessment.status, "verified": assessment.verified}
+
+    # An infeasible plan must be refuted, so its stored status stays.
+    if assessment.status == "violates_limits":
+        return result
+
+    update: dict[str, object] = {"status": assessment.status, "verified": assessment.verified}
     if result.objective is None and evaluation is not None:
-        found["objective"] = evaluation.objective
-    if result.bound is None or result.bound_source == "solver":
+        update["objective"] = evaluation.objective
+
+    lacks_proven_bound = result.bound is None or result.bound_source == "solver"
+    if lacks_proven_bound:
         names = ("bound", "bound_source", "bound_verified", "bound_scope", "solver_bound")
-        found |= {name: getattr(assessment, name) for name in names}
-        found |= {"objectives": assessment.objectives, "gap": assessment.gap}
+        update |= {name: getattr(assessment, name) for name in names}
+        update |= {"objectives": assessment.objectives, "gap": assessment.gap}
+
     if checked is not None and checked.infeasible:
-        found["why"] = checked.reasons
-    return result.model_copy(update=found)
+        update["why"] = checked.reasons
+    return result.model_copy(update=update)
 
 
 def _instance_mismatches(result: Result, instance: Instance) -> Iterator[Violation]:
-    """Yield mismatches in the name, the version and the digests of the instance.
-
-    The digest is that of the data in the result: a later version may write the same instance in
-    another form.
-    """
+    """Yield mismatches in the problem, the name, the version and the digests of the instance."""
     record = result.instance
     for field, claimed, key in (
         ("problem", result.problem, "problem"),
@@ -199,7 +234,12 @@ def _instance_mismatches(result: Result, instance: Instance) -> Iterator[Violati
     ):
         if claimed != record.data.get(key):
             yield mismatch("instance", field, claimed, record.data.get(key))
+
     yield from _sidecar_digests(record.sidecars, instance.sidecar_digests())
+
+    # Hash the stored data and not the reloaded instance, which a later version may serialise in
+    # another form. `written` is the user's input before expansion; older results have no digest
+    # of it.
     if record.sha256 != digest({"data": record.data, "sidecars": record.sidecars}):
         where = "the instance is not the one this result was computed for"
         yield Violation(code="digest-instance", constraint="instance.sha256", where=where)
@@ -208,9 +248,10 @@ def _instance_mismatches(result: Result, instance: Instance) -> Iterator[Violati
         yield Violation(code="digest-instance", constraint="instance.written", where=where)
 
 
-def _sidecar_digests(claimed: Mapping[str, str], found: Mapping[str, str]) -> Iterator[Violation]:
-    for file in sorted(claimed.keys() | found.keys()):
-        if claimed.get(file) != found.get(file):
+def _sidecar_digests(claimed: Mapping[str, str], actual: Mapping[str, str]) -> Iterator[Violation]:
+    """Yield the data files whose digest has changed; both arguments map file names to digests."""
+    for file in sorted(claimed.keys() | actual.keys()):
+        if claimed.get(file) != actual.get(file):
             yield Violation(code="digest-sidecar", constraint="instance.sidecars", where=file)
 
 
@@ -226,8 +267,13 @@ def _relies_on_solver(result: Result, checked: CheckedBound | None) -> bool:
 def _unsupported_claims(result: Result, checked: CheckedBound | None) -> Iterator[Violation]:
     """Yield the claims that have neither a certificate nor a named solver."""
     where = "neither a certificate nor a solver stands for it"
-    if (result.solver_bound is None) != (not result.solver_bound_by):
+
+    # A tighter solver bound and the name of its solver must be stored together.
+    has_solver_bound = result.solver_bound is not None
+    names_its_solver = bool(result.solver_bound_by)
+    if has_solver_bound != names_its_solver:
         yield Violation(code="bound-unproved", constraint="solver_bound", where=where)
+
     if result.provenance.solver:
         return
     if result.bound_source == "solver":
@@ -247,6 +293,7 @@ def _trusted_claims(result: Result, checked: CheckedBound | None) -> Iterator[st
         yield f"infeasibility, reported by {solver}"
     if result.why and (checked is None or not checked.infeasible):
         yield "the reasons, which have no proof"
+
     if result.is_extended:
         yield "the changes to the model, which are not stored"
     if result.baselines:
@@ -258,6 +305,7 @@ def _trusted_claims(result: Result, checked: CheckedBound | None) -> Iterator[st
 
 
 def _header(result: Result) -> dict[str, str]:
+    """Return the fields that identify a result in its report."""
     return {
         "problem": result.problem,
         "name": result.instance.name,
