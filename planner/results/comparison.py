@@ -1,10 +1,24 @@
-"""The table of an answer: the plan, the best possible and current practice, in the same figures."""
+"""The table of an answer, which compares the plan with the bound and with baselines.
+
+                    max/mean load
+    this plan                1.01   optimal
+    best possible            1.01   verified
+    EPLB                     1.05
+
+Each of the one or two columns of numbers is a *figure*: a metric that practitioners compare, which
+may differ from the objective. The row `best possible` is the bound, converted to these figures. If
+it cannot be converted, a sentence below the table gives it. A `Practice` is a baseline with its
+values, and `headline_parts` gives the problem's own wording for notes and sentences.
+
+`comparison_of` returns the numbers, and `comparison_table` formats them.
+"""
 
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from planner.models.base.evaluation import Sense
 from planner.models.base.performance import SKIPPED, Figure, Performance, Practice
 from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
@@ -34,11 +48,11 @@ class Comparison:
     best: Values | None
     """The bound in these figures; `None` if there is none, or it does not bound the first."""
     baselines: tuple[tuple[Practice, Values], ...]
-    """The best first."""
+    """Each baseline with its values in these figures, the best first."""
     headings: Mapping[str, str]
-    """As `Figures.headings`."""
+    """Column headings by figure name, where the problem gives other words than the label."""
     is_figure_bound: bool
-    """Whether `best` comes from `Figures.figure_bound`, and not from the result's bound."""
+    """Whether `best` is the problem's separate bound on the figures, and not the result's bound."""
 
 
 class _Line(NamedTuple):
@@ -49,6 +63,13 @@ class _Line(NamedTuple):
     note: str
 
 
+class _Column(NamedTuple):
+    """The formatted values of one figure, with one cell for each row."""
+
+    heading: str
+    cells: list[str]
+
+
 def comparison_of(result: ResultRecord) -> Comparison | None:
     """Return the numbers of the table; `None` without a feasible plan."""
     performance = performance_of(result)
@@ -56,13 +77,13 @@ def comparison_of(result: ResultRecord) -> Comparison | None:
         return None
 
     declared = declared_figures(result)
-    second = [each for each in performance.others if each.name == declared.second]
-    figures = (performance.figure, *second)
+    second_figures = [figure for figure in performance.others if figure.name == declared.second]
+    figures = (performance.figure, *second_figures)
 
     baselines = []
     for practice in practices_of(performance, headline_parts(result))[:MAX_BASELINES]:
-        values = (practice.value, *(practice.others.get(each.name) for each in second))
-        baselines.append((practice, values))
+        second_values = [practice.others.get(figure.name) for figure in second_figures]
+        baselines.append((practice, (practice.value, *second_values)))
 
     converted = _converted_bound(result, declared, figures)
     best = converted or _figure_bounds(result, declared, figures)
@@ -71,50 +92,57 @@ def comparison_of(result: ResultRecord) -> Comparison | None:
 
 
 def practices_of(performance: Performance, parts: Headline | None = None) -> list[Practice]:
-    """Return the feasible baselines: the best, the one that the sentence names, and the rest."""
+    """Return the feasible baselines: the best, the one that the headline names, and the rest."""
     if performance.baseline is None:
         return []
 
-    against = parts.against if parts else None
-    others = sorted(performance.other_baselines, key=lambda each: each.description != against)
+    # The sort is stable and puts `False` first, so only the named baseline moves to the front.
+    named = parts.against if parts else None
+    others = sorted(performance.other_baselines, key=lambda other: other.description != named)
     return [performance.baseline, *others]
 
 
 def comparison_table(result: ResultRecord) -> Section:
     """Return the table as every view shows it; it is empty without a feasible plan.
 
-    The last column holds each row's note.
+    The first column holds each row's label, and the last its note.
     """
     comparison = comparison_of(result)
     if comparison is None:
         return Section("")
 
-    figures = comparison.figures
-    planned = tuple(each.value for each in figures)
+    planned = tuple(figure.value for figure in comparison.figures)
     lines = [_Line(PLAN, planned, _plan_note(result, comparison))]
     if comparison.best is not None:
-        # The bound of an optimal plan is within the tolerance, but might be rounded differently.
         best = comparison.best
         if result.is_optimal:
-            best = tuple(None if x is None else own for x, own in zip(best, planned, strict=True))
+            # The bound is within the tolerance of the plan, but might be rounded to other digits.
+            # Show the plan's value wherever there is a bound.
+            pairs = zip(best, planned, strict=True)
+            best = tuple(None if bound is None else value for bound, value in pairs)
         lines.append(_Line(BEST, best, _bound_note(result, comparison)))
     lines += _baseline_lines(comparison)
 
-    columns = [_column(result.problem, comparison, at, lines) for at in range(len(figures))]
-    head, *cells = zip(*columns, strict=True)
-    return Section(
-        "",
-        head=("", *head, ""),
-        rows=[(line.label, *texts, line.note) for line, texts in zip(lines, cells, strict=True)],
-        note=" ".join(_sentences(result, comparison)),
-    )
+    columns = [
+        _column(result.problem, comparison, index, lines)
+        for index in range(len(comparison.figures))
+    ]
+    headings = [column.heading for column in columns]
+    rows = []
+    for row, line in enumerate(lines):
+        cells = [column.cells[row] for column in columns]
+        rows.append((line.label, *cells, line.note))
+
+    note = " ".join(_sentences(result, comparison))
+    return Section("", head=("", *headings, ""), rows=rows, note=note)
 
 
 def _converted_bound(
     result: ResultRecord, declared: Figures, figures: tuple[Figure, ...]
 ) -> Values | None:
-    """Return the bound in each figure that follows from the objective, if the first one does."""
-    bound, objective = result.bound, result.objective
+    """Convert the bound on the objective to each figure; `None` if that fails for the first."""
+    bound = result.bound
+    objective = result.objective
     if bound is None or objective is None:
         return None
 
@@ -141,7 +169,8 @@ def _figure_bounds(
     for figure in figures:
         bound = declared.figure_bound(figure.name)
         if bound is not None and figure.value is not None:
-            # A figure that is estimated by sampling can pass a bound on its expected value.
+            # The plan's figure may be a sampled estimate, which can beat a bound on its expected
+            # value. The table must not show a bound that is worse than the plan.
             weaker = min if figure.sense == "min" else max
             bound = weaker(bound, figure.value)
         values.append(bound)
@@ -149,11 +178,14 @@ def _figure_bounds(
 
 
 def _baseline_lines(comparison: Comparison) -> Iterator[_Line]:
-    figure, *others = comparison.figures
+    """Yield a row for each baseline, and before them one for the plan's replay if there is one."""
+    figure, *other_figures = comparison.figures
     for position, (practice, values) in enumerate(comparison.baselines):
+        # Some baselines have a value only in a simulation, or replay. The plan is then replayed
+        # too, and `practice.planned` is its value there.
         if position == 0 and practice.planned != figure.value:
-            # Such a baseline is known only from a replay, so it is compared with the plan's.
-            yield _Line(f"{PLAN}, replayed", (practice.planned, *(None for _ in others)), "")
+            blanks = [None] * len(other_figures)
+            yield _Line(f"{PLAN}, replayed", (practice.planned, *blanks), note="")
 
         notes = [practice.note]
         if practice.is_advised:
@@ -162,24 +194,26 @@ def _baseline_lines(comparison: Comparison) -> Iterator[_Line]:
         yield _Line(label, values, "; ".join(filter(None, notes)))
 
 
-def _column(problem: str, comparison: Comparison, at: int, lines: list[_Line]) -> list[str]:
-    """Return the heading and the cells of a figure."""
-    figure = comparison.figures[at]
-    values = (line.values[at] for line in lines)
-    cells = ["" if x is None else shown.figure_text(problem, figure, x) for x in values]
+def _column(problem: str, comparison: Comparison, index: int, lines: list[_Line]) -> _Column:
+    """Format the values of the figure with this index, and choose its heading."""
+    figure = comparison.figures[index]
+    values = (line.values[index] for line in lines)
+    cells = ["" if value is None else shown.figure_text(problem, figure, value) for value in values]
 
     if heading := comparison.headings.get(figure.name):
-        return [heading, *cells]
+        return _Column(heading, cells)
 
-    # A unit such as tokens/s names its quantity, so it can be the heading.
-    is_own_unit = sum(each.unit == figure.unit for each in comparison.figures) == 1
+    # A unit such as tokens/s names its quantity, so it moves from the cells to the heading.
+    units = [other.unit for other in comparison.figures]
+    has_unique_unit = units.count(figure.unit) == 1
     is_named_rate = figure.unit.endswith("/s") and figure.unit not in ("1/s", "B/s")
-    if is_own_unit and is_named_rate:
-        return [figure.unit, *(cell.removesuffix(f" {figure.unit}") for cell in cells)]
-    return [figure.label, *cells]
+    if has_unique_unit and is_named_rate:
+        return _Column(figure.unit, [cell.removesuffix(f" {figure.unit}") for cell in cells])
+    return _Column(figure.label, cells)
 
 
 def _plan_note(result: ResultRecord, comparison: Comparison) -> str:
+    """Return the note in the plan's row: its status, and the likely range of a prediction."""
     parts = headline_parts(result)
     notes = []
 
@@ -190,7 +224,9 @@ def _plan_note(result: ResultRecord, comparison: Comparison) -> str:
         notes.append("feasible")
     if not result.verified:
         notes.append("not verified")
-    notes.append(parts.plan_note if parts else "")
+
+    if parts:
+        notes.append(parts.plan_note)
     notes.append(shown.likely_words(result.problem, comparison.figures[0], result.metrics))
     return "; ".join(filter(None, notes))
 
@@ -202,52 +238,82 @@ def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
     assert figure.value is not None
     assert best is not None
 
-    sign = 1 if figure.sense == "max" else -1
-    is_beaten = any(
-        sign * (practice.value - best) > CONTINUOUS * abs(best)
-        for practice, _ in comparison.baselines
-    )
     if comparison.is_figure_bound:
         note = "perhaps no plan reaches it"
     else:
+        is_beaten = any(
+            _beats(practice.value, best, figure.sense) for practice, _ in comparison.baselines
+        )
         note = _validity(result, is_beaten=is_beaten)
 
-    if not result.is_optimal and (most := _at_most(best, figure.value)):
-        return f"at most {most} better; {note}"
-    return note
+    if result.is_optimal:
+        return note
+    distance = _at_most(best, figure.value)
+    return f"at most {distance} better; {note}" if distance else note
+
+
+def _beats(value: float, bound: float, sense: Sense) -> bool:
+    """Return whether a value is better than a bound by more than rounding explains."""
+    advantage = value - bound if sense == "max" else bound - value
+    return advantage > CONTINUOUS * abs(bound)
 
 
 def _validity(result: ResultRecord, *, is_beaten: bool = False) -> str:
-    """Return whether the bound is verified, and for which plans it holds."""
+    """Return whether the bound is verified, and for which plans it holds.
+
+    `is_beaten` says that a baseline in the table is better than the bound.
+    """
     parts = headline_parts(result)
-    notes = ["verified" if result.bound_verified else reported_by(result.provenance.solver)]
+    source = "verified" if result.bound_verified else reported_by(result.provenance.solver)
+
+    restrictions = []
     if result.bound_scope is not None:
-        own_words = parts.scope_note if parts else ""
-        notes.append(own_words or f"for {scope_words(result.bound_scope)}")
+        if parts and parts.scope_note:
+            restrictions.append(parts.scope_note)
+        else:
+            restrictions.append(f"for {scope_words(result.bound_scope)}")
     if parts and parts.bound_note:
-        notes.append(parts.bound_note)
-    if is_beaten and len(notes) == 1:
-        # A baseline need not keep the instance's restrictions, and so can beat its bound.
-        notes.append("for the plans that the instance allows")
-    return ", ".join(notes)
+        restrictions.append(parts.bound_note)
+
+    # A baseline need not keep the instance's restrictions, and so can beat its bound. The note must
+    # then name some restriction, or the table would seem to contradict itself.
+    if is_beaten and not restrictions:
+        restrictions.append("for the plans that the instance allows")
+    return ", ".join([source, *restrictions])
 
 
 def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
-    """Yield what the table cannot hold, and the headline has not said."""
+    """Yield the sentences below the table: first on the bound, then on the baselines."""
     if comparison.best is None:
         yield _bound_sentence(result)
     if result.solver_bound is not None and not result.is_optimal:
         yield _solver_sentence(result)
 
-    parts, performance = headline_parts(result), performance_of(result)
-    if parts is None or parts.outcome or performance is None:
+    parts = headline_parts(result)
+    performance = performance_of(result)
+    if parts is None or performance is None:
         return
-    baseline = performance.baseline
-    is_quoted = not (parts.reason or parts.against)
-    if baseline and baseline.is_tie and is_quoted and not baseline.is_advised:
-        yield f"If you use {baseline.description} today, there is no need to change."
-    if performance.infeasible_baseline and baseline:
-        yield _as_sentence(text_as_written(result, performance.infeasible_baseline))
+    # With an `outcome`, the headline has a long form that already covers the baselines.
+    if not parts.outcome:
+        yield from _baseline_sentences(result, performance, parts)
+
+
+def _baseline_sentences(
+    result: ResultRecord, performance: Performance, parts: Headline
+) -> Iterator[str]:
+    """Yield the remarks on the baselines that a short headline leaves out."""
+    best = performance.baseline
+    if best is not None:
+        # A headline quotes the gain over the best baseline, unless it gives a `reason` instead,
+        # compares `against` another baseline, or advises the baseline itself.
+        is_gain_quoted = not (parts.reason or parts.against or best.is_advised)
+        if best.is_tie and is_gain_quoted:
+            yield f"If you use {best.description} today, there is no need to change."
+
+        # Without a feasible baseline, this clause belongs in the headline.
+        if performance.infeasible_baseline:
+            yield _as_sentence(text_as_written(result, performance.infeasible_baseline))
+
     if performance.skipped:
         yield _as_sentence(SKIPPED[performance.skipped])
     if parts.remark:
@@ -272,20 +338,25 @@ def _bound_sentence(result: ResultRecord) -> str:
 
     if min(result.bound, objective.value) <= 0:
         return "The bound is too weak to tell how much better a plan could be."
-    scale = parts.improvement_scale if parts else float
-    share = _rounded_up(100 * abs(scale(result.bound) / scale(objective.value) - 1))
-    return f"No plan can {improvement} by more than {share} % ({_validity(result)})."
+
+    # The problem's phrase may name a function of the objective, rather than the objective itself.
+    to_named_quantity = parts.improvement_scale if parts else float
+    ratio = to_named_quantity(result.bound) / to_named_quantity(objective.value)
+    percent = _rounded_up(100 * abs(ratio - 1))
+    return f"No plan can {improvement} by more than {percent} % ({_validity(result)})."
 
 
 def _solver_sentence(result: ResultRecord) -> str:
     """Return what a solver claims beyond the verified bound."""
     assert result.solver_bound is not None
     assert result.value is not None
-    claim = "a tighter bound"
+
     if math.isclose(result.solver_bound, result.value, rel_tol=CONTINUOUS):
         claim = "that the plan is optimal"
-    elif most := _at_most(result.solver_bound, result.value):
-        claim = f"that a plan can be at most {most} better"
+    elif distance := _at_most(result.solver_bound, result.value):
+        claim = f"that a plan can be at most {distance} better"
+    else:
+        claim = "a tighter bound"
     return f"{result.solver_bound_by or 'The solver'} reports {claim}, which is not verified."
 
 
@@ -300,11 +371,16 @@ def _at_most(bound: float, value: float) -> str:
 
 
 def _rounded_up(number: float) -> str:
-    """Return a number of at least 0.1 in two digits; rounding it down would overstate a proof."""
+    """Round a number up to two significant digits and at least 0.1, so that 12.3 gives `13`.
+
+    Rounding down would claim more than the bound proves.
+    """
     number = max(number, 0.1)
-    step = 10.0 ** (math.floor(math.log10(number)) - 1)
-    # Bounds are rounded outwards already, which must not turn 25 into 26.
-    return shown.number(step * math.ceil(number / step * (1 - CONTINUOUS)), 2)
+    last_digit_value = 10.0 ** (math.floor(math.log10(number)) - 1)
+
+    # A bound has a tiny safety margin for rounding errors, which must not turn 25 into 26.
+    digits = math.ceil(number / last_digit_value * (1 - CONTINUOUS))
+    return shown.number(last_digit_value * digits, digits=2)
 
 
 def _as_sentence(clause: str) -> str:

@@ -1,9 +1,19 @@
-"""The first sentence of an answer: the decision and its gain, or why there is no plan."""
+"""The first sentence of an answer: the decision and its gain, or why there is no plan.
+
+For a feasible plan, the problem supplies the wording as a `Headline`, here called `parts`, and a
+`Performance` holds the comparison with baselines. The sentence has one of two forms:
+
+    short:  <decision>: <gain over a baseline>.
+    long:   <decision>: <outcome>, <gain> (<baseline's value>). <remark>
+
+The long form is used if the problem gives an `outcome`, which puts the plan's value into words.
+Any other result gets a sentence on why it has no valid plan.
+"""
 
 import re
 
-from planner.models.base.evaluation import Reason
-from planner.models.base.performance import SKIPPED, Performance
+from planner.models.base.evaluation import Reason, Sense
+from planner.models.base.performance import SKIPPED, Performance, Practice
 from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.gain import difference_words, gain_words, is_plan_better
@@ -36,22 +46,27 @@ def headline(result: ResultRecord, seconds: float | None = None) -> str:
     if parts.outcome:
         return _with_values(result, performance, parts)
 
-    reason = parts.reason or _gain(performance, parts)
-    reason = reason and text_as_written(result, reason)
-    return f"{parts.decision}: {reason}." if reason else f"{parts.decision}."
+    # If the plan should not be used, the problem gives a reason that replaces the gain.
+    clause = parts.reason or _gain(performance, parts)
+    if not clause:
+        return f"{parts.decision}."
+    return f"{parts.decision}: {text_as_written(result, clause)}."
 
 
 def _without_decision(result: ResultRecord) -> str | None:
-    """Return the headline of a result that has no valid plan."""
+    """Return the headline of a result without a valid plan; `None` if it has a valid plan."""
     if result.is_infeasible:
         return _infeasible(result)
+
     if result.plan is None:
-        # A model that covers only some plans does not show that the instance is infeasible.
+        # The solver's model is infeasible, but it covers only some plans. The instance may have
+        # others, so it is not called infeasible.
         if conflict := _conflict(result):
             return f"No plan found: the model has none. {conflict}"
         if result.stopped_by is None:
             return f"No plan found: `{result.method}` ended without one."
         return f"No plan found: `{result.method}` was stopped by {STOPS[result.stopped_by]}."
+
     if result.objective is None:
         return f"The plan of `{result.method}` has not been verified; run `planner verify`."
     if is_outdated(warnings_of(result)):
@@ -60,27 +75,41 @@ def _without_decision(result: ResultRecord) -> str | None:
 
 
 def _gain(performance: Performance, parts: Headline) -> str | None:
-    """Return the gain over current practice, or why that is advised or cannot be used."""
-    baseline, sense = performance.baseline, performance.figure.sense
-    if baseline is None:
+    """Return the clause that compares the plan with a baseline; `None` if there is no baseline."""
+    best = performance.baseline
+    sense = performance.figure.sense
+    if best is None:
         return performance.infeasible_baseline
-    if not baseline.is_advised:
-        named = (x for x in performance.other_baselines if x.description == parts.against)
-        return gain_words(next(named, baseline), parts, sense)
+    if best.is_advised:
+        return _against_advised(best, parts, sense)
 
-    # The decision names the advised baseline already.
+    # The problem may name another baseline to compare with, such as the status quo.
+    for other in performance.other_baselines:
+        if other.description == parts.against:
+            return gain_words(other, parts, sense)
+    return gain_words(best, parts, sense)
+
+
+def _against_advised(baseline: Practice, parts: Headline, sense: Sense) -> str:
+    """Return why the decision advises a baseline, which it has named already, over the plan."""
     if baseline.is_tie:
         return "the plan is no better"
+
     difference = difference_words(baseline, parts, sense)
     if is_plan_better(baseline, sense):
+        # A tiny difference is worded `under 0.1 %`, which does not read well after `only`.
         return f"the plan is only {difference.removeprefix('under ')}"
     return f"the plan is {difference}"
 
 
 def _with_values(result: ResultRecord, performance: Performance, parts: Headline) -> str:
-    """Return `<decision>: <outcome>, <gain> (<baseline's value>). <remark>`."""
-    objective, figure = result.objective, performance.figure
+    """Return the long form of the headline."""
+    objective = result.objective
     assert objective is not None
+
+    # In the template, the first `{}` stands for the objective, and `{figure}` for the metric in
+    # which plans are compared.
+    figure = performance.figure
     value = shown.brief(objective.value, result.problem, objective, {}, is_share=parts.is_share)
     figure_value = shown.figure_text(result.problem, figure, figure.value)
     outcome = parts.outcome.replace("{figure}", figure_value).replace("{}", value, 1)
@@ -89,8 +118,9 @@ def _with_values(result: ResultRecord, performance: Performance, parts: Headline
     if baseline and baseline.is_tie:
         outcome += f", the same as {baseline.description}"
     elif baseline:
-        usual = shown.figure_text(result.problem, figure, baseline.value)
-        outcome += f", {gain_words(baseline, parts, figure.sense)} ({usual})"
+        baseline_value = shown.figure_text(result.problem, figure, baseline.value)
+        outcome += f", {gain_words(baseline, parts, figure.sense)} ({baseline_value})"
+
     if performance.infeasible_baseline:
         outcome += f"; {text_as_written(result, performance.infeasible_baseline)}"
     if performance.skipped:
@@ -99,10 +129,11 @@ def _with_values(result: ResultRecord, performance: Performance, parts: Headline
 
 
 def _undescribed(result: ResultRecord) -> str:
-    """Return the headline of a plan that its problem does not describe."""
+    """Return a generic headline, for a plan for which the problem supplies no wording."""
     assert result.objective is not None
     label = shown.label_in(result.problem, result.objective.name)
-    if shown.ERROR in result.metrics:
+    is_prediction = shown.ERROR in result.metrics
+    if is_prediction:
         value = shown.predicted(result.objective, result.problem, result.metrics)
         return f"The plan of `{result.method}` has predicted {label} {value}."
     value = shown.brief(result.value, result.problem, result.objective, {})
@@ -110,11 +141,20 @@ def _undescribed(result: ResultRecord) -> str:
 
 
 def _conflict(result: ResultRecord) -> str | None:
-    """Return the sentence on the added constraints that make a formulation infeasible."""
-    return next((each.message for each in reasons_of(result) if each.code == CONFLICT), None)
+    """Return the sentence on the user's added constraints that make the solver's model infeasible.
+
+    Returns `None` if the result has no such reason.
+    """
+    for reason in reasons_of(result):
+        if reason.code == CONFLICT:
+            return reason.message
+    return None
 
 
 def _infeasible(result: ResultRecord) -> str:
+    """Return the headline of an infeasible result, with the first sentence of its first cause."""
+    # `is_extended` means that the user has changed the model. `bound_scope` names the class of
+    # plans that the claim is restricted to, if any.
     claim = "exists" if result.is_extended else "satisfies the constraints"
     verdict = f"Infeasible: {no_plan(result.bound_scope)} {claim}"
     if conflict := _conflict(result):
@@ -129,31 +169,45 @@ def _infeasible(result: ResultRecord) -> str:
     place = f"`{cause.constraint}`, {cause.where}"
     if not declares_figures(result.problem):
         return f"{verdict}. First cause ({place}): {sentence}."
+
+    # Problems that declare their own figures have short answers, in which the cause comes first.
     if result.bound_scope is None:
         return f"Infeasible: {sentence} ({place})."
     return f"Infeasible: {no_plan(result.bound_scope)} exists; {sentence} ({place})."
 
 
 def further_reasons(result: ResultRecord) -> list[Reason]:
-    """Return the causes of infeasibility without what a core problem's headline says of them."""
+    """Return the causes of infeasibility to list below the headline.
+
+    A short answer does not repeat the sentence that its headline quotes from the first cause.
+    """
     reasons = list(reasons_of(result))
-    is_quoted = result.is_infeasible and declares_figures(result.problem) and not _conflict(result)
-    if not (reasons and is_quoted):
+    drops_first_sentence = (
+        result.is_infeasible and declares_figures(result.problem) and not _conflict(result)
+    )
+    if not reasons or not drops_first_sentence:
         return reasons
 
     first, *others = reasons
     _, rest = _split_message(first)
-    return [first.model_copy(update={"message": rest}), *others] if rest else others
+    if not rest:
+        return others
+    return [first.model_copy(update={"message": rest}), *others]
 
 
 def _split_message(reason: Reason) -> tuple[str, str]:
     """Return the first sentence of a message without its full stop, and the rest."""
+    # A sentence ends at a full stop before a space and a capital letter or a backtick.
     sentence, *rest = re.split(r"(?<=\.) (?=[A-Z`])", reason.message, maxsplit=1)
     return sentence.removesuffix("."), "".join(rest)
 
 
 def _violating(result: ResultRecord) -> str:
+    """Return the headline of an infeasible plan, with its first violation."""
     first, *others = violations_of(result)
-    more = f", and has {counted(len(others), 'more violation')}" if others else ""
     violated = f"`{first.constraint}`{shown.excess(result.problem, first)} ({first.where})"
-    return f"The plan is not feasible: it violates {violated}{more}."
+
+    text = f"The plan is not feasible: it violates {violated}"
+    if others:
+        text += f", and has {counted(len(others), 'more violation')}"
+    return f"{text}."
