@@ -1,4 +1,8 @@
-"""Separates the warnings that could change a decision from the caveats of the cost model."""
+"""Separates the warnings that could change a decision from the caveats of the cost model.
+
+A predicted time is shown with its *likely range*, as in `7.9 s (likely 6.7 to 9.4 s)`. A *caveat*
+is a warning that only explains this uncertainty. Short answers show only the range.
+"""
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import Aside
@@ -18,13 +22,17 @@ def is_caveat(result: ResultRecord, warning: PlanWarning) -> bool:
 
 
 def decisive_warnings(result: ResultRecord) -> list[PlanWarning]:
-    """Return the warnings that stand below the table; the sentence advises a baseline itself."""
-    warnings = (each for each in warnings_of(result) if each.code != ADVISED)
-    return [each for each in warnings if not is_caveat(result, each)]
+    """Return the warnings that a short answer shows below its table."""
+    # The advice to use a baseline is left out too, because the headline gives it.
+    return [
+        warning
+        for warning in warnings_of(result)
+        if warning.code != ADVISED and not is_caveat(result, warning)
+    ]
 
 
 def caveat_rows(result: ResultRecord) -> list[Row]:
     """Return the caveats, for `explain`, the report and the page."""
-    texts = [str(each) for each in warnings_of(result) if is_caveat(result, each)]
+    texts = [str(warning) for warning in warnings_of(result) if is_caveat(result, warning)]
     texts.append(range_remark(result).strip())
     return under("accuracy", (Aside(text) for text in texts if text))

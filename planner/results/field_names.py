@@ -1,8 +1,12 @@
-"""Maps the fields that an answer names back to the user's file.
+"""Translates the field names in messages to those of the user's file.
 
-Evaluators and solvers know only the fields that were derived from `cluster`, `model`, `job` and CSV
-files, and results store those. A message writes a field in backticks with its full path, and a
-suggested value as `path: value` or `--set path=value`; `FieldNames` rewrites both for display.
+A user may describe a `cluster`, a `model` and a `job`, or give CSV files. The loader expands these
+*descriptions* into the problem's own *derived* fields, which are all that evaluators and solvers
+know. Their messages therefore name fields that the user never wrote. For display, `FieldNames`
+replaces each with the field to edit, for example `clusters[0]` with `cluster.pools[1]`.
+
+A message has its fields in backticks, as `path`, `path: value` or `--set path=value`. In the code,
+a `Path` is a tuple of keys and list indices, such as `("cluster", "pools", 1)`.
 """
 
 import re
@@ -28,7 +32,8 @@ from planner.results.records import ResultRecord
 
 Message = TypeVar("Message", PlanWarning, Reason, Violation)
 
-_CODE = re.compile(r"`([^`]+)`")
+_CODE_SPAN = re.compile(r"`([^`]+)`")
+# A command-line option that sets a field; the groups are the flag, the path and the value.
 _OPTION = re.compile(r"(--set|--vary) '?([^=]+)=(.*?)'?")
 
 
@@ -37,7 +42,9 @@ class FieldNames:
     """The user's names for the fields of one instance; without arguments, it changes nothing."""
 
     written: Mapping[str, Any] = field(default_factory=dict)
+    """The input as the user wrote it."""
     derivation: Derivation = field(default_factory=Derivation)
+    """The loader's record of where each derived field came from."""
 
     def messages(self, found: Iterable[Message]) -> tuple[Message, ...]:
         """Return warnings, reasons or violations with the user's fields; their codes stay."""
@@ -45,78 +52,121 @@ class FieldNames:
 
     def text(self, text: str) -> str:
         """Return a text with the user's fields in its backticks."""
-        return _CODE.sub(lambda code: f"`{self._code(code[1])}`", text)
+        return _CODE_SPAN.sub(lambda match: f"`{self._code_span(match[1])}`", text)
 
     def name(self, derived: str) -> str:
         """Return the field, or the cell of a CSV file, that the user edits to change a field."""
-        path, rest = parse_path(derived)
-        if not path or rest:
+        path, trailing_text = parse_path(derived)
+        if not path or trailing_text:  # The text is not a path.
             return derived
-        edited = self._edited(path)
-        if cell := self._cell(edited):
+
+        edited = self._path_to_edit(path)
+        if cell := self._csv_cell(edited):
             return cell
-        if synonym := self.derivation.synonyms.get((*edited[:-2], edited[-1])):
+
+        # The user may have written a synonym, such as `capacity` for `topology.links[3].rate`.
+        # Synonyms are recorded for a whole list, so the index is left out of the lookup.
+        list_path, key = edited[:-2], edited[-1]
+        if synonym := self.derivation.synonyms.get((*list_path, key)):
             edited = (*edited[:-1], synonym)
         return derived if edited == path else format_path(edited)
 
     def _message(self, message: Message) -> Message:
-        key = "field" if isinstance(message, PlanWarning) else "constraint"
-        derived = getattr(message, key)
-        update = {key: self.name(derived)}
+        """Translate the field that a message is about, and the fields in its texts."""
+        attribute = "field" if isinstance(message, PlanWarning) else "constraint"
+        derived_name = getattr(message, attribute)
+        user_name = self.name(derived_name)
+        update = {attribute: user_name}
 
+        # Reasons and violations have a place, `where`. If it has a dot, it may be a path itself.
         if not isinstance(message, PlanWarning):
             where = self.text(message.where)
             update["where"] = self.name(where) if "." in where else where
+
+        # Warnings and reasons have a text. `self.text` leaves single words in it alone, so the word
+        # that is known to be the message's own field is replaced first.
         if not isinstance(message, Violation):
-            # Only here is a single word known to be a field, and not the name of a pool.
-            text = message.message.replace(f"`{derived}`", f"`{update[key]}`")
+            text = message.message.replace(f"`{derived_name}`", f"`{user_name}`")
             update["message"] = self.text(text)
         return message.model_copy(update=update)
 
-    def _code(self, code: str) -> str:
+    def _code_span(self, code: str) -> str:
         """Return `path`, `path: value` or `--set path=value` in the user's terms."""
         if option := _OPTION.fullmatch(code):
             flag, derived, value = option.groups()
             path, _ = parse_path(derived)
-            if (edited := self._edited(path)) == path:
+            edited = self._path_to_edit(path)
+            if edited == path:
                 return code
-            return f"{flag} {shlex.quote(f'{format_path(edited)}={self._value(path, value)}')}"
+            assignment = f"{format_path(edited)}={self._value(path, value)}"
+            return f"{flag} {shlex.quote(assignment)}"
 
-        derived, has_value, value = code.partition(": ")
+        derived, separator, value = code.partition(": ")
         path, _ = parse_path(derived)
-        if len(path) < 2:
+        if len(path) < 2:  # A single word need not be a field; it may be the name of a pool.
             return code
+
         name = self.name(derived)
-        return f"{name}: {self._value(path, value)}" if has_value else name
+        return f"{name}: {self._value(path, value)}" if separator else name
 
     def _value(self, path: Path, value: str) -> str:
-        """Return a suggested payload rate as a line rate, if that is what the user writes."""
-        efficiency = self.derivation.efficiencies.get(format_path(path[:2]))
-        if efficiency is None or self._edited(path) == path or dimension_of(value) is not RATE:
-            return value
-        return limit(parse(value, RATE) / efficiency, LINK_RATE, upper=False)
+        """Return the value that the user must write, so that the field at `path` gets `value`.
 
-    def _edited(self, path: Path) -> Path:
-        """Return the field behind `path`, which need not be in the file yet."""
+        The two differ only for links: a user writes the line rate, and the derived rate is that
+        times an efficiency.
+        """
+        link_list = format_path(path[:2])  # Such as `topology.links`.
+        efficiency = self.derivation.efficiencies.get(link_list)
+        if efficiency is None:
+            return value
+
+        is_derived = self._path_to_edit(path) != path
+        if not is_derived or dimension_of(value) is not RATE:
+            return value
+
+        # The rate is rounded up, so that it is at least the suggested one.
+        line_rate = parse(value, RATE) / efficiency
+        return limit(line_rate, LINK_RATE, upper=False)
+
+    def _path_to_edit(self, path: Path) -> Path:
+        """Return the field that the user edits to change `path`; it need not be in the file yet."""
         path = self._with_wildcard(path)
+        origin = self._origin(path)
+        if origin is None or self._is_overridden(path):
+            return path
+
+        source, steps_below = origin
+        edited = (*source, *steps_below)
+
+        # A cluster that is given by its name in the catalog has no `pools` in the file.
+        if edited == ("cluster", "pools") and not exists(self.written, edited):
+            return ("cluster",)
+
+        # If the description has no such field, the user adds the derived field to the file instead.
+        if steps_below and not _is_described(edited):
+            return path
+        return edited
+
+    def _origin(self, path: Path) -> tuple[Path, Path] | None:
+        """Return the source of the longest derived prefix of `path`, and the steps after it.
+
+        If `clusters[0]` comes from `cluster.pools[1]`, then `clusters[0].name` gives
+        `cluster.pools[1]` and `name`. Returns `None` if no prefix is derived.
+        """
         for depth in range(len(path), 0, -1):
             source = self.derivation.sources.get(format_path(path[:depth]))
-            if source is None:
-                continue
-            if self._is_overridden(path):
-                return path
-
-            edited = (*parse_path(source)[0], *path[depth:])
-            if edited == ("cluster", "pools") and not exists(self.written, edited):
-                return ("cluster",)  # It is a name of the catalog.
-            # A field that no description has is added under its own name.
-            return edited if depth == len(path) or _is_described(edited) else path
-        return path
+            if source is not None:
+                source_path, _ = parse_path(source)
+                return source_path, path[depth:]
+        return None
 
     def _is_overridden(self, path: Path) -> bool:
-        """Return whether the user wrote a field, or a list around it; either takes precedence."""
-        around = (at(self.written, path[:depth]) for depth in range(1, len(path)))
-        return exists(self.written, path) or any(isinstance(value, list) for value in around)
+        """Return whether the user wrote a derived field, or a list that contains it.
+
+        Either takes precedence over the descriptions.
+        """
+        ancestors = (at(self.written, path[:depth]) for depth in range(1, len(path)))
+        return exists(self.written, path) or any(isinstance(value, list) for value in ancestors)
 
     def _with_wildcard(self, path: Path) -> Path:
         """Return `edges[*].min_rate` for `edges.min_rate`, which stands for that of any entry."""
@@ -125,21 +175,23 @@ class FieldNames:
             return (*path[:-1], Selector("*"), path[-1])
         return path
 
-    def _cell(self, path: Path) -> str | None:
-        """Return the file, line and column of a record's field that was read from a CSV file."""
-        for rows in self.derivation.row_files:
-            if path[:-2] != rows.path:
+    def _csv_cell(self, path: Path) -> str | None:
+        """Return the file, line and column of `list[row].key`, if the list is from a CSV file."""
+        for csv_file in self.derivation.row_files:
+            if path[:-2] != csv_file.path:
                 continue
-            row, name = path[-2:]
-            if isinstance(row, int) and row < len(rows.lines):
-                column = rows.columns.get(str(name), name)
-                return f"{rows.file}, line {rows.lines[row]}, column {column}"
+
+            row, key = path[-2:]
+            if isinstance(row, int) and row < len(csv_file.lines):
+                column = csv_file.columns.get(str(key), key)
+                return f"{csv_file.file}, line {csv_file.lines[row]}, column {column}"
         return None
 
 
 def names_of(result: ResultRecord) -> FieldNames:
-    """Return the names for a result; a stored one has its descriptions expanded again."""
+    """Return the names for a result, which caches them."""
     if result._memo.names is None:
+        # A result stores large fields of the input only once, in `data`.
         written = unabridged(result.instance.written, result.instance.data)
         result._memo.names = _names(written, result.problem, result._instance)
     names: FieldNames = result._memo.names
@@ -154,10 +206,14 @@ def names_in(instance: Instance | None) -> FieldNames:
 
 
 def _names(written: dict[str, Any], problem: str, loaded: Instance | None) -> FieldNames:
+    """Return the names for an input, with the derivation of `loaded` or else a recomputed one."""
     # A changed copy of an instance has no `_written`, and its derivation is outdated.
     if loaded is not None and loaded._written and loaded._derivation:
         return FieldNames(written, loaded._derivation)
-    if not shared_paths(written, get(problem)):
+
+    # A result file does not store the derivation, so any descriptions are expanded again.
+    has_descriptions = bool(shared_paths(written, get(problem)))
+    if not has_descriptions:
         return FieldNames(written)
 
     from planner.loading.shared.expand import expanded
@@ -165,7 +221,8 @@ def _names(written: dict[str, Any], problem: str, loaded: Instance | None) -> Fi
     try:
         document, _ = expanded(from_data(written), get(problem), None)
     except InputError:
-        return FieldNames(written)  # A result outlives the names in the catalog.
+        # An old result may use a name that the catalog no longer has.
+        return FieldNames(written)
     return FieldNames(written, document.derivation)
 
 
@@ -175,6 +232,9 @@ def _is_described(path: Path) -> bool:
 
     if path[:2] == ("cluster", "fabrics"):  # A fabric takes the fields of a `topology`.
         return True
+
+    # `kinds_at` gives the types that the schema allows at a path, and none for an unknown path.
     if isinstance(path[-1], int):
         return bool(kinds_at(Descriptions, path, None))
-    return path[-1] in field_names(kinds_at(Descriptions, path[:-1], None))
+    parent_types = kinds_at(Descriptions, path[:-1], None)
+    return path[-1] in field_names(parent_types)

@@ -1,8 +1,11 @@
-"""The warnings, violations and reasons that views show for a result.
+"""The warnings, violations and reasons for infeasibility that views show for a result.
 
 `verify` checks the codes and amounts of violations and reasons, but not their text, so views show
-recomputed text. They fall back on the stored text only where none can be recomputed. Either way,
-they name the fields of the user's file; see `field_names`.
+recomputed text. They fall back on the stored text only where none can be recomputed.
+
+Messages name the problem's own fields, which the loader may have *derived* from a description of a
+cluster, model or job. The functions `derived_...` return them like that. The functions `..._of`
+translate the fields to those that the user wrote; see `field_names`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -10,7 +13,7 @@ from contextlib import suppress
 
 from planner.catalog import get
 from planner.models.base.errors import AuditError, InputError
-from planner.models.base.evaluation import PlanWarning, Reason, Violation
+from planner.models.base.evaluation import Evaluation, PlanWarning, Reason, Violation
 from planner.models.base.rounding import CONTINUOUS
 from planner.results.assessment import matches
 from planner.results.field_names import Message, names_of
@@ -30,6 +33,7 @@ WARNINGS = {
 
 OUTDATED = "result-outdated"
 UNVALIDATED = "outside-validated-range"
+"""The code of the warning that a predicted time is less certain than usual."""
 
 
 def as_written(result: ResultRecord, messages: Sequence[Message]) -> tuple[Message, ...]:
@@ -38,8 +42,12 @@ def as_written(result: ResultRecord, messages: Sequence[Message]) -> tuple[Messa
 
 
 def text_as_written(result: ResultRecord, text: str) -> str:
-    """Return a text about a result with the fields of the user's file, in the same type of text."""
-    return type(text)(names_of(result).text(text)) if "`" in text else text
+    """Return a text about a result with the fields of the user's file."""
+    if "`" not in text:  # Fields are always in backticks.
+        return text
+
+    # Keep the class, since a subclass of `str` marks a text that short answers leave out.
+    return type(text)(names_of(result).text(text))
 
 
 def reasons_of(result: ResultRecord) -> tuple[Reason, ...]:
@@ -48,18 +56,23 @@ def reasons_of(result: ResultRecord) -> tuple[Reason, ...]:
 
 
 def derived_reasons(result: ResultRecord) -> tuple[Reason, ...]:
-    """Return `reasons_of` with the fields that a result stores."""
-    checked = _findings(result).checked if result.why else None
-    return checked.reasons if checked is not None and checked.infeasible else result.why
+    """Return why there is no plan: as the certificate proves it, or else as stored."""
+    if result.why:
+        checked = _findings(result).checked
+        if checked is not None and checked.infeasible:
+            return checked.reasons
+    return result.why
 
 
 def bottleneck_text(reason: Reason) -> str:
     """Return the place of a bottleneck, its cause, and the field to change."""
     text = f"{reason.where}: {reason.message}"
-    # Metrics are no field that anybody can change.
-    if reason.constraint.startswith("metrics.") or f"`{reason.constraint}" in text:
-        return text
-    return f"{text} See `{reason.constraint}`."
+
+    is_input_field = not reason.constraint.startswith("metrics.")
+    is_named_already = f"`{reason.constraint}" in text
+    if is_input_field and not is_named_already:
+        text += f" See `{reason.constraint}`."
+    return text
 
 
 def lacks_memory(result: ResultRecord) -> bool:
@@ -75,10 +88,14 @@ def violations_of(result: ResultRecord) -> tuple[Violation, ...]:
 
 
 def range_remark(result: ResultRecord) -> str:
-    """Return why a range is wide, for a headline; it takes the place of that warning."""
-    reasons = [each.message for each in result.warnings if each.code == UNVALIDATED]
-    is_wide = reasons and time_range(result.metrics)
-    return f" {reasons[0].removesuffix('.')}, so its range is wide." if is_wide else ""
+    """Return a sentence on why the likely range of a predicted time is wide, or nothing.
+
+    It rewords the warning `UNVALIDATED`, and starts with a space so that it can be appended.
+    """
+    causes = [warning.message for warning in result.warnings if warning.code == UNVALIDATED]
+    if not causes or time_range(result.metrics) is None:
+        return ""
+    return f" {causes[0].removesuffix('.')}, so its range is wide."
 
 
 def warnings_of(result: ResultRecord) -> tuple[PlanWarning, ...]:
@@ -87,14 +104,27 @@ def warnings_of(result: ResultRecord) -> tuple[PlanWarning, ...]:
 
 
 def derived_warnings(result: ResultRecord) -> tuple[PlanWarning, ...]:
-    """Return `warnings_of` with the fields that a result stores."""
+    """Return the warnings to show, without translating their fields."""
+    # The remark on a wide range is shown instead of the warning that it rewords.
     if range_remark(result):
-        return tuple(each for each in result.warnings if each.code != UNVALIDATED)
-    if "warnings" in result.model_fields_set or result.plan is None:
+        return tuple(warning for warning in result.warnings if warning.code != UNVALIDATED)
+
+    stores_warnings = "warnings" in result.model_fields_set
+    if stores_warnings or result.plan is None:
         return result.warnings
+
+    # Earlier versions stored no warnings, so the plan is evaluated again to find them.
     evaluation = _findings(result).evaluation
     if evaluation is None:
         return ()
+    outdated = _outdated_warning(result, evaluation)
+    if outdated is None:
+        return evaluation.warnings
+    return (outdated, *evaluation.warnings)
+
+
+def _outdated_warning(result: ResultRecord, evaluation: Evaluation) -> PlanWarning | None:
+    """Return a warning if a stored plan now evaluates as infeasible, or to another objective."""
     value = evaluation.objective.value
     if evaluation.violations and not result.violations:
         first = evaluation.violations[0]
@@ -104,20 +134,23 @@ def derived_warnings(result: ResultRecord) -> tuple[PlanWarning, ...]:
         field = "instance"
         cause = f"its objective is {judged(value, result.problem, evaluation.objective)}"
     else:
-        return evaluation.warnings
+        return None
+
     message = f"This plan of an earlier version fails verification: {cause}. Solve again."
-    return (PlanWarning(code=OUTDATED, field=field, message=message), *evaluation.warnings)
+    return PlanWarning(code=OUTDATED, field=field, message=message)
 
 
 def is_outdated(warnings: Iterable[PlanWarning]) -> bool:
     """Return whether the warnings say that a stored plan no longer verifies."""
-    return any(each.code == OUTDATED for each in warnings)
+    return any(warning.code == OUTDATED for warning in warnings)
 
 
 def _findings(result: ResultRecord) -> Findings:
-    """Evaluate the plan once, and check the certificate if there are reasons to recompute."""
+    """Return the cached evaluation and certificate check; both are `None` if recomputing fails."""
     if result._findings is None:
-        answer = Answer(plan=result.plan, certificate=result.certificate if result.why else None)
+        # The certificate is needed here only for its reasons, so it is skipped if there are none.
+        certificate = result.certificate if result.why else None
+        answer = Answer(plan=result.plan, certificate=certificate)
         with suppress(InputError, AuditError):
             evaluation, checked = recompute(get(result.problem), instance_of(result), answer)
             result._findings = Findings(evaluation=evaluation, checked=checked)

@@ -1,4 +1,9 @@
-"""Warnings that no evaluator recomputes: about what the user wrote, and about failed solvers."""
+"""Warnings about the user's input, the selected hosts and failed solvers.
+
+Most warnings come from evaluating a plan, and `verify` recomputes those. The ones listed here
+depend on how the input was written or how the run went, so they are only stored. `WARNINGS` gives
+the meaning, an example and the fix for each code; some of the codes are raised by other modules.
+"""
 
 import re
 from collections.abc import Iterator
@@ -64,6 +69,7 @@ def failure_warnings(answer: Answer) -> tuple[PlanWarning, ...]:
         causes = (f"It was stopped by {STOPS[answer.stopped_by]}",)
     if not causes:
         return ()
+
     details = " ".join(f"{cause.rstrip('.')}." for cause in causes)
     fix = "Allow more memory" if answer.stopped_by == "memory" else "Check the installation"
     message = f"{details} {fix}, or try another `method`."
@@ -87,12 +93,17 @@ def selection_warnings(instance: Instance, plan: object) -> tuple[PlanWarning, .
 
 
 def _replaced_defaults(instance: Instance) -> Iterator[PlanWarning]:
+    """Warn of each field that a file of version 1 omits, if version 2 has another default."""
     if instance.schema_version != 1:
         return
+
     for default in instance._own_defaults():
-        if not default.is_unset(instance) or instance._is_written(default.path):
+        is_omitted = default.is_unset(instance) and not instance._is_written(default.path)
+        if not is_omitted:
             continue
-        old, new = default.stored(instance), default.stored(default.applied(instance))
+
+        with_new_default = default.applied(instance)
+        old, new = default.stored(instance), default.stored(with_new_default)
         if old != new and default.matters(instance):
             assumed = "leaves it unset" if old is None else f"assumes `{old}`"
             message = (
@@ -103,25 +114,38 @@ def _replaced_defaults(instance: Instance) -> Iterator[PlanWarning]:
 
 
 def _overruled_sizes(instance: Instance) -> Iterator[PlanWarning]:
-    changed = instance.origin.overrides
-    sizes = [path for path in changed if re.fullmatch(r"cluster\.pools\[.+\]\.(nodes|hosts)", path)]
-    for selector in ("nodes", "hosts") if sizes else ():
-        field, cluster = f"cluster.{selector}", (instance._written or {}).get("cluster", {})
-        if isinstance(cluster, dict) and cluster.get(selector) and field not in changed:
+    """Warn if `--set` resizes a pool, while `cluster.nodes` or `cluster.hosts` fixes the job."""
+    overrides = instance.origin.overrides
+    resized_paths = [
+        path for path in overrides if re.fullmatch(r"cluster\.pools\[.+\]\.(nodes|hosts)", path)
+    ]
+    if not resized_paths:
+        return
+
+    cluster = (instance._written or {}).get("cluster", {})
+    if not isinstance(cluster, dict):  # The user gave only the name of a cluster.
+        return
+
+    for selector in ("nodes", "hosts"):
+        field = f"cluster.{selector}"
+        if cluster.get(selector) and field not in overrides:
             message = (
-                f"`{sizes[0]}` changes the site but not the size of the job, whose nodes "
+                f"`{resized_paths[0]}` changes the site but not the size of the job, whose nodes "
                 f"`{field}` selects. To resize the job, change `{field}`."
             )
             yield PlanWarning(code="size-overruled", field=field, message=message)
 
 
 def _unused_fields(instance: Instance) -> Iterator[PlanWarning]:
-    paths: dict[str, list[str]] = {}
+    """Warn of fields that the user wrote and that have no effect, once for each reason."""
+    paths_by_reason: dict[str, list[str]] = {}
     for path, reason in instance._unused():
         is_empty_section = instance._written and instance._written.get(path) == {}
         if instance._is_written(path) and not is_empty_section:
-            paths.setdefault(reason, []).append(path)
-    for reason, unused in paths.items():
-        names = ", ".join(f"`{path}`" for path in unused)
-        message = f"{names} {'has' if len(unused) == 1 else 'have'} no effect: {reason}."
-        yield PlanWarning(code="field-unused", field=unused[0], message=message)
+            paths_by_reason.setdefault(reason, []).append(path)
+
+    for reason, paths in paths_by_reason.items():
+        names = ", ".join(f"`{path}`" for path in paths)
+        verb = "has" if len(paths) == 1 else "have"
+        message = f"{names} {verb} no effect: {reason}."
+        yield PlanWarning(code="field-unused", field=paths[0], message=message)
