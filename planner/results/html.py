@@ -16,51 +16,72 @@ MAX_ROWS = 12
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]], caption: str = "") -> str:
     """Return an HTML table; every cell is escaped, `None` is left empty."""
     texts = [[cell_text(cell) for cell in row] for row in rows]
-    # Notebooks right-align every cell, which suits only numbers.
-    first = [next(filter(None, column), "") for column in zip(*texts, strict=True)]
-    styles = [' style="text-align: left"' if text[:1].isalpha() else "" for text in first]
-    styles = styles or [""] * len(columns)
+    styles = [_column_style(column) for column in zip(*texts, strict=True)]
+    if not styles:  # The table has no rows.
+        styles = [""] * len(columns)
 
     def line(cells: Sequence[str], tag: str) -> str:
-        marked = zip(cells, styles, strict=True)
-        return "".join(f"<{tag}{style}>{escape(cell)}</{tag}>" for cell, style in marked)
+        styled_cells = zip(cells, styles, strict=True)
+        return "".join(f"<{tag}{style}>{escape(cell)}</{tag}>" for cell, style in styled_cells)
 
     body = "".join(f"<tr>{line(row, 'td')}</tr>" for row in texts)
-    top = f"<caption>{escape(caption)}</caption>" if caption else ""
     head = f"<thead><tr>{line(columns, 'th')}</tr></thead>"
-    return f"<table>{top}{head}<tbody>{body}</tbody></table>"
+    if caption:
+        head = f"<caption>{escape(caption)}</caption>{head}"
+    return f"<table>{head}<tbody>{body}</tbody></table>"
+
+
+def _column_style(cells: Sequence[str]) -> str:
+    """Return an attribute that left-aligns a column whose first text starts with a letter."""
+    # Notebooks right-align every cell, which suits only numbers.
+    first_text = next((cell for cell in cells if cell), "")
+    return ' style="text-align: left"' if first_text[:1].isalpha() else ""
 
 
 def section_table(section: Section) -> str:
     """Return the table of a section with its note, escaped; nothing without rows."""
     if not section.rows:
         return ""
-    note = f"<p>{_with_code(section.note)}</p>" if section.note else ""
-    return table(section.head, section.rows) + note
+
+    html = table(section.head, section.rows)
+    if section.note:
+        html += f"<p>{_with_code(section.note)}</p>"
+    return html
 
 
 def lead(text: str, warnings: Sequence[object], comparison: Section | None = None) -> str:
     """Return a headline with its table and its warnings below it, escaped."""
-    compared = section_table(comparison) if comparison else ""
-    warned = "".join(f"<p><b>Warning.</b> {_with_code(str(each))}</p>" for each in warnings)
-    return f"<p><b>{_with_code(text)}</b></p>{compared}{warned}"
+    html = f"<p><b>{_with_code(text)}</b></p>"
+    if comparison:
+        html += section_table(comparison)
+    for warning in warnings:
+        html += f"<p><b>Warning.</b> {_with_code(str(warning))}</p>"
+    return html
 
 
 def outline_html(outline: Outline) -> str:
-    """Return an outline as paragraphs and tables."""
-    metrics = [(each.label, each.value, "; ".join(each.details)) for each in outline.metrics]
+    """Return an outline (a summary in reading order) as paragraphs and tables."""
+    metrics = [
+        (metric.label, metric.value, "; ".join(metric.details)) for metric in outline.metrics
+    ]
     question = "<br>".join(map(escape, outline.question))
     parts = [
         lead(outline.headline, outline.warnings, outline.comparison),
         f"<p>{question}</p>",
-        table(("",) * 3, metrics),
+        table(("", "", ""), metrics),
     ]
+
     for section in (*outline.answer, *outline.basis):
-        head, rows = section.head or ("", ""), section.rows
+        # A section without a head has two columns, a label and a text.
+        head = section.head or ("", "")
+        rows = section.rows
+
+        # The detail line and the shell command of each row become two more columns.
         if section.details:
             head = (*head, "layout", "command")
             rows = [
-                (*x, section.details[at], section.commands[at] or "") for at, x in enumerate(rows)
+                (*row, section.details[index], section.commands[index] or "")
+                for index, row in enumerate(rows)
             ]
         parts += [table(head, rows, section.title), f"<p>{_with_code(section.note)}</p>"]
     return "".join(parts)
@@ -87,18 +108,19 @@ def facts(rows: Iterable[Sequence[str]]) -> str:
         f"<tr><th {left}>{escape(label)}</th><td {left}>{_with_code(text)}</td></tr>"
         for label, text in rows
     )
-    return body and f"<table><tbody>{body}</tbody></table>"
+    return f"<table><tbody>{body}</tbody></table>" if body else ""
 
 
 def failure_tables(result: ResultRecord) -> str:
     """Return the first violations of a plan, or the first reasons why there is none."""
     parts = []
     if result.violations:
-        violations = [
-            (each.code, each.constraint, each.where, shown.excess(result.problem, each, "{}"))
-            for each in violations_of(result)
-        ]
-        parts.append(table(("violation", "constraint", "where", "amount"), violations[:MAX_ROWS]))
+        rows = []
+        for violation in violations_of(result):
+            amount = shown.excess(result.problem, violation, form="{}")
+            rows.append((violation.code, violation.constraint, violation.where, amount))
+        parts.append(table(("violation", "constraint", "where", "amount"), rows[:MAX_ROWS]))
+
     if result.why:
         why = [(reason.constraint, reason.where, reason.message) for reason in reasons_of(result)]
         parts.append(table(("why", "where", ""), why[:MAX_ROWS]))

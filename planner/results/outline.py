@@ -1,4 +1,9 @@
-"""Formatted text and tables that the terminal, reports, notebooks and the web page all render."""
+"""Formatted text and tables that the terminal, reports, notebooks and the web page all render.
+
+An `Outline` is a whole summary, made of `Section`s. Simple sections have rows of a label and a
+text; a row with an empty label continues the one above. A text of the class `Aside` is a detail,
+which `explain` shows and a short answer leaves out.
+"""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -6,7 +11,11 @@ from dataclasses import dataclass
 from planner.models.base.readable import Aside
 
 TEXT_BYTES = 100_000
-"""For the text of one table or listing."""
+"""The size limit for the text of one table or listing."""
+_MARKUP_BYTES = 10
+"""An allowance for the HTML tags around one cell."""
+_PROSE_LENGTH = 36
+"""A column with a cell of more characters than this is set as prose; a tuning value."""
 
 Row = tuple[str, str]
 """A label and a text."""
@@ -29,13 +38,15 @@ def asides(rows: Iterable[Sequence[str]]) -> list[Row]:
 
 def _selected(rows: Iterable[Sequence[str]], *, is_aside: bool) -> list[Row]:
     """Return the asides or the other rows; a label moves to the first of its texts that remains."""
-    kept, pending = [], ""
+    selected = []
+    unused_label = ""
     for label, text in rows:
-        pending = label or pending
+        if label:
+            unused_label = label
         if isinstance(text, Aside) == is_aside:
-            kept.append((pending, text))
-            pending = ""
-    return kept
+            selected.append((unused_label, text))
+            unused_label = ""
+    return selected
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,25 +67,29 @@ class Section:
     """With `details`: for each row, its shell command if it has one."""
 
     def fitting(self) -> Sequence[Sequence[str]]:
-        """Return the first rows, as many as fit."""
+        """Return the first rows, as many as fit in `TEXT_BYTES`."""
         size = 0
         for count, row in enumerate(self.rows):
-            size += sum(len(cell.encode()) + 10 for cell in row)
+            size += sum(len(cell.encode()) + _MARKUP_BYTES for cell in row)
             if size > TEXT_BYTES:
                 return self.rows[:count]
         return self.rows
 
     def classes(self) -> list[str]:
-        """Return how each column is set: `n` figures, `p` prose, `w` words."""
-        return [self._class_of(at) for at in range(len(self.rows[0]) if self.rows else 0)]
+        """Return the style of each column: `n` for numbers, `p` for prose, `w` for a few words."""
+        if not self.rows:
+            return []
+        return [self._class_of(column) for column in range(len(self.rows[0]))]
 
     def _class_of(self, column: int) -> str:
         cells = [row[column] for row in self.rows if row[column]]
-        if max(map(len, cells), default=0) > 36:
+        if max(map(len, cells), default=0) > _PROSE_LENGTH:
             return "p"
+
         has_heading = bool(self.head and self.head[column])
-        numbers = sum(cell[0] in "0123456789+-<" for cell in cells)
-        return "n" if has_heading and 2 * numbers > len(cells) else "w"
+        numbers = [cell for cell in cells if cell[0] in "0123456789+-<"]
+        is_mostly_numbers = 2 * len(numbers) > len(cells)
+        return "n" if has_heading and is_mostly_numbers else "w"
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,9 @@
-"""The bounds of a result, their sources and the algorithm that ran, formatted for display."""
+"""Text for the rows `proof` and `method` of an answer: the bounds, and the algorithm that ran.
+
+A bound is either verified from a certificate, or only reported by a solver. A result has one main
+bound, and may keep one of the other kind beside it. A bound's *scope* is the class of plans that it
+is valid for, if that is not all plans.
+"""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -55,13 +60,15 @@ def proof_rows(result: Result, comparing: float = 0.0) -> list[Row]:
     elif result.performance is None:
         proof = proof_line(result)
     else:
-        # The table of the answer has the verdict and the bound already.
+        # The table of the answer has the verdict and the bound already, so the proof is an `Aside`,
+        # which short answers leave out.
         proof = Aside(proof_sentences(result))
 
     timing = result.provenance.timing
     method = [algorithm_line(result)]
     if timing.solve is not None:
-        method.append(f"{timing.solve + (timing.evaluate or 0.0) + comparing:.2f} s")
+        seconds = timing.solve + (timing.evaluate or 0.0) + comparing
+        method.append(f"{seconds:.2f} s")
     if result.stopped_by is not None:
         method.append(f"stopped by {STOPS[result.stopped_by]}")
         if result.is_optimal:
@@ -78,15 +85,20 @@ def verdict(result: Result) -> str:
 def proof_line(result: Result) -> str:
     """Return the status, the objective, its bounds with their sources, and the gap in one line."""
     parts = []
-    if first := result.objective:
-        value = shown.predicted(first, result.problem, result.metrics)
-        parts.append(f"{shown.label_in(result.problem, first.name)} {value}")
+    if objective := result.objective:
+        value = shown.predicted(objective, result.problem, result.metrics)
+        parts.append(f"{shown.label_in(result.problem, objective.name)} {value}")
         if result.bound is None:
             parts.append("no bound known")
+
+    # A smaller gap is only a rounding error.
     if result.gap is not None and result.gap > CONTINUOUS:
         parts.append(f"gap {shown.percent(result.gap)}")
-    parts += [f"bound {each.value} ({each.source})" for each in bounds(result)]
-    return f"{verdict(result)}: {', '.join(parts)}" if parts else verdict(result)
+    parts += [f"bound {bound.value} ({bound.source})" for bound in bounds(result)]
+
+    if not parts:
+        return verdict(result)
+    return f"{verdict(result)}: {', '.join(parts)}"
 
 
 def proof_sentences(result: Result) -> str:
@@ -100,16 +112,22 @@ def proof_sentences(result: Result) -> str:
 
     bound, *others = bounds(result)
     if result.is_optimal:
-        among = f" among {plans_with(result.bound_scope)}" if result.bound_scope else ""
-        sentences = [f"The plan is optimal{among} ({bound.source})."]
+        claim = "The plan is optimal"
+        if result.bound_scope:
+            claim += f" among {plans_with(result.bound_scope)}"
     else:
-        sentences = [f"No plan {_beats(result)} {bound.value} ({bound.source})."]
-    sentences += [f"Another bound is {each.value} ({each.source})." for each in others]
+        claim = f"No plan {_beats(result)} {bound.value}"
+
+    sentences = [f"{claim} ({bound.source})."]
+    sentences += [f"Another bound is {other.value} ({other.source})." for other in others]
     return " ".join(sentences)
 
 
 def _beats(result: Result) -> str:
-    """Return `brings the step time below`: the table may give the bound in another quantity."""
+    """Return the words between `No plan` and a bound, such as `brings the step time below`.
+
+    They name the objective, because the answer's table may give the bound in another quantity.
+    """
     if result.objective is None:
         return "can be better than"
     label = shown.label_in(result.problem, result.objective.name)
@@ -118,24 +136,51 @@ def _beats(result: Result) -> str:
 
 
 def algorithm_line(result: Result) -> str:
-    """Return the algorithm, the programs and solvers that ran, and the method's name."""
+    """Return the algorithm, the programs and solvers that ran, and the method's name.
+
+    The form is "Local search; LP and ILP, by HiGHS (`method`)".
+    """
     methods = {method.name: method for method in get(result.problem).methods()}
     if result.method not in methods:  # The plan was given.
         return result.method
-    algorithm, programs = methods[result.method].algorithm, result.provenance.programs
-    kinds: dict[str, list[str]] = {}
-    for kind, solver in programs or ():
-        kinds.setdefault(solver, []).append(kind)
-    solved = [f"{' and '.join(names)}, by {solver}" for solver, names in kinds.items()]
-    # Older results, and methods that bypass the engines, list only their back ends.
-    solved += [
-        f"with {name}"
-        for backend, name in SOLVER_NAMES.items()
-        if backend in result.provenance.backends and not any(name in solver for solver in kinds)
-    ]
-    has_answer = result.status != "unknown"
-    if programs == () and has_answer and not solved and ", by " not in algorithm:
-        algorithm += ", by built-in code"
-    is_implied = kinds and (result.method == FORMULATION or [algorithm] in kinds.values())
-    line = "; ".join(solved if is_implied else [algorithm, *solved])
+    algorithm = methods[result.method].algorithm
+
+    programs_by_solver: dict[str, list[str]] = {}
+    for program, solver in result.provenance.programs or ():
+        programs_by_solver.setdefault(solver, []).append(program)
+    solver_clauses = _solver_clauses(result, programs_by_solver)
+
+    # The algorithm's name adds nothing if the method only solves a mathematical program.
+    is_one_program = [algorithm] in programs_by_solver.values()
+    if programs_by_solver and (result.method == FORMULATION or is_one_program):
+        line = "; ".join(solver_clauses)
+    elif solver_clauses:
+        line = "; ".join([algorithm, *solver_clauses])
+    elif _credits_built_in_code(result, algorithm):
+        line = f"{algorithm}, by built-in code"
+    else:
+        line = algorithm
     return f"{line[:1].upper()}{line[1:]} (`{result.method}`)"
+
+
+def _solver_clauses(result: Result, programs_by_solver: dict[str, list[str]]) -> list[str]:
+    """Return a clause for each solver that ran: `LP and ILP, by HiGHS`, or just `with HiGHS`."""
+    clauses = [
+        f"{' and '.join(programs)}, by {solver}" for solver, programs in programs_by_solver.items()
+    ]
+
+    # Older results, and methods that call a solver directly, record its library but no program.
+    for library, name in SOLVER_NAMES.items():
+        is_named_already = any(name in solver for solver in programs_by_solver)
+        if library in result.provenance.backends and not is_named_already:
+            clauses.append(f"with {name}")
+    return clauses
+
+
+def _credits_built_in_code(result: Result, algorithm: str) -> bool:
+    """Return whether to say that an answer which names no solver was found by built-in code."""
+    # In older results `programs` is `None`, which does not show that no solver ran.
+    solved_no_program = result.provenance.programs == ()
+    has_answer = result.status != "unknown"
+    names_its_implementation = ", by " in algorithm
+    return solved_no_program and has_answer and not names_its_implementation

@@ -1,4 +1,8 @@
-"""Display text for statuses, stop reasons, bound sources and bound scopes."""
+"""Display text for statuses, stop reasons, bound sources and bound scopes.
+
+A bound's *scope* is the class of plans that it is valid for, or `None` for all plans. The scope
+also restricts the statuses `optimal` and `infeasible`.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -29,7 +33,8 @@ _SCOPES = {
     "plans that dispatch by rank": "a fixed job priority order",
     "every edge": "every link kept",
 }
-"""How a stored `bound_scope` is shown, where not as it is stored."""
+"""The words to show for a stored `bound_scope`; any other scope is shown as it is stored."""
+# Each scope may also be combined with constraints that the user has added to the solver's model.
 _SCOPES |= {f"{scope} and {ADDED}": f"{words} and {ADDED}" for scope, words in _SCOPES.items()}
 
 _VERIFIED = {
@@ -69,10 +74,15 @@ def source_words(words: str, scope: str | None) -> str:
 
 def bound_source(source: str | None, solver: str | None = None, *, scope: str | None = None) -> str:
     """Return where a bound comes from, whether it is verified, and for which plans it is valid."""
-    who = reported_by(solver) if source == "solver" else _VERIFIED.get(source or "", "not verified")
-    return source_words(who, scope)
+    if source == "solver":
+        words = reported_by(solver)
+    else:
+        words = _VERIFIED.get(source or "", "not verified")
+    return source_words(words, scope)
 
 
 def reported_by(solver: str | None) -> str:
     """Return that a claim rests on a solver alone."""
-    return f"solver-reported{f' by {solver}' if solver else ''}, not verified"
+    if solver:
+        return f"solver-reported by {solver}, not verified"
+    return "solver-reported, not verified"
