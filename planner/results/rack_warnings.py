@@ -1,9 +1,9 @@
 """Warns if a training job has unequal numbers of nodes in its NVLink racks, and suggests hosts.
 
 A *rack* is an NVLink domain of several nodes, such as an NVL72, and a job's *share* of a rack is
-the number of its nodes there. The cost model has one domain size per pool. For hosts that are
-selected unevenly, it takes the greatest common divisor of the shares: 18 + 14 nodes count as
-domains of 2. Equal shares, here 16 + 16, avoid that loss.
+the number of its nodes there. The cost model has one domain size per pool, and expects equal shares
+of which only the last may be smaller. For other selections of hosts it takes the greatest common
+divisor: shares of 14 and 18 nodes count as domains of 2. Shares of 16 and 16 avoid that loss.
 
 Each pool of nodes appears twice: `pool` is the whole of it, and `selected` is the part that the job
 may use, whose `nodes_per_domain` is the domain size that the cost model assumes.
