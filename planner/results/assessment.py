@@ -114,6 +114,7 @@ def assess(
     proof = _if_valid(checked)
     proven_bound = None if proof is None else proof.bounds.get(primary.name)
 
+    # A feasible plan that beats the solver bound shows that the solver was wrong.
     solver_bound_refuted = solver_bound is not None and is_better(primary, value, solver_bound)
     if solver_bound_refuted:
         solver_bound = None
@@ -269,8 +270,8 @@ def _bounded_objectives(
     primary, *later_objectives = evaluation.objectives
     objectives = [_with_bound(primary, bound, source)]
 
-    # The bounds on later objectives hold only for plans that are optimal in the first one, and
-    # there reach the certificate's value `holds_at`.
+    # The bounds on later objectives apply only if the first objective is optimal, and is at least
+    # as good as the value `holds_at` that the certificate assumes.
     later_bounds: Mapping[str, float] = {}
     if status == "optimal" and proof is not None and _reaches(primary, proof.holds_at):
         later_bounds = proof.bounds

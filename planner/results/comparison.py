@@ -310,7 +310,7 @@ def _baseline_sentences(
         if best.is_tie and is_gain_quoted:
             yield f"If you use {best.description} today, there is no need to change."
 
-        # Without a feasible baseline, this clause belongs in the headline.
+        # The headline is about a feasible baseline, so an infeasible one is mentioned here.
         if performance.infeasible_baseline:
             yield _as_sentence(text_as_written(result, performance.infeasible_baseline))
 

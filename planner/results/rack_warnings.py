@@ -53,6 +53,7 @@ def _uneven_message(cluster: Cluster, selected: Pool, used_nodes: int) -> str | 
     pool = next(pool for pool in cluster.pools if pool.name == selected.name)
     racks = _available_racks(pool, selected)
     shares = _distinct_shares(racks, selected.host_names[:used_nodes])
+    # The cost model overlooks NVLink connections if a share exceeds the domain size it assumes.
     loses_nvlink = max(shares, default=0) > selected.nodes_per_domain
 
     candidates = _candidate_shares(pool, used_nodes, may_leave_idle=loses_nvlink)

@@ -102,8 +102,9 @@ def _replaced_defaults(instance: Instance) -> Iterator[PlanWarning]:
         if not is_omitted:
             continue
 
-        with_new_default = default.applied(instance)
-        old, new = default.stored(instance), default.stored(with_new_default)
+        # Compare the field's present value with the one that version 2 would give it.
+        old = default.stored(instance)
+        new = default.stored(default.applied(instance))
         if old != new and default.matters(instance):
             assumed = "leaves it unset" if old is None else f"assumes `{old}`"
             message = (
